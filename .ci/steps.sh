@@ -23,8 +23,8 @@ programs=$target/release
 hosts='debootstrap iproute2 systemd-container curl openssl python3'
 # The example `seeds` runs these, which take forty times as long without optimization.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
-# The example `rollouts` runs these, which take seven times as long without optimization.
-rollout_tests=agent::rollout::tests::simulation::
+# The job `rollouts` runs these, which take seven times as long without optimization.
+rollout_tests=host::tests::simulation::
 
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned.
@@ -93,7 +93,7 @@ start_jobs_before() {
     niceness=10 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
   fi
   if [ "$1" = instructions ] && is_selected rustdoc; then
-    niceness=10 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
+    niceness=10 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib --workspace
   fi
   if [ "$1" = instructions ] && is_selected api; then
     niceness=10 start_job_after rustdoc api tests/api/run
@@ -140,9 +140,11 @@ step_test() { run_cargo_test; }
 define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the ignored tests, without the seeds of the simulation'
 step_test_all() {
   run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
-  niceness=10 start_job rollouts bash -ec "
-    cargo rustc --quiet --example rollouts -- --test -C opt-level=1 -C codegen-units=1 -C overflow-checks=on
-    exec nice ${target@Q}/debug/examples/rollouts --quiet $rollout_tests"
+
+  local crate optimized=()
+  for crate in fleet rollout; do optimized+=(--config "profile.dev.package.oxetcd-$crate.opt-level=2"); done
+  niceness=10 start_job rollouts env OXETCD_SEEDS=1000 \
+    cargo test --quiet --package oxetcd-rollout "${optimized[@]}" -- --include-ignored "$rollout_tests"
 }
 
 run_cargo_test() {
@@ -208,7 +210,7 @@ step_console() {
 define format any '' 'cargo fmt and clippy'
 step_format() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
-  counted cargo fmt --check
+  counted cargo fmt --all --check
   count_job clippy
 }
 
@@ -266,11 +268,13 @@ step_simulation() {
   count_job simulation
 }
 
-define install any git 'cargo install'
+define install any 'git python3' 'cargo install'
 step_install() {
   local program
-  # `cargo install --git` must find only one package, and skips hidden folders.
-  counted test "$(git ls-files '*Cargo.toml' ':!*/.*')" = Cargo.toml
+  # `cargo install --git` must find only one package with programs, and skips hidden folders.
+  counted test "$(git ls-files '*Cargo.toml' ':!*/.*' ':!src/*/*/Cargo.toml')" = Cargo.toml
+  counted test "$(cargo metadata --no-deps --format-version 1 | python3 -c 'import json, sys
+print(*{package["name"] for package in json.load(sys.stdin)["packages"] for target in package["targets"] if "bin" in target["kind"]})')" = oxetcd
   await_job install
   for program in etcd etcdctl etcdutl etcd-cloudinit etcd-discovery; do
     counted "$work/installed/bin/$program" --version

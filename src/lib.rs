@@ -53,72 +53,16 @@
 //! # }
 //! ```
 //!
-//! The other modules implement `etcd`, `etcdctl`, `etcd-cloudinit` and `etcd-discovery`. They are hidden here, but their
-//! released items keep working. `docs/development/architecture.md` has their map.
+//! The other modules are parts of `etcd`, `etcdctl`, `etcd-cloudinit` and `etcd-discovery`. They are hidden here, but their
+//! released items keep working. The crates that implement them promise nothing, and neither does a method or a field
+//! that no release has had.
 
-#[doc(hidden)]
-pub mod access;
-mod agent;
-mod api;
-#[doc(hidden)]
-pub mod backup;
-#[doc(hidden)]
-pub mod bootstrap;
+#[warn(missing_docs)]
 pub mod client;
-#[doc(hidden)]
-pub mod cloud_config;
-#[doc(hidden)]
-pub mod cluster;
-mod compat;
-#[doc(hidden)]
-pub mod config;
-#[doc(hidden)]
-pub mod consensus;
-#[doc(hidden)]
-pub mod console;
-#[doc(hidden)]
-pub mod ctl;
-#[doc(hidden)]
-pub mod discovery;
-mod fleet;
-mod git;
-mod grpc;
-#[doc(hidden)]
-pub mod host;
-#[doc(hidden)]
-pub mod http;
-mod keys_file;
-#[doc(hidden)]
-pub mod limits;
-#[doc(hidden)]
-pub mod membership;
-#[doc(hidden)]
-pub mod metrics;
-#[cfg(test)]
-mod mutation_tests;
-#[doc(hidden)]
-pub mod net;
-mod proto;
-mod review;
-#[doc(hidden)]
-pub mod server;
-mod service;
-mod site;
-#[doc(hidden)]
-pub mod store;
-mod template;
-#[doc(hidden)]
-pub mod transport;
-mod upstream;
-mod util;
-#[doc(hidden)]
-pub mod wal;
-mod watched;
-mod yaml;
+mod released;
 
 #[doc(hidden)]
-pub use agent::hook;
-
-// The simulated disk in tests/ names this crate as a dependency would; the unit tests include it.
-#[cfg(test)]
-extern crate self as oxetcd;
+pub use released::{
+    access, backup, bootstrap, cloud_config, cluster, config, consensus, console, ctl, discovery,
+    hook, host, http, limits, membership, metrics, net, server, store, transport, wal,
+};

@@ -5,6 +5,7 @@ a release if every fact of the release still holds. So whatever must not grow is
 variants, or of the fields of a struct that a program can construct.
 """
 
+import copy
 import re
 from collections import defaultdict
 from collections.abc import Iterable
@@ -42,10 +43,34 @@ def find_breaks(released: Facts, crate: dict) -> list[str]:
     for subject, claims in released.items():
         if subject not in today:
             breaks.append(f'{subject}: no longer there')
-        elif lost := claims - today[subject]:
+        elif lost := claims - today[subject] - {hide_private_names(claim) for claim in today[subject]}:
             instead = ', '.join(sorted(today[subject] - claims)) or 'no longer there'
             breaks.append(f'{subject}\n    released: {", ".join(sorted(lost))}\n    today:    {instead}')
     return breaks
+
+
+def hide_private_names(claim: str) -> str:
+    """Return `claim` as rustdoc shows it if the types without a public path are `pub(crate)`."""
+    return re.sub(r'\(private\)::\w+', '(private)', claim)
+
+
+def find_new_names(releases: list[Facts], crate: dict) -> list[str]:
+    """Return the public paths of `crate` that no release has. Methods and fields have no such path."""
+    released = {subject.split(' ', 1)[1] for facts in releases for subject in facts}
+    return sorted({path for paths in Surface(crate).paths.values() for path in paths} - released)
+
+
+def remove_hidden_members(crate: dict) -> dict:
+    """Return `crate` without the methods and fields that are `#[doc(hidden)]`, by themselves or through their impl."""
+    hidden = {item['id'] for item in crate['index'].values() if {'other': '#[doc(hidden)]'} in item['attrs']}
+
+    crate = copy.deepcopy(crate)
+    for item in crate['index'].values():
+        match item['inner']:
+            case {'impl': {'items': members}} | {'struct': {'kind': {'plain': {'fields': members}}}}:
+                is_hidden_impl = 'impl' in item['inner'] and item['id'] in hidden
+                members[:] = [member for member in members if not is_hidden_impl and member not in hidden]
+    return crate
 
 
 def find_additions(releases: list[Facts], crate: dict) -> Facts:

@@ -11,13 +11,12 @@ import signal
 import statistics
 from pathlib import Path
 
+import host
 import page
 import plots
 from deployment import FOLLOWER, LEADER, Deployment
 from results import Results
 from tables import median, median_with_spread, table
-
-import host
 
 ROOT = Path(__file__).resolve().parents[2]
 ROUND_TRIPS = (0, 2, 10, 50)

@@ -9,7 +9,8 @@ use oxetcd::config::TlsFiles;
 use oxetcd::net::tls::{Connector, Trust};
 use tokio::runtime::Runtime;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::http::{open_watch, receive, request_with};
 

@@ -8,9 +8,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::http::{Answer, request};
-pub use crate::ports::free_ports;
 pub use crate::wait::TIMEOUT;
 use crate::wait::wait;
+pub use oxetcd_testing::ports::free_ports;
 
 /// A cluster of processes.
 pub struct Cluster {

@@ -148,7 +148,10 @@ fn a_used_token_is_reported() {
     );
 
     // An entry of a member that is no longer there.
-    let form = format!("ttl=1000&value=http://{}", crate::ports::free_ports(1)[0]);
+    let form = format!(
+        "ttl=1000&value=http://{}",
+        oxetcd_testing::ports::free_ports(1)[0]
+    );
     assert_eq!(
         service.ask("PUT", &format!("{token}/old"), &form).status,
         201

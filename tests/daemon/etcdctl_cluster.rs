@@ -3,7 +3,8 @@
 use oxetcd::client::{Client, Get, Put};
 use oxetcd::cluster::Address;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, Member, free_ports};
 use crate::etcdctl::{at, run};
 use crate::exec_watch::wait;

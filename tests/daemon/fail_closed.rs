@@ -10,7 +10,8 @@ use oxetcd::config::{self, Config, Invocation};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::Cluster;
 use crate::user_files::{ETCD, ETCDCTL, run};
 

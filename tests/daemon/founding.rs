@@ -6,7 +6,8 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, Member, TIMEOUT, exited_with, free_ports};
 use crate::discovery_service::Service;
 use crate::slow_links::relay;
@@ -242,7 +243,7 @@ fn a_standby_follows_the_change_to_tls() {
     for member in &mut cluster.members {
         // As with discovery, only the recorded URLs are known.
         member.add_argument("-peers=");
-        authority.equip(member, "peer-", &member.peer.port().to_string());
+        equip(&authority, member, "peer-", &member.peer.port().to_string());
     }
     let has_status = |member: &Member, status| {
         member
@@ -255,12 +256,14 @@ fn a_standby_follows_the_change_to_tls() {
     cluster.wait_for(3, |standby| has_status(standby, 200));
 }
 
-impl Authority {
-    /// Gives a member a certificate for `name`; `prefix` is empty for the client port.
-    pub fn equip(&self, member: &mut Member, prefix: &str, name: &str) {
-        let (cert, key) = self.sign(name);
-        for (kind, file) in [("cert", cert), ("key", key), ("ca", self.certificate())] {
-            member.add_argument(&format!("-{prefix}{kind}-file={}", file.display()));
-        }
+/// Gives a member a certificate for `name`; `prefix` is empty for the client port.
+pub fn equip(authority: &Authority, member: &mut Member, prefix: &str, name: &str) {
+    let (cert, key) = authority.sign(name);
+    for (kind, file) in [
+        ("cert", cert),
+        ("key", key),
+        ("ca", authority.certificate()),
+    ] {
+        member.add_argument(&format!("-{prefix}{kind}-file={}", file.display()));
     }
 }

@@ -6,7 +6,8 @@ use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::user_files::{ETCD, run};
 

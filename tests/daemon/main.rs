@@ -8,7 +8,6 @@
 
 mod access;
 mod announce;
-mod authority;
 mod certificates;
 mod cluster;
 mod cluster_version;
@@ -51,7 +50,6 @@ mod notify;
 mod outages;
 mod peer_flood;
 mod peer_pages;
-mod ports;
 mod proxy;
 mod quota;
 mod recovery;

@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 
 use oxetcd::metrics::TABLE;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, Member, TIMEOUT, free_ports};
 use crate::http::{Answer, request, request_with};
 

@@ -4,9 +4,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
 use crate::discovery_service::Service;
+use crate::founding::equip;
 use crate::founding::wipe;
 use crate::http::{request, request_with};
 use crate::mock_discovery::Mock;
@@ -137,15 +139,15 @@ fn callers_are_neither_local_nor_the_user_of_the_certificate() {
     let mut cluster = Cluster::prepare(1, &[]);
     let authority = Authority::new(&cluster.directory().join("tls"));
     let socket = cluster.directory().join("socket").display().to_string();
-    authority.equip(&mut cluster.members[0], "", "client-port");
-    authority.equip(&mut cluster.members[0], "peer-", "peer-port");
+    equip(&authority, &mut cluster.members[0], "", "client-port");
+    equip(&authority, &mut cluster.members[0], "peer-", "peer-port");
     cluster.members[0].add_argument(&format!("-unix-socket={socket}"));
     cluster.members[0].start();
     let mut proxy = Cluster::prepare(
         1,
         &["-proxy=on", &format!("-peers={}", cluster.members[0].peer)],
     );
-    authority.equip(&mut proxy.members[0], "peer-", "root");
+    equip(&authority, &mut proxy.members[0], "peer-", "root");
     proxy.members[0].start();
     wait_for_write(&proxy);
     let backup_status = |head| {

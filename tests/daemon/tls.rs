@@ -8,7 +8,8 @@ use oxetcd::cluster::Address;
 use oxetcd::config::TlsFiles;
 use oxetcd::net::tls::{Connector, Trust};
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::Cluster;
 use crate::discovery_service::Service;
 

@@ -10,8 +10,10 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::Code;
 
-use crate::authority::Authority;
+use oxetcd_testing::authority::Authority;
+
 use crate::cluster::{Cluster, Member};
+use crate::founding::equip;
 use crate::grpc::Channel;
 use crate::proxy::{find_member_in_use, start_proxy, wait_for_write};
 use crate::standby::with_a_standby;
@@ -117,7 +119,7 @@ async fn a_read_only_proxy_refuses_writes() {
 async fn tls_prefers_http_1_and_the_certificate_of_a_proxy_gives_no_rights() {
     let mut cluster = Cluster::prepare(1, &[]);
     let authority = Authority::new(&cluster.directory().join("tls"));
-    authority.equip(&mut cluster.members[0], "", "client-port");
+    equip(&authority, &mut cluster.members[0], "", "client-port");
     cluster.members[0].start();
     let mut proxy = Cluster::prepare(
         1,
@@ -126,7 +128,7 @@ async fn tls_prefers_http_1_and_the_certificate_of_a_proxy_gives_no_rights() {
             &format!("-peers=https://{}", cluster.members[0].client),
         ],
     );
-    authority.equip(&mut proxy.members[0], "peer-", "root");
+    equip(&authority, &mut proxy.members[0], "peer-", "root");
     proxy.members[0].start();
     wait_for_write(&proxy);
     let (certificate, key) = authority.sign("root");

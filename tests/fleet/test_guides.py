@@ -8,11 +8,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 from fixture.manual import ROOT, guide_block
 from fixture.processes import run, wait_for
 from fixture.sites import MISTAKE, REFUSED, SiteFleet
-
-import yaml
 
 EXAMPLE = Path(ROOT, "cloud-config/shop")
 MEMBERS = "{h1: 10.0.0.1, h2: 10.0.0.2, h3: 10.0.0.3}"

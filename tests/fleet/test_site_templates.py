@@ -7,12 +7,11 @@ import shutil
 import subprocess
 
 import pytest
+import yaml
 from fixture.fleet import Fleet, Host, repeating, request
 from fixture.gateway import encode
 from fixture.hooks import HookHost
 from fixture.processes import TIMEOUT, run, wait_for
-
-import yaml
 
 KEYS = ["/config/app", "/secrets/app"]
 SOURCE, PASSWORD = "/config/app/app.conf", "/secrets/app/password"

@@ -6,11 +6,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 from fixture.hooks import HookHost
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, wait_for
-
-import yaml
 
 # Expressions with their output in ansible-core 2.19.
 RECORDED = json.loads((Path(__file__).parent.parent / "data/ansible-filters.json").read_text())

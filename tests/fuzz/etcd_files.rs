@@ -1,15 +1,11 @@
 //! The readers of etcd's database and log.
 
-#[path = "../../src/upstream/etcd3/mod.rs"]
-#[allow(dead_code, reason = "the programs read more of its fields")]
-mod etcd3;
-
 use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::sync::LazyLock;
 
-use etcd3::log::{Log, Position, decode_snapshot};
-use etcd3::{Database, Error, Totals};
+use oxetcd_lifecycle::upstream::etcd3::log::{Log, Position, decode_snapshot};
+use oxetcd_lifecycle::upstream::etcd3::{self, Database, Error, Totals};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 const SNAPSHOT: &[u8] = include_bytes!("../data/etcd-snapshots/3.5.snap");

@@ -14,9 +14,6 @@ mod calls;
 mod checks;
 mod etcd_files;
 mod peers;
-#[path = "../simulation/random.rs"]
-#[allow(dead_code, reason = "the simulation uses more of its functions")]
-mod random;
 mod requests;
 mod runtime;
 #[path = "../cloud_config/systemd.rs"]
@@ -25,7 +22,7 @@ mod systemd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use random::Random;
+use oxetcd_testing::random::Random;
 use runtime::runtime;
 
 /// A check with its name.

@@ -9,8 +9,6 @@ mod expect;
 mod limits;
 mod malformed;
 mod pattern;
-#[path = "../daemon/ports.rs"]
-mod ports;
 mod scenario;
 mod server;
 mod socket;

@@ -4,8 +4,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use oxetcd_testing::ports::free_ports;
+
 use crate::exchange::{Exchange, Request};
-use crate::ports::free_ports;
 
 /// Timeout of a start, also on a busy host.
 const START_MAX: Duration = Duration::from_secs(120);

@@ -10,8 +10,9 @@ use oxetcd::store::transaction::{Comparison, Operation as Step, Test};
 use oxetcd::store::{Action, Command, Condition, Content, Event, Path, Transaction};
 use tokio::sync::oneshot;
 
+use oxetcd_testing::random::Random;
+
 use crate::host::members;
-use crate::random::Random;
 use crate::world::{SimEvent, World};
 
 /// Number of keys that the clients write.

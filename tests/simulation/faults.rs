@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use oxetcd_testing::random::Random;
+
 use crate::disk::{self, Operation};
 use crate::host::{CrashPoint, Host, SYNC_MAX};
-use crate::random::Random;
 use crate::world::{SimEvent, World};
 
 /// A fault. Lasting faults are repaired later.

@@ -15,11 +15,12 @@ use oxetcd::wal::{Batch, StorageError, Wal};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use oxetcd_testing::random::Random;
+
 use crate::bootstrap::{self, log_options, read_snapshot, save};
 use crate::disk::{self, Operation, SimDisk};
 use crate::expected_log::ExpectedLog;
 use crate::host_bug::HostBug;
-use crate::random::Random;
 
 /// Maximum duration of a sync on a healthy disk, in microseconds.
 pub const SYNC_MAX: u64 = 400;

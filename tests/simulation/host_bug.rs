@@ -8,7 +8,7 @@ use oxetcd::consensus::core::Recovered;
 use oxetcd::consensus::message::{Body, Message, RaftKind};
 use oxetcd::store::Command;
 
-use crate::random::Random;
+use oxetcd_testing::random::Random;
 
 /// How far a wall clock is set forward at once.
 const CLOCK_JUMP: Duration = Duration::from_secs(2);

@@ -16,7 +16,6 @@ pub(crate) mod host_bug;
 pub(crate) mod membership;
 pub(crate) mod network;
 pub(crate) mod promises;
-pub(crate) mod random;
 pub(crate) mod reference;
 pub(crate) mod requests;
 pub(crate) mod v3;

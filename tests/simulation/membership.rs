@@ -7,9 +7,10 @@ use oxetcd::cluster::{JoinRequest, MemberId, Refusal, Settings};
 use oxetcd::consensus::Change;
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
+use oxetcd_testing::random::Random;
+
 use crate::bootstrap::create_empty_disk;
 use crate::host::{Host, MemberState};
-use crate::random::Random;
 use crate::world::{SimEvent, World};
 
 /// Maximum number of members.

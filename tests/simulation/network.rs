@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::random::Random;
+use oxetcd_testing::random::Random;
 
 /// The state of the links between members, which are numbered from 0.
 #[derive(Default)]

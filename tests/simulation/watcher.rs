@@ -9,10 +9,11 @@ use oxetcd::consensus::{LiveWatch, StartedWatch, WatchRest};
 use oxetcd::store::{Event, Interest, Path};
 use tokio::sync::oneshot;
 
+use oxetcd_testing::random::Random;
+
 use crate::bootstrap::watching_user;
 use crate::host::members;
 use crate::host_bug::HostBug;
-use crate::random::Random;
 use crate::reference::Reference;
 use crate::world::World;
 

@@ -15,6 +15,8 @@ use oxetcd::consensus::Input;
 use oxetcd::consensus::message::{Body, Message, RaftKind};
 use oxetcd::store::{ClusterTime, Command, HistoryLimits};
 
+use oxetcd_testing::random::{Random, Trace};
+
 use crate::bootstrap::{FIRST_INDEX, create_member_disk, initial_store};
 use crate::client::{self, Client, Known, Operation};
 use crate::expiry::Moment;
@@ -24,7 +26,6 @@ use crate::host_bug::HostBug;
 use crate::membership::{MembershipPlan, PendingChange};
 use crate::network::Network;
 use crate::promises::Promises;
-use crate::random::{Random, Trace};
 use crate::reference::Reference;
 use crate::v3;
 use crate::watcher::Watcher;

@@ -1,4 +1,5 @@
-//! The module graph has no circle: neither between rooms (the folders of `src/`) nor inside one.
+//! The module graph has no circle: neither between rooms (the folders of a crate) nor inside one. The compiler refuses
+//! a circle of crates.
 //!
 //! The graph is read from the text: `use` lines, and paths that begin with `crate`, `super`, `self`, an
 //! imported name or that of a child module. A name is followed through re-exports to the file that defines it. A file that
@@ -8,12 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::report;
-use crate::source::{Source, code, is_test, sources};
+use crate::source::{Source, code, is_compat, is_test, members, sources};
 
 /// A path of names, such as `["store", "path", "Path"]`; the first is below the crate's root.
 type Names = Vec<String>;
 
-/// The files of `src/`, each a module, and what they name.
+/// The files of a crate, each a module, and what they name.
 #[derive(Default)]
 struct Modules {
     /// Per module its file.
@@ -27,13 +28,31 @@ struct Modules {
 /// An arrow of the graph, and the name that makes it.
 type Arrows = BTreeMap<String, BTreeMap<String, String>>;
 
+/// The folders whose subfolders are rooms. Elsewhere, only the files must form no circle.
+const PARENTS_OF_ROOMS: &[&str] = &[
+    "src/cli/ctl/",
+    "src/cluster/lifecycle/",
+    "src/cluster/lifecycle/upstream/",
+    "src/cluster/replication/",
+    "src/cluster/server/",
+    "src/common/base/",
+    "src/common/fleet/",
+    "src/common/rollout/",
+    "src/common/system/",
+    "src/hosts/agent/",
+];
+
 #[test]
 fn the_module_graph_has_no_circle() {
-    let modules = Modules::read(&sources("src"));
-    let files = modules.arrows();
-    assert!(files.len() > 100, "the modules were not found");
-    let mut complaints = circles(&rooms(&files, "src/"));
-    for parent in ["src/agent/", "src/ctl/", "src/fleet/", "src/upstream/"] {
+    let mut complaints = Vec::new();
+    let mut files = Arrows::new();
+    for member in members() {
+        let inside = Modules::read(&member, &sources(&member)).arrows();
+        assert!(!inside.is_empty(), "the modules of {member} were not found");
+        files.extend(inside);
+    }
+
+    for parent in PARENTS_OF_ROOMS {
         let inside = rooms(&files, parent);
         assert!(!inside.is_empty(), "{parent} was not found");
         complaints.extend(circles(&inside));
@@ -44,35 +63,38 @@ fn the_module_graph_has_no_circle() {
 
 #[test]
 fn no_module_uses_a_type_that_is_kept_for_compatibility() {
-    let is_compat = |file: &str| file.starts_with("src/compat/");
     let mut complaints = Vec::new();
-    for (from, targets) in Modules::read(&sources("src")).arrows() {
-        let uses = targets
-            .iter()
-            .filter(|(to, _)| is_compat(to) && !is_compat(&from));
-        complaints.extend(uses.map(|(_, name)| format!("{from}: use the successor of {name}")));
+    for member in members() {
+        for (from, targets) in Modules::read(&member, &sources(&member)).arrows() {
+            let uses = targets
+                .iter()
+                .filter(|(to, _)| is_compat(to) && !is_compat(&from));
+            complaints.extend(uses.map(|(_, name)| format!("{from}: use the successor of {name}")));
+        }
     }
     report(&complaints);
 }
 
 impl Modules {
-    fn read(sources: &[Source]) -> Self {
+    /// Reads the crate in `folder`, which ends with a slash.
+    fn read(folder: &str, sources: &[Source]) -> Self {
         let mut modules = Self::default();
-        let of_module = |source: &&Source| !is_test(&source.path) && !is_program(&source.path);
-        let sources: Vec<_> = sources.iter().filter(of_module).collect();
+        let sources: Vec<_> = sources
+            .iter()
+            .filter(|source| !is_test(&source.path))
+            .collect();
         for source in &sources {
-            let module = module_of(&source.path);
+            let module = module_of(folder, &source.path);
             modules.files.insert(module, source.path.clone());
         }
         for source in &sources {
-            modules.read_names(source);
+            modules.read_names(module_of(folder, &source.path), source);
         }
         modules
     }
 
     /// Note what one file imports and names.
-    fn read_names(&mut self, source: &Source) {
-        let module = module_of(&source.path);
+    fn read_names(&mut self, module: Names, source: &Source) {
         let text: Vec<String> = code(&source.text)
             .into_iter()
             .map(|(_, line)| line)
@@ -244,17 +266,14 @@ fn reach<'a>(arrows: &'a Arrows, from: &str) -> BTreeSet<&'a str> {
     reached
 }
 
-/// Whether a file is a program or the crate's root: nothing can import it.
-fn is_program(path: &str) -> bool {
-    path.starts_with("src/bin/") || path == "src/lib.rs"
-}
-
 /// The module that a file is.
-fn module_of(path: &str) -> Names {
-    let below = path.strip_prefix("src/").unwrap_or(path);
+fn module_of(folder: &str, path: &str) -> Names {
+    let below = path.strip_prefix(folder).unwrap_or(path);
     let below = below.strip_suffix(".rs").unwrap_or(below);
     let names = below.split('/').map(str::to_owned);
-    names.filter(|name| name != "mod").collect()
+    names
+        .filter(|name| name != "mod" && name != "lib")
+        .collect()
 }
 
 /// The `use` statements, whether each is a re-export, and the text without them.
@@ -370,7 +389,7 @@ mod can_fail {
             text: String::from(*text),
         };
         let sources: Vec<_> = files.iter().map(source).collect();
-        let files = Modules::read(&sources).arrows();
+        let files = Modules::read("src/", &sources).arrows();
         let mut all = circles(&rooms(&files, "src/"));
         all.extend(circles(&files));
         all

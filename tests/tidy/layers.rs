@@ -33,18 +33,10 @@ const IMPURE_IN_ROLLOUTS: &[&str] = &[
     "HashMap",
 ];
 
-const SERVER: &[&str] = &[
-    "crate::store",
-    "crate::consensus",
-    "crate::wal",
-    "crate::http",
-    "crate::server",
-];
-
-/// (Folder or file, what its code must not name, why.)
+/// (Folder or file, what its code must not name, why.) `crates.rs` has the rules between crates.
 const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     (
-        "src/store",
+        "src/cluster/store",
         &[
             "std::fs",
             "std::net",
@@ -65,95 +57,73 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "the store is pure: the same log gives the same bytes on every member",
     ),
     (
-        "src/agent/announce/claim.rs",
-        IMPURE,
-        "an announcer's decisions are pure",
-    ),
-    (
-        "src/agent/announce/health.rs",
-        IMPURE,
-        "an announcer's decisions are pure",
-    ),
-    (
-        "src/agent/announce/output.rs",
-        IMPURE,
-        "an announcer's decisions are pure",
-    ),
-    (
-        "src/agent/announce/settings.rs",
-        IMPURE,
-        "an announcer's decisions are pure",
-    ),
-    ("src/agent/reboot/window.rs", IMPURE, "the window is pure"),
-    ("src/agent/reboot/plan.rs", IMPURE, "the plan is pure"),
-    (
-        "src/agent/rollout",
-        IMPURE_IN_ROLLOUTS,
-        "the decisions of a rollout are pure",
-    ),
-    ("src/agent", SERVER, "agents know the API, not the server"),
-    (
-        "src/agent",
-        &["crate::ctl", "clap"],
-        "the command line calls the agents",
-    ),
-    (
-        "src/fleet",
-        &[
-            "crate::agent",
-            "crate::ctl",
-            "crate::client",
-            "crate::store",
-        ],
-        "both members and agents use it",
-    ),
-    (
-        "src/store",
-        &["crate::agent", "fleet::report"],
+        "src/cluster/store",
+        &["oxetcd_fleet::report"],
         "the store has only replicated state",
     ),
     (
-        "src/upstream",
-        &["crate::agent", "crate::ctl"],
-        "nothing points back up",
+        "src/hosts/agent/announce/claim.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
     ),
     (
-        "src/review",
-        &["std::fs", "std::env", "std::process", "println!", "stderr"],
-        "the check of a pull request must not touch the host that runs it",
-    ),
-    ("src/site", SERVER, "the client compiles a site"),
-    (
-        "src/site",
-        &["crate::ctl", "crate::client", "clap"],
-        "the command line gives a plan its inputs",
-    ),
-    ("src/template", SERVER, "templates need no server"),
-    ("src/watched", SERVER, "keys are read through the API"),
-    ("src/upstream/data_dir", SERVER, "an export needs no server"),
-    (
-        "src",
-        &["crate::hook"],
-        "use crate::agent::hook, which the check for cycles follows",
+        "src/hosts/agent/announce/health.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
     ),
     (
-        "src/fleet/rollout",
+        "src/hosts/agent/announce/output.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
+    ),
+    (
+        "src/hosts/agent/announce/settings.rs",
+        IMPURE,
+        "an announcer's decisions are pure",
+    ),
+    (
+        "src/hosts/agent/reboot/window.rs",
+        IMPURE,
+        "the window is pure",
+    ),
+    ("src/hosts/agent/reboot/plan.rs", IMPURE, "the plan is pure"),
+    (
+        "src/common/rollout",
         IMPURE_IN_ROLLOUTS,
         "the decisions of a rollout are pure",
     ),
     (
-        "src/fleet/report",
-        &["std::fs", "std::net", "tokio", "hyper", "crate::store"],
+        "src/common/fleet/rollout",
+        IMPURE_IN_ROLLOUTS,
+        "the records of a rollout are plain data",
+    ),
+    (
+        "src/cli/ctl/review",
+        &["std::fs", "std::env", "std::process", "println!", "stderr"],
+        "the check of a pull request must not touch the host that runs it",
+    ),
+    (
+        "src/cluster/lifecycle/upstream/data_dir",
+        &["oxetcd_store", "oxetcd_replication"],
+        "an export needs no server",
+    ),
+    (
+        "src/common/fleet/report",
+        &["std::fs", "std::net", "tokio", "hyper"],
         "reports are soft state, which both the server and its clients know",
     ),
     (
-        "src/fleet/services",
+        "src/common/fleet/services",
         IMPURE_IN_ROLLOUTS,
         "the view of the services is a pure function",
     ),
-    ("src/access", IMPURE, "who may do what is plain data"),
     (
-        "src/cluster",
+        "src/common/base/access",
+        IMPURE,
+        "who may do what is plain data",
+    ),
+    (
+        "src/common/base/cluster",
         &[
             "std::fs",
             "std::net",
@@ -167,186 +137,70 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "who the members are is plain data",
     ),
     (
-        "src/config",
-        &[
-            "std::net::Tcp",
-            "std::thread",
-            "tokio",
-            "hyper",
-            "crate::store",
-            "crate::consensus",
-            "crate::wal",
-            "crate::http",
-            "crate::transport",
-            "crate::server",
-            "crate::client",
-        ],
+        "src/common/system/config",
+        &["std::net::Tcp", "std::thread", "tokio", "hyper"],
         "the configuration is plain data",
     ),
     (
-        "src/store",
-        &[
-            "crate::wal",
-            "crate::consensus",
-            "crate::transport",
-            "crate::http",
-            "crate::config",
-            "crate::server",
-            "crate::bootstrap",
-            "crate::client",
-        ],
-        "nothing points back up",
+        "src/cluster/replication/wal",
+        &["oxetcd_system::config", "tokio", "hyper"],
+        "the log knows no configuration, and blocks its own thread only",
     ),
     (
-        "src/wal",
-        &[
-            "crate::consensus",
-            "crate::transport",
-            "crate::http",
-            "crate::config",
-            "crate::server",
-            "crate::bootstrap",
-            "crate::client",
-            "tokio",
-            "hyper",
-        ],
-        "nothing points back up, and the log blocks its own thread only",
+        "src/cluster/replication/consensus",
+        &["hyper"],
+        "the driver answers by channels",
     ),
     (
-        "src/consensus",
-        &[
-            "crate::transport",
-            "crate::http",
-            "crate::server",
-            "crate::bootstrap",
-            "crate::client",
-            "hyper",
-        ],
-        "the driver answers by channels, never by a call upward",
-    ),
-    (
-        "src/transport",
-        &[
-            "crate::http",
-            "crate::server",
-            "crate::ctl",
-            "crate::client",
-        ],
-        "nothing points back up",
-    ),
-    (
-        "src/service",
+        "src/cluster/server/service",
         &[
             "hyper",
             "http::",
             "serde_json",
             "tonic",
             "prost",
-            "crate::proto",
-            "crate::grpc",
-            "crate::http",
-            "crate::server",
-            "crate::transport",
-            "crate::wal",
-            "crate::client",
+            "oxetcd_base::proto",
+            "oxetcd_replication::transport",
+            "oxetcd_replication::wal",
+            "oxetcd_client",
         ],
         "client operations know no protocol",
     ),
     (
-        "src/upstream/etcd3",
-        &["crate::", "std::fs"],
-        "etcd's files are only read, by code that tests/fuzz includes",
+        "src/cluster/lifecycle/upstream/etcd3",
+        &["std::fs"],
+        "etcd's files are only read, from any reader",
     ),
-    ("src/proto", IMPURE, "messages are plain data"),
+    ("src/common/base/proto", IMPURE, "messages are plain data"),
     (
-        "src/proto",
+        "src/common/base/proto",
         &["crate::"],
         "messages are upstream's, and know nothing of this program",
     ),
     (
-        "src/grpc",
-        &[
-            "hyper",
-            "crate::http",
-            "crate::server",
-            "crate::transport",
-            "crate::client",
-            "crate::ctl",
-        ],
+        "src/cluster/server/grpc",
+        &["hyper", "oxetcd_replication::transport", "oxetcd_client"],
         "a call knows no transport",
     ),
     (
-        "src/http",
-        &[
-            "crate::server",
-            "crate::discovery",
-            "crate::ctl",
-            "crate::client",
-            "crate::wal",
-        ],
-        "nothing points back up",
+        "src/cluster/server/http",
+        &["oxetcd_client", "oxetcd_replication::wal"],
+        "handlers reach the data through the service",
     ),
     (
-        "src/client",
+        "src/cluster/server/discovery",
         &[
-            "crate::store",
-            "crate::consensus",
-            "crate::wal",
-            "crate::http",
-            "crate::server",
-            "crate::transport",
-            "crate::ctl",
-        ],
-        "the client knows the API, not the server",
-    ),
-    (
-        "src/host",
-        &[
-            "crate::wal",
-            "crate::store",
-            "crate::transport",
-            "crate::server",
-        ],
-        "every program uses the host, so it knows nothing of the server",
-    ),
-    ("src/ctl", SERVER, "etcdctl knows the API, not the server"),
-    (
-        "src/bootstrap",
-        &[
-            "crate::server",
-            "crate::http",
-            "crate::discovery",
-            "crate::ctl",
-        ],
-        "nothing points back up",
-    ),
-    (
-        "src/discovery",
-        &[
-            "crate::ctl",
-            "crate::bootstrap",
-            "crate::transport",
+            "oxetcd_lifecycle::bootstrap",
+            "oxetcd_replication::transport",
             "std::fs",
             "TcpListener",
         ],
         "the service stands on a member or on a cluster's API, and keeps nothing itself",
     ),
+    ("src/cli/cloudinit/plan", IMPURE, "the plan is pure"),
+    ("src/cli/cloudinit/check", IMPURE, "checking is pure"),
     (
-        "src/cloud_config",
-        &[
-            "crate::store",
-            "crate::consensus",
-            "crate::wal",
-            "crate::http",
-            "crate::server",
-            "crate::transport",
-        ],
-        "etcd-cloudinit sets a machine up; it does not serve",
-    ),
-    ("src/cloud_config/plan", IMPURE, "the plan is pure"),
-    ("src/cloud_config/check", IMPURE, "checking is pure"),
-    (
-        "src/cloud_config/document",
+        "src/cli/cloudinit/document",
         IMPURE,
         "reading a document is pure",
     ),
@@ -359,36 +213,37 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
 
 /// Where serde may derive: the edges, never the domain.
 const SERDE_EDGES: &[&str] = &[
-    "src/api.rs",
-    "src/bootstrap/joint_restore/ballot.rs",
-    "src/bootstrap/takeover/",
-    "src/upstream/etcd3/log.rs",
-    "src/upstream/etcd_data/",
-    "src/http",
-    "src/proto",
-    "src/grpc/codec.rs",
-    "src/membership",
-    "src/fleet/report",
-    "src/client",
-    "src/agent/announce/withhold.rs",
-    "src/agent/backups.rs",
-    "src/agent/hook",
-    "src/agent/reboot/pending.rs",
-    "src/agent/rollout/",
-    "src/agent/services.rs",
-    "src/upstream/data_dir/",
-    "src/fleet/rollout/",
-    "src/fleet/history.rs",
-    "src/fleet/renewal.rs",
-    "src/fleet/hook_keys.rs",
-    "src/fleet/hook_source.rs",
-    "src/fleet/services/view.rs",
-    "src/fleet/site.rs",
-    "src/template/",
-    "src/watched/tree/pages.rs",
-    "src/yaml/read.rs",
-    "src/ctl",
-    "src/config",
+    "src/common/base/api.rs",
+    "src/cluster/lifecycle/bootstrap/joint_restore/ballot.rs",
+    "src/cluster/lifecycle/bootstrap/takeover/",
+    "src/cluster/lifecycle/upstream/etcd3/log.rs",
+    "src/cluster/lifecycle/upstream/etcd_data/",
+    "src/cluster/server/http",
+    "src/common/base/proto",
+    "src/cluster/server/grpc/codec.rs",
+    "src/cluster/lifecycle/membership",
+    "src/common/fleet/report",
+    "src/common/client",
+    "src/hosts/agent/announce/withhold.rs",
+    "src/hosts/agent/backups.rs",
+    "src/hosts/agent/hook",
+    "src/hosts/agent/reboot/pending.rs",
+    "src/common/rollout/host/",
+    "src/hosts/agent/services.rs",
+    "src/cluster/lifecycle/upstream/data_dir/",
+    "src/common/fleet/rollout/",
+    "src/common/rollout/coordinator/",
+    "src/hosts/hookfile/",
+    "src/common/fleet/history.rs",
+    "src/common/fleet/renewal.rs",
+    "src/common/fleet/hook_keys.rs",
+    "src/common/fleet/hook_source.rs",
+    "src/common/fleet/services/view.rs",
+    "src/common/fleet/site.rs",
+    "src/hosts/template/",
+    "src/common/base/yaml/read.rs",
+    "src/cli/ctl",
+    "src/common/system/config",
 ];
 
 /// What in `source` goes against a rule of what code may not name.
@@ -419,9 +274,14 @@ fn each_layer_names_only_what_it_may() {
 #[test]
 fn a_site_is_pure_once_it_is_loaded() {
     let words = [IMPURE, ["HashMap", "HashSet"].as_slice()].concat();
-    let complaints: Vec<String> = sources("src/site")
+    let readers = [
+        "src/hosts/site/load.rs",
+        "src/hosts/site/git/",
+        "src/hosts/site/keys_file/",
+    ];
+    let complaints: Vec<String> = sources("src/hosts/site")
         .into_iter()
-        .filter(|source| source.path != "src/site/load.rs")
+        .filter(|source| !readers.iter().any(|reader| source.path.starts_with(reader)))
         .flat_map(|source| misnamed(&source, &words, "equal sources give equal keys"))
         .collect();
     report(&complaints);
@@ -432,14 +292,14 @@ fn only_consensus_names_the_raft_crate() {
     let words = ["raft::", "raft_proto", "eraftpb", "protobuf"];
     let outside = sources("src")
         .into_iter()
-        .filter(|source| !source.path.starts_with("src/consensus"));
+        .filter(|source| !source.path.starts_with("src/cluster/replication/consensus"));
     let complaints: Vec<String> = outside
         .flat_map(|source| misnamed(&source, &words, "Raft is fenced behind consensus"))
         .collect();
     report(&complaints);
 }
 
-/// Files of `src/http` that report the member's state, or set up its threads. They serve no keys.
+/// Files of `http` that report the member's state, or set up its threads. They serve no keys.
 const STATUS_FILES: &[&str] = &[
     "mod.rs",
     "endpoint.rs",
@@ -455,8 +315,8 @@ const STATUS_FILES: &[&str] = &[
 #[test]
 fn handlers_reach_consensus_only_through_the_service() {
     let mut complaints = Vec::new();
-    for source in sources("src/http") {
-        let file = source.path.trim_start_matches("src/http/");
+    for source in sources("src/cluster/server/http") {
+        let file = source.path.trim_start_matches("src/cluster/server/http/");
         // The handle is passed through `mod.rs` to the service. Connections use tokio's `Handle`.
         let mut words = vec!["consensus::handle", "consensus::input"];
         if file != "mod.rs" && !file.starts_with("conn/") && file != "http1/socket.rs" {
@@ -505,7 +365,8 @@ mod can_fail {
     #[test]
     fn what_code_names_is_seen_and_what_it_says_is_not() {
         let words = ["std::fs", "Instant"];
-        let found = |text: &str| misnamed(&source("src/store/x.rs", text), &words, "").len();
+        let found =
+            |text: &str| misnamed(&source("src/cluster/store/x.rs", text), &words, "").len();
         assert_eq!(found("use std::fs;\nlet x = Instant::now();"), 2);
         assert_eq!(
             found("// std::fs\n/// Instant\nlet x = \"std::fs \\\" Instant\"; // Instant"),
@@ -518,7 +379,12 @@ mod can_fail {
         );
         assert_eq!(found("#[cfg(test)]\nmod tests;\nuse std::fs;"), 1);
         assert_eq!(
-            misnamed(&source("src/store/tests.rs", "use std::fs;"), &words, "").len(),
+            misnamed(
+                &source("src/cluster/store/tests.rs", "use std::fs;"),
+                &words,
+                ""
+            )
+            .len(),
             0
         );
     }

@@ -5,19 +5,19 @@ use crate::source::{code, is_test, names, sources};
 
 /// Where status numbers are named: the responses of both ports, those of the v3 gateway, and the discovery service.
 const STATUS_FILES: &[&str] = &[
-    "src/http/reply/",
-    "src/http/v3/statuses.rs",
-    "src/discovery/reply.rs",
+    "src/cluster/server/http/reply/",
+    "src/cluster/server/http/v3/statuses.rs",
+    "src/cluster/server/discovery/reply.rs",
 ];
 
 /// The one file that matches paths of the peer port.
-const PEER_PATHS: &str = "src/membership/api.rs";
+const PEER_PATHS: &str = "src/cluster/lifecycle/membership/api.rs";
 
 /// Clients of the API, which know it from outside and share no code with the server.
-const CLIENTS: &[&str] = &["src/client/", "src/ctl/"];
+const CLIENTS: &[&str] = &["src/common/client/", "src/cli/ctl/"];
 
 /// The rooms in which rules about members live.
-const MEMBER_RULES: &str = "src/cluster/";
+const MEMBER_RULES: &str = "src/common/base/cluster/";
 
 #[test]
 fn status_numbers_are_named_in_one_module_per_server() {
@@ -119,11 +119,11 @@ fn result_of_string_stays_at_the_edge() {
     // What a program prints as it ends may be a sentence; below, an error has a type.
     const EDGE: &[&str] = &[
         "src/bin/",
-        "src/ctl/",
-        "src/agent/drain.rs",
-        "src/agent/announce/announcer.rs",
-        "src/upstream/data_dir/",
-        "src/cloud_config/command.rs",
+        "src/cli/ctl/",
+        "src/hosts/agent/drain.rs",
+        "src/hosts/agent/announce/announcer.rs",
+        "src/cluster/lifecycle/upstream/data_dir/",
+        "src/cli/cloudinit/command.rs",
     ];
     let mut complaints = Vec::new();
     for source in sources("src") {

@@ -34,6 +34,14 @@ pub(crate) fn sources(folder: &str) -> Vec<Source> {
     found
 }
 
+/// The folders of the workspace's crates other than the root, each with a trailing slash.
+pub(crate) fn members() -> Vec<String> {
+    let files = sources("src").into_iter();
+    let folders =
+        files.filter_map(|source| Some(format!("{}/", source.path.strip_suffix("/lib.rs")?)));
+    folders.filter(|folder| folder != "src/").collect()
+}
+
 pub(crate) fn relative(path: &Path) -> String {
     let relative = path.strip_prefix(root()).expect("below the root");
     relative.to_string_lossy().into_owned()
@@ -42,6 +50,11 @@ pub(crate) fn relative(path: &Path) -> String {
 /// Whether a file holds unit tests only.
 pub(crate) fn is_test(path: &str) -> bool {
     path.ends_with("/tests.rs") || path.contains("/tests/") || path.ends_with("_tests.rs")
+}
+
+/// Whether a file holds released items that the programs have outgrown.
+pub(crate) fn is_compat(path: &str) -> bool {
+    path.contains("/compat/") || path.ends_with("/compat.rs")
 }
 
 /// The lines that do something: without comments, quoted texts, and what is behind `#[cfg(test)]`.

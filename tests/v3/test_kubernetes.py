@@ -8,12 +8,11 @@ from http import HTTPStatus
 from urllib.request import urlopen
 
 import pytest
+import yaml
 from fixture.kube_apiserver import KubeApiServer, KubeClient, KubeRefusal, get_version, to_config_map, to_path
 from fixture.manual import Failure, guide_block
 from fixture.namespaces import NamespaceHost, enter_private_network
 from fixture.processes import TIMEOUT, kill_tree, wait_for
-
-import yaml
 
 SERVICE = "set -a; . /etc/default/etcd; exec setpriv --reuid etcd --regid etcd --clear-groups --pdeathsig KILL etcd"
 # Lists and watches of the first are served from the API server's cache, those of the second by the members.

@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use oxetcd_testing::authority::Authority;
+
 use super::Watcher;
 use super::site::Site;
-use crate::authority::Authority;
 use crate::cluster::Cluster;
 use crate::etcdctl::lock_down;
 

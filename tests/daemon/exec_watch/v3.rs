@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
+use oxetcd_testing::authority::Authority;
+
 use super::proxy::Proxy;
 use super::site::Site;
 use super::{Watcher, wait, wait_for_lines};
-use crate::authority::Authority;
 use crate::cluster::Cluster;
 use crate::etcdctl::{at, lock_down};
 use crate::founding::wipe;

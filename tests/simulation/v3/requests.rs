@@ -5,8 +5,9 @@ use oxetcd::store::mvcc::{
     Compare, Delete, KeyRange, LeaseId, Op, Operand, Operation, Put, Range, Relation, Txn,
 };
 
+use oxetcd_testing::random::Random;
+
 use super::model::{Model, Seen};
-use crate::random::Random;
 
 /// The TTL of all leases, in seconds: the shortest one.
 pub const TTL: i64 = 2;

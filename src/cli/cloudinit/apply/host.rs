@@ -1,0 +1,318 @@
+//! Reads the current state of a host, and carries out a cloud-config plan on that host.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use oxetcd_system::host::stderr;
+
+use super::error::Error;
+use super::{disk, lock, root, run, systemd};
+use crate::accounts::Accounts;
+use crate::hook_record::{self, HostHooks};
+use crate::merge::HostState;
+use crate::paths;
+use crate::plan::{Changes, Command, Plan, Step, remaining_commands};
+
+/// Whether changes are applied or only printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Files are written and commands are run on the running host.
+    Host,
+    /// Files are written below the `--root` directory. Commands are printed instead of run.
+    Root,
+    /// Nothing is changed; files and commands are printed.
+    Dry,
+}
+
+/// The target to which a plan is applied: this host, or a directory that stands in for its root
+/// file system.
+pub struct Host<'o> {
+    pub(super) root: PathBuf,
+    pub(super) mode: Mode,
+    /// Whether `root` is `/`, so that the running systemd can be queried about units.
+    is_running: bool,
+    out: &'o mut dyn Write,
+    /// The non-fatal errors so far. They are returned together as `Error::Incomplete` at the end of
+    /// the run.
+    pub(super) errors: Vec<Error>,
+    pub(super) has_changed: bool,
+    /// The lock that prevents concurrent runs of `etcd-cloudinit`. It is held until the `Host` is
+    /// dropped.
+    lock: Option<lock::RunLock>,
+}
+
+/// The maximum number of bytes to read from a system file, such as `/etc/hostname`.
+const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
+
+impl<'o> Host<'o> {
+    /// Creates a handle for changing the host whose file system is at `root`. Messages are printed
+    /// to `out`.
+    pub fn new(root: &Path, dry_run: bool, out: &'o mut dyn Write) -> Self {
+        let is_running = root == Path::new("/");
+        let mode = match (dry_run, is_running) {
+            (true, _) => Mode::Dry,
+            (false, true) => Mode::Host,
+            (false, false) => Mode::Root,
+        };
+
+        Self {
+            root: root.to_path_buf(),
+            mode,
+            is_running,
+            out,
+            errors: Vec::new(),
+            has_changed: false,
+            lock: None,
+        }
+    }
+
+    /// Waits for the lock that excludes other runs of `etcd-cloudinit`, and holds it until `self`
+    /// is dropped. A dry run takes no lock.
+    ///
+    /// Call this before reading the host's state.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Lock`]: the lock cannot be created or taken, for example without root privileges.
+    pub fn lock(&mut self) -> Result<(), Error> {
+        let is_host = match self.mode {
+            Mode::Dry => return Ok(()),
+            Mode::Host => true,
+            Mode::Root => false,
+        };
+        self.lock = Some(lock::take(&self.root, is_host).map_err(Error::Lock)?);
+        Ok(())
+    }
+
+    /// Reads the machine ID, host name, accounts and hooks of the host.
+    pub fn state(&self) -> HostState {
+        let line = |path: &str| {
+            let text = self.text(path)?;
+            // Skip comments and blank lines, which hostname(5) allows.
+            let line = text
+                .lines()
+                .map(str::trim)
+                .find(|line| !line.is_empty() && !line.starts_with('#'))?;
+            (line != "uninitialized").then(|| String::from(line))
+        };
+        let kernel = || {
+            if self.is_running {
+                line("/proc/sys/kernel/hostname")
+            } else {
+                None
+            }
+        };
+
+        HostState {
+            machine_id: line("/etc/machine-id"),
+            hostname: line("/etc/hostname").or_else(kernel),
+            accounts: self.accounts(),
+            hooks: self.hooks(),
+        }
+    }
+
+    /// Reads the hook files, and the record of the hooks that earlier runs wrote.
+    fn hooks(&self) -> HostHooks {
+        let record = self.text(paths::HOOK_RECORD).unwrap_or_default();
+        // Build a path from a dummy hook name. Only the path's directory is used.
+        let target = root::resolve_parent(&self.root, &paths::hook("any"));
+        let files = target.and_then(|target| disk::read_siblings(&target, paths::HOOK_EXTENSION));
+        HostHooks {
+            recorded: hook_record::parse(&record),
+            // Treat a missing or unreadable directory as empty. No hook file is then removed, which
+            // is the safe choice when the files cannot be checked for local edits.
+            files: files.unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn accounts(&self) -> Accounts {
+        let text = |path: &str| self.text(path).unwrap_or_default();
+        Accounts::parse(
+            &text("/etc/passwd"),
+            &text("/etc/group"),
+            &text("/etc/shadow"),
+        )
+    }
+
+    /// Reads the text file at `path`, treating `self.root` as `/`. Returns `None` if the file
+    /// cannot be read.
+    pub fn text(&self, path: &str) -> Option<String> {
+        // Follow a symbolic link in the last path component too, because files such as
+        // `/etc/hostname` are often links.
+        let target = root::resolve(&self.root, path).ok()?;
+        let text = disk::read(&target, SYSTEM_FILE_BYTES_MAX).ok()?;
+        Some(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Changes a text file of the host and keeps its mode. A missing file counts as empty.
+    pub(crate) fn edit(
+        &mut self,
+        path: &str,
+        change: impl FnOnce(&str) -> String,
+    ) -> io::Result<()> {
+        let target = root::resolve(&self.root, path)?;
+        let old = match disk::read(&target, SYSTEM_FILE_BYTES_MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            bytes => String::from_utf8(bytes?).map_err(io::Error::other)?,
+        };
+
+        let new = change(&old);
+        if new == old {
+            return Ok(());
+        }
+        if self.mode == Mode::Dry {
+            return writeln!(self.out, "write {path}");
+        }
+
+        let mode = fs::metadata(&target).map_or(0o644, |file| file.mode() & 0o777);
+        disk::FileSpec {
+            content: new.as_bytes(),
+            mode,
+            owner: None,
+        }
+        .write(&target)
+        .map(drop)
+    }
+
+    /// Writes the files and runs the commands that `plan` lists.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Path`]: a path cannot be resolved, or no file can be written there. This is
+    ///   normally detected before anything is changed, but can also stop the run partway through.
+    /// - [`Error::Incomplete`]: some SSH keys, file owners or unit commands failed. The rest of the
+    ///   plan was applied.
+    /// - Any other [`Error`]: a step failed, and the following steps were skipped.
+    pub fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
+        for step in &plan.steps {
+            self.check_step(step)?;
+        }
+
+        let mut changes = Changes::default();
+        if self.text(paths::INCOMPLETE).is_some() {
+            // Treat every file as changed, because an earlier run was interrupted. That run may
+            // have written files without restarting their units.
+            plan.steps
+                .iter()
+                .filter_map(Step::notify)
+                .for_each(|notify| changes.record(&notify));
+        }
+
+        for step in &plan.steps {
+            self.apply_step(step, &mut changes)?;
+        }
+
+        self.query_units(plan, &mut changes);
+        let remaining = remaining_commands(plan, &changes);
+        let mut failed = BTreeSet::new();
+        let mut missing = BTreeSet::new();
+        for (index, command) in remaining.commands.iter().enumerate() {
+            // Skip a missing unit and continue, so that the other units still start.
+            if let Some(unit) = command.unit().filter(|unit| self.is_missing(unit)) {
+                if missing.insert(unit) {
+                    let error = Error::NoUnit(String::from(unit));
+                    stderr::line(format_args!(
+                        "etcd-cloudinit: warning: {error}; commands for this unit are skipped"
+                    ));
+                    self.errors.push(error);
+                }
+                failed.insert(index);
+            } else if let Err(error) = self.run(command) {
+                self.errors.push(error);
+                failed.insert(index);
+            }
+        }
+
+        if self.mode == Mode::Host {
+            systemd::save_queued(&self.root, &remaining.queued_except(&failed))
+                .map_err(Error::SaveQueued)?;
+        }
+        self.remove_mark()?;
+
+        if self.errors.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Incomplete(std::mem::take(&mut self.errors)))
+        }
+    }
+
+    /// Asks systemd to start `unit` if it is not running, even if an earlier run of
+    /// `etcd-cloudinit` has already started it. Does not wait for the start.
+    pub(crate) fn ensure_started(&mut self, unit: &str) -> Result<(), Error> {
+        if self.is_running && systemd::is_active(unit) {
+            return Ok(());
+        }
+        self.run(&Command::new(["systemctl", "start", "--no-block", unit]))
+    }
+
+    /// Returns whether systemd reports `unit` as not found. Always false in a dry run or with
+    /// `--root`.
+    fn is_missing(&self, unit: &str) -> bool {
+        self.mode == Mode::Host && systemd::is_missing(unit)
+    }
+
+    /// Finds out which units are active or enabled, and which systemctl commands earlier runs have
+    /// queued.
+    ///
+    /// Call this after writing the files, to catch a unit that started during the writes. Such a
+    /// unit may have read the old files, and needs a restart.
+    fn query_units(&self, plan: &Plan, changes: &mut Changes) {
+        if !self.is_running {
+            return;
+        }
+
+        changes.queued = systemd::load_queued(&self.root);
+        for service in &plan.services {
+            if systemd::is_active(&service.unit) {
+                changes.active.insert(service.unit.clone());
+            }
+        }
+        for enable in &plan.enables {
+            if systemd::is_enabled(&enable.unit) {
+                changes.enabled.insert(enable.unit.clone());
+            }
+        }
+    }
+
+    /// Runs a command on the host. In a dry run or with `--root`, prints the command instead.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Start`], [`Error::Command`]: the command cannot be run, or failed.
+    /// - [`Error::Print`]: the output cannot be printed.
+    pub(super) fn run(&mut self, command: &Command) -> Result<(), Error> {
+        let line = serde_json::Value::from(command.words.clone()).to_string();
+        match self.mode {
+            Mode::Host => run::run(command),
+            Mode::Root => writeln!(self.out, "{line}").map_err(Error::Print),
+            Mode::Dry => writeln!(self.out, "run {line}").map_err(Error::Print),
+        }
+    }
+
+    /// Prints a change that is about to be made, except in [`Mode::Root`].
+    ///
+    /// Before the first change to the running host, writes a marker file so that the next run can detect an interruption.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Print`]: the output cannot be printed.
+    /// - [`Error::Write`]: the marker file cannot be written.
+    pub(super) fn announce(&mut self, change: &str) -> Result<(), Error> {
+        if self.mode == Mode::Host && !self.has_changed {
+            self.has_changed = true;
+            self.write_mark()?;
+        }
+
+        match self.mode {
+            Mode::Dry => writeln!(self.out, "{change}").map_err(Error::Print),
+            Mode::Host => {
+                stderr::line(format_args!("etcd-cloudinit: {change}"));
+                Ok(())
+            }
+            Mode::Root => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Verifies that everything in a document can be applied, before anything is changed.
+//!
+//! A setting that cannot be applied is an error, and no [`Checked`] is produced. A setting that coreos-cloudinit accepted,
+//! but that probably does not have the intended effect, is a warning.
+
+mod announce;
+mod checked;
+mod conflicts;
+mod files;
+mod hooks;
+mod host;
+mod text;
+mod units;
+mod users;
+mod variables;
+
+pub(super) use announce::{Announcement, announcements, is_service_name};
+pub use checked::Checked;
+pub(super) use files::content as decode_file;
+pub use files::{File, MODE};
+pub use hooks::HookChanges;
+pub use units::{DropIn, Unit, Verb};
+pub use users::{KeyHolder, User};
+
+use oxetcd_base::yaml::report::Report;
+
+use super::merge::{HostState, Merged};
+
+/// Validates a cloud-config, and adds its problems to `report`. Returns `None` if `report` contains
+/// any error, including an earlier one.
+///
+/// `ssh_user` is the user who gets the document's top-level SSH keys.
+pub fn check(
+    merged: &Merged,
+    host: &HostState,
+    ssh_user: &str,
+    report: &mut Report,
+) -> Option<Checked> {
+    let document = &merged.document;
+    let accounts = &host.accounts;
+    let checked = Checked {
+        hostname: document
+            .hostname
+            .as_ref()
+            .and_then(|name| host::hostname(name, report)),
+        hosts: host::hosts(merged, report),
+        users: users::check(&document.users, accounts, report),
+        key_holders: users::key_holders(document, accounts, ssh_user, report),
+        files: files::check(document, accounts, report),
+        environments: variables::environments(document, report),
+        flannel: variables::checked(&document.flannel, "coreos.flannel", report),
+        units: units::check(&document.units, report),
+        hooks: hooks::check(document, &host.hooks, report),
+    };
+
+    announce::warn_of_comments(document, &checked, report);
+    conflicts::check(document, &checked, report);
+    (!report.has_errors()).then_some(checked)
+}

@@ -1,0 +1,477 @@
+//! Parses the command line of `etcd-cloudinit`, then loads, validates and applies the cloud-config.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
+
+use oxetcd_base::yaml::report::Report;
+use oxetcd_system::config::{API_VERSION, argv, help};
+use oxetcd_system::host::stderr;
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
+
+use super::addresses::{Addresses, Kind};
+use super::apply::{Error, Host};
+use super::document::Sections;
+use super::embedded;
+use super::host_addresses;
+use super::join;
+use super::merge::HostState;
+use super::paths::ENVIRONMENT;
+use super::prepare::{Context, Outcome, Prepared, prepare_with};
+use super::sources::{Loaded, Source};
+use super::specifiers::EXAMPLE;
+
+/// The exit status if the document was rejected, or if applying it failed before etcd's options
+/// were written.
+const REJECTED: u8 = 1;
+
+/// The exit status if the document was only partly applied. This status does not prevent etcd from starting.
+const INCOMPLETE: u8 = 3;
+
+const USAGE: u8 = 2;
+
+const EXAMPLES: &str = "\
+Examples:
+  ssh app1 sudo etcd-cloudinit --join - <worker.yaml
+      Bring a running server into a fleet: check the document, keep it for later boots, and apply it.
+  etcd-cloudinit --validate --from-file user-data.yaml
+      Check a document. Each finding is printed as FILE:LINE: error|warning|note: MESSAGE.
+  etcd-cloudinit --from-file user-data.yaml --dry-run
+      Print the changes that would be made to this host.
+  etcd-cloudinit --from-cloud-init --sections coreos
+      Apply the coreos section and leave the rest to cloud-init, as etcd-cloudinit.service does.
+  etcd-cloudinit --from-url http://10.0.0.1/user-data --detect-addresses
+      Fetch the document, and set $private_ipv4 and $public_ipv4 from the network interfaces.
+  etcd-cloudinit --from-file user-data.yaml --root /mnt/image
+      Write the files below /mnt/image. Commands are not run but printed, each as a JSON array on one line.
+
+Exit status:
+  0  The document was applied; with --validate, there are no errors and no warnings.
+  1  The document was rejected and nothing was changed, or a step failed; with --validate, there are errors or warnings.
+  2  The command line is invalid.
+  3  The document was applied in part; stderr names what was skipped, such as a unit that this host does not have.";
+
+/// Runs `etcd-cloudinit`. The first item of `arguments` is the program's name.
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let mut command = command();
+    command.build();
+    let arguments = match argv::normalize(&command, arguments) {
+        Ok(arguments) => arguments,
+        Err(error) => return fail(&error.to_string(), USAGE),
+    };
+
+    match command.try_get_matches_from(arguments) {
+        Ok(matches) => match Options::new(&matches) {
+            Ok(options) => options.run(),
+            Err(message) => fail(&message, USAGE),
+        },
+        Err(error) => {
+            let is_help = matches!(
+                error.kind(),
+                ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
+            );
+            // Ignore print errors, because the reader may have closed the pipe.
+            let _ = error.print();
+            if is_help {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::from(USAGE)
+            }
+        }
+    }
+}
+
+fn fail(message: &str, status: u8) -> ExitCode {
+    stderr::line(format_args!("etcd-cloudinit: {message}"));
+    ExitCode::from(status)
+}
+
+/// Builds the argument parser of `etcd-cloudinit`, from which its man page is also generated.
+pub fn command() -> Command {
+    let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    Command::new("etcd-cloudinit")
+        .about("Apply a cloud-config to this host. It configures etcd, the replicated key-value store that is part of the OS, \
+             and its hooks, and sets up units, files and users.")
+        .version(format!("version {API_VERSION}"))
+        .before_help(help::heading("etcd-cloudinit"))
+        .after_help(EXAMPLES)
+        .args(source_arguments())
+        .group(
+            ArgGroup::new("source")
+                .args([
+                    "join",
+                    "from-file",
+                    "from-url",
+                    "from-cloud-init",
+                    "from-systemd-credentials",
+                    "from-configdrive",
+                    "from-proc-cmdline",
+                ])
+                .required(true),
+        )
+        .args([
+            flag("validate").help("Check the document and change nothing"),
+            flag("dry-run")
+                .help("Print the changes that would be made and change nothing")
+                .conflicts_with("validate"),
+            flag("change-site")
+                .help("Let --join take this host out of a site whose services it still runs")
+                .requires("join"),
+            Arg::new("root")
+                .long("root")
+                .value_name("DIR")
+                .value_parser(clap::value_parser!(PathBuf))
+                .help("Use DIR as the root directory, and print commands instead of running them"),
+            Arg::new("sections")
+                .long("sections")
+                .value_name("NAME,...")
+                .value_delimiter(',')
+                .help("Apply only these sections, such as coreos, write_files or coreos.units"),
+            flag("detect-addresses")
+                .help("Take $private_ipv4 and the other addresses from the network interfaces if no other source has them"),
+            flag("write-environment").help("Write the addresses of the host to /etc/environment"),
+            flag("export-addresses")
+                .help("Write the addresses to /etc/environment for other programs; later runs update them instead of reading them")
+                .conflicts_with("write-environment"),
+            Arg::new("ssh-user")
+                .long("ssh-user")
+                .value_name("USER")
+                .default_value("core")
+                .help("User whose authorized_keys get the document's top-level ssh_authorized_keys"),
+            Arg::new("output")
+                .short('o')
+                .long("output")
+                .value_name("FORMAT")
+                .value_parser(["text", "json"])
+                .default_value("text")
+                .help("Output format of --validate"),
+        ])
+}
+
+/// Returns the arguments that select the source of the document. The user must give exactly one of
+/// them.
+fn source_arguments() -> [Arg; 7] {
+    let source = |name: &'static str| {
+        Arg::new(name)
+            .long(name)
+            .help_heading("Source of the document")
+    };
+    [
+        source("join")
+            .value_name("FILE")
+            .conflicts_with("validate")
+            .help("Join a fleet: apply FILE (- for standard input), and keep it for later boots. Refuses a host whose own keys would be lost"),
+        source("from-file")
+            .value_name("FILE")
+            .help("Read the document from a file, or from standard input if FILE is -"),
+        source("from-url")
+            .value_name("URL")
+            .help("Fetch the document from a URL, with retries for about a minute"),
+        source("from-cloud-init")
+            .action(ArgAction::SetTrue)
+            .help("Use the user-data that cloud-init was given for this boot"),
+        source("from-systemd-credentials")
+            .action(ArgAction::SetTrue)
+            .help("Use the systemd credential etcd.cloud-config, or cloud-init's user-data if it is missing"),
+        source("from-configdrive")
+            .value_name("DIR")
+            .help("Read the document and metadata from the config drive mounted at DIR"),
+        source("from-proc-cmdline").action(ArgAction::SetTrue).help(
+            "Fetch the document from the URL given by cloud-config-url= on the kernel command line",
+        ),
+    ]
+}
+
+struct Options {
+    source: Source,
+    is_join: bool,
+    may_change_site: bool,
+    validate: bool,
+    dry_run: bool,
+    root: PathBuf,
+    sections: Sections,
+    detect_addresses: bool,
+    write_environment: bool,
+    export_addresses: bool,
+    ssh_user: String,
+    json: bool,
+}
+
+impl Options {
+    fn new(matches: &ArgMatches) -> Result<Self, String> {
+        let text = |name: &str| matches.get_one::<String>(name).cloned();
+        let source = if let Some(file) = text("from-file").or(text("join")) {
+            Source::File(file)
+        } else if let Some(url) = text("from-url") {
+            Source::Url(url)
+        } else if let Some(directory) = text("from-configdrive") {
+            Source::ConfigDrive(directory)
+        } else if matches.get_flag("from-cloud-init") {
+            Source::CloudInit
+        } else if matches.get_flag("from-systemd-credentials") {
+            Source::Credentials
+        } else {
+            Source::ProcCmdline
+        };
+
+        let sections = match matches.get_many::<String>("sections") {
+            Some(names) => Sections::from_names(names.map(String::as_str))
+                .map_err(|error| format!("--sections: {error}"))?,
+            None => Sections::default(),
+        };
+
+        let root = match matches.get_one::<PathBuf>("root") {
+            Some(root) if !root.is_dir() => {
+                return Err(format!("--root: {} is not a directory", root.display()));
+            }
+            Some(root) => std::path::absolute(root).map_err(|error| format!("--root: {error}"))?,
+            None => PathBuf::from("/"),
+        };
+
+        // With `--join`, save any host addresses that were passed in environment variables, because
+        // those variables will be unset on later boots.
+        let is_join = matches.contains_id("join");
+        let write_environment =
+            matches.get_flag("write-environment") || is_join && has_unstored_addresses(&root);
+
+        Ok(Self {
+            source,
+            is_join,
+            may_change_site: matches.get_flag("change-site"),
+            validate: matches.get_flag("validate"),
+            dry_run: matches.get_flag("dry-run"),
+            root,
+            sections,
+            detect_addresses: is_join || matches.get_flag("detect-addresses"),
+            write_environment,
+            export_addresses: matches.get_flag("export-addresses"),
+            ssh_user: text("ssh-user").unwrap_or_default(),
+            json: text("output").as_deref() == Some("json"),
+        })
+    }
+
+    fn run(&self) -> ExitCode {
+        let loaded = match self.source.load(&self.root) {
+            Ok(loaded) => loaded,
+            Err(error) => return fail(&error.to_string(), REJECTED),
+        };
+        let Some(bytes) = &loaded.bytes else {
+            stderr::line(format_args!(
+                "etcd-cloudinit: {}: no cloud-config, nothing to apply",
+                loaded.name
+            ));
+            return ExitCode::SUCCESS;
+        };
+
+        let mut out = std::io::stdout();
+        let mut report = Report::default();
+        let mut host = Host::new(&self.root, self.dry_run, &mut out);
+        if !self.validate
+            && let Err(error) = host.lock()
+        {
+            return fail(&error.to_string(), REJECTED);
+        }
+
+        let context = self.context(&host, &loaded, &mut report);
+        let read_file = |path: &str| if self.validate { None } else { host.text(path) };
+        let prepared = prepare_with(bytes, &context, &read_file, &mut report);
+        if self.validate {
+            return self.print(&loaded.name, &report);
+        }
+
+        stderr::print(report.to_text(&loaded.name));
+        let Some(mut prepared) = prepared else {
+            let message = format!("{} was rejected; nothing was changed", loaded.name);
+            return fail(&message, REJECTED);
+        };
+        if self.is_join {
+            return self.join(&mut host, bytes, prepared, &report);
+        }
+
+        if let Outcome::Plan(plan) = &mut prepared.outcome
+            && loaded.shared
+            && let Some(document) = embedded::extract(bytes)
+        {
+            plan.update_copy(&String::from_utf8_lossy(&document.content), &read_file);
+        }
+        if self.export_addresses {
+            export_addresses(&mut host, &context.addresses);
+        }
+
+        match prepared.outcome {
+            Outcome::Nothing => ExitCode::SUCCESS,
+            Outcome::Plan(plan) => to_exit_code(host.apply(&plan)),
+        }
+    }
+
+    /// Applies a document, saves it for later boots, and starts etcd without waiting for the cluster.
+    fn join(
+        &self,
+        host: &mut Host<'_>,
+        document: &[u8],
+        prepared: Prepared,
+        report: &Report,
+    ) -> ExitCode {
+        let refuse = |refusal: join::Refusal| {
+            fail(
+                &format!("cannot join, and nothing was changed: {refusal}"),
+                REJECTED,
+            )
+        };
+
+        let Outcome::Plan(mut plan) = prepared.outcome else {
+            return refuse(join::Refusal::NoOptions);
+        };
+        let mut accepted = join::check(&self.root, &prepared.etcd_options, report);
+        if !self.may_change_site {
+            accepted = accepted.and_then(|()| join::check_site(&self.root, &plan));
+        }
+        if let Err(refusal) = accepted.and_then(|()| join::keep_document(&mut plan, document)) {
+            return refuse(refusal);
+        }
+
+        let applied = host.apply(&plan);
+        if !matches!(applied, Ok(()) | Err(Error::Incomplete(_))) {
+            return to_exit_code(applied);
+        }
+
+        let started = host.ensure_started(PACKAGED_UNIT);
+        if started.is_ok() && !self.dry_run {
+            stderr::line(format_args!(
+                "etcd-cloudinit: the document is applied and kept. This command does not wait for the cluster; \
+                 'systemctl status etcd' shows whether the host has joined."
+            ));
+        }
+        to_exit_code(started.and(applied))
+    }
+
+    fn context(&self, host: &Host<'_>, loaded: &Loaded, report: &mut Report) -> Context {
+        // For `--validate`, use an example host name and addresses, because the document may be
+        // meant for another host.
+        if self.validate {
+            return Context {
+                sections: self.sections.clone(),
+                ssh_user: self.ssh_user.clone(),
+                addresses: example_addresses(),
+                host: HostState {
+                    hostname: Some(String::from(EXAMPLE)),
+                    machine_id: Some(String::from(EXAMPLE)),
+                    ..HostState::default()
+                },
+                metadata: loaded.metadata.clone(),
+                ..Context::default()
+            };
+        }
+
+        Context {
+            sections: self.sections.clone(),
+            ssh_user: self.ssh_user.clone(),
+            addresses: host_addresses::choose(
+                host,
+                &self.root,
+                loaded,
+                self.detect_addresses,
+                report,
+            ),
+            host: host.state(),
+            metadata: loaded.metadata.clone(),
+            environment: self
+                .write_environment
+                .then(|| host.text(ENVIRONMENT).unwrap_or_default()),
+        }
+    }
+
+    fn print(&self, name: &str, report: &Report) -> ExitCode {
+        let text = if self.json {
+            format!("{}\n", report.to_json(name))
+        } else {
+            report.to_text(name)
+        };
+
+        let printed = std::io::stdout().write_all(text.as_bytes());
+        if report.is_clean() && printed.is_ok() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::from(REJECTED)
+        }
+    }
+}
+
+fn to_exit_code(applied: Result<(), Error>) -> ExitCode {
+    match applied {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error @ Error::Incomplete(_)) => fail(&error.to_string(), INCOMPLETE),
+        Err(error) => fail(&error.to_string(), REJECTED),
+    }
+}
+
+/// Returns whether this process's environment sets a host address that is missing or different in `/etc/environment`.
+fn has_unstored_addresses(root: &Path) -> bool {
+    let text = std::fs::read_to_string(root.join(ENVIRONMENT.trim_start_matches('/')));
+    let stored = oxetcd_base::util::environment_file::parse(&text.unwrap_or_default());
+
+    Kind::ALL.into_iter().any(|kind| {
+        let given = std::env::var(kind.variable()).unwrap_or_default();
+        !given.is_empty() && stored.get(kind.variable()) != Some(&given)
+    })
+}
+
+/// Exports the addresses to `/etc/environment`. If that fails, for example on a read-only `/etc`,
+/// only prints a warning, so that etcd still starts.
+fn export_addresses(host: &mut Host<'_>, addresses: &Addresses) {
+    if let Err(error) = host.edit(ENVIRONMENT, |text| host_addresses::export(text, addresses)) {
+        stderr::line(format_args!(
+            "etcd-cloudinit: warning: cannot write the addresses to {ENVIRONMENT}: {error}"
+        ));
+    }
+}
+
+/// Returns placeholder addresses from the ranges reserved for documentation (RFC 5737, RFC 3849).
+fn example_addresses() -> Addresses {
+    let mut addresses = Addresses::default();
+    for (kind, text) in
+        Kind::ALL
+            .into_iter()
+            .zip(["192.0.2.1", "198.51.100.1", "2001:db8::1", "2001:db8::2"])
+    {
+        let _ = addresses.set(kind, text);
+    }
+    addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_definition_is_consistent() {
+        command().debug_assert();
+    }
+
+    #[test]
+    fn long_options_may_have_one_dash() {
+        let mut command = command();
+        command.build();
+        let normalize = |line: &str| {
+            let words = format!("etcd-cloudinit {line}");
+            let words = words.split(' ').map(OsString::from);
+            let words = argv::normalize(&command, words).expect("no switch has a value");
+            let words: Vec<_> = words[1..]
+                .iter()
+                .map(|word| word.to_string_lossy())
+                .collect();
+            words.join(" ")
+        };
+        for (line, wanted) in [
+            ("-from-file=/x -validate", "--from-file=/x --validate"),
+            ("-o json --from-file -", "--output=json --from-file=-"),
+            ("-ojson -help", "-ojson --help"),
+        ] {
+            assert_eq!(normalize(line), wanted);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Parses the items of `write_files`.
+
+use oxetcd_base::yaml::node::{Located, Node};
+use oxetcd_base::yaml::report::{Position, Report};
+
+/// An item of the cloud-config's `write_files` list, before it is validated and its content is
+/// decoded.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileEntry {
+    /// The position of the item's first line in the document.
+    pub position: Position,
+    /// The destination path, not yet validated or normalized.
+    pub path: Option<Located<String>>,
+    /// The file's content, not yet decoded according to `encoding`. `None` for an empty file.
+    pub content: Option<Located<Vec<u8>>>,
+    /// The encoding of the content, such as `base64` or `gzip`.
+    pub encoding: Option<Located<String>>,
+    /// The file mode in octal digits, such as `0644`.
+    pub permissions: Option<Located<String>>,
+    /// The owner as `user` or `user:group`, by name or by number.
+    pub owner: Option<Located<String>>,
+}
+
+const KEYS: &[&str] = &["content", "encoding", "owner", "path", "permissions"];
+
+pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
+    const WHAT: &str = "a file";
+    let mut file = FileEntry {
+        position: node.position.without_column(),
+        ..FileEntry::default()
+    };
+    let entries = node.entries(WHAT, report);
+    if !node.is_map() {
+        return None;
+    }
+
+    for entry in entries {
+        let part = match entry.name.as_str() {
+            "path" => &mut file.path,
+            "content" => {
+                let content = entry.value.bytes("the content of a file", report);
+                let position = entry.position;
+                let content = content.map(|value| Located { value, position });
+                file.content = content.or(file.content);
+                continue;
+            }
+            "encoding" => &mut file.encoding,
+            "permissions" => &mut file.permissions,
+            "owner" => &mut file.owner,
+            _ => {
+                entry.report_unknown(WHAT, KEYS, report);
+                continue;
+            }
+        };
+
+        let value = entry.text(&format!("the {} of a file", entry.name), report);
+        *part = value.or(part.take());
+    }
+    Some(file)
+}

@@ -1,0 +1,388 @@
+//! Parses the sections of a cloud-config, and checks the types of their values. The `check` module
+//! validates the values further.
+//!
+//! An unknown key or a value of the wrong type is skipped with a warning. If the mistake affects a
+//! security-related option, it is an error instead.
+
+mod announce;
+mod credentials;
+mod etcd2;
+mod files;
+mod hooks;
+mod hooks_from;
+mod misplaced;
+pub(super) mod secured_files;
+mod units;
+mod users;
+mod variables;
+
+use oxetcd_base::util::nearest::nearest;
+use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
+use oxetcd_base::yaml::report::{Report, quoted, suggestion};
+
+pub(super) use announce::Announcement;
+use credentials::Credentials;
+pub use files::FileEntry;
+pub(super) use files::parse as parse_file;
+pub use hooks::{Hook, Setting};
+pub(super) use hooks_from::HooksFrom;
+pub use units::{DropIn, Unit};
+pub use users::User;
+pub use variables::{FLANNEL, Variable, Variables};
+
+use super::substitute;
+
+/// A parsed cloud-config, before defaults are merged in and values are validated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Document {
+    /// The host name to set. It takes precedence over the name in the cloud provider's metadata.
+    pub hostname: Option<Located<String>>,
+    /// The option that replaces all of `/etc/hosts` with `127.0.0.1 HOSTNAME`. Its only valid value
+    /// is `localhost`.
+    pub manage_etc_hosts: Option<Located<String>>,
+    /// The top-level SSH keys, for the user selected by `--ssh-user`.
+    pub ssh_authorized_keys: Vec<Located<String>>,
+    /// The local accounts to create or update, from the top-level `users` list. They are not
+    /// validated yet.
+    pub users: Vec<User>,
+    /// The files to write, in document order.
+    pub write_files: Vec<FileEntry>,
+    /// The paths in `write_files`, if `--sections` leaves that section to cloud-init. Empty if
+    /// `etcd-cloudinit` writes the files itself.
+    pub(super) foreign_files: Vec<Located<String>>,
+    /// The environment variables of `etcd.service`, taken from `coreos.etcd` or translated from
+    /// `coreos.etcd2`.
+    pub etcd: Variables,
+    /// The variables from `coreos.etcd2`, held here until parsing shows whether `coreos.etcd` overrides them.
+    pub(super) etcd2: Variables,
+    /// The diagnostics for `coreos.etcd2`, which are reported only if that section is used.
+    pub(super) etcd2_report: Report,
+    /// Whether the `etcd` field was filled from `coreos.etcd2`.
+    pub(super) is_etcd2: bool,
+    /// The settings that are written as systemd credentials: the peer secret, the join token and
+    /// the access control roles.
+    pub(super) credentials: Credentials,
+    /// The options in `coreos.fleet`, as environment variables for CoreOS's `fleet` service.
+    pub fleet: Variables,
+    /// The `FLANNELD_*` variables from `coreos.flannel`, which are written to the options file of
+    /// `flanneld.service`.
+    pub flannel: Variables,
+    /// The variables from `coreos.locksmith`, for `locksmithd.service`. Their reboot window also
+    /// applies to `etcd-reboot.service`.
+    pub locksmith: Variables,
+    /// The items of `coreos.units`, which are parsed but not yet validated.
+    pub units: Vec<Unit>,
+    /// The hooks from `coreos.exec-watch`; `None` if `--sections` excludes that section.
+    pub hooks: Option<Vec<Hook>>,
+    /// The `coreos.hooks-from` section, which lets the host run hooks that are stored in the cluster.
+    pub(super) hooks_from: HooksFrom,
+    /// The name in `coreos.site`, held here until parsing adds it to `hooks_from`.
+    pub(super) site: Option<String>,
+    /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
+    pub(super) announcements: Option<Vec<Announcement>>,
+}
+
+/// The known top-level keys of a cloud-config.
+const TOP: &[&str] = &[
+    "coreos",
+    "hostname",
+    "manage_etc_hosts",
+    "ssh_authorized_keys",
+    "users",
+    "write_files",
+];
+
+/// Common cloud-config sections that only cloud-init applies. They may appear because cloud-init
+/// can read the same document.
+const CLOUD_INIT: &str = "ansible apt bootcmd ca_certs chef chpasswd disable_root disk_setup final_message fqdn fs_setup \
+    groups growpart keyboard locale manage_resolv_conf merge_how mounts ntp output package_reboot_if_required \
+    package_update package_upgrade packages password phone_home power_state preserve_hostname puppet resize_rootfs \
+    resolv_conf rsyslog runcmd salt_minion snap ssh_deletekeys ssh_import_id ssh_keys ssh_pwauth swap timezone \
+    wireguard yum_repos zypper";
+
+/// The sections below `coreos`.
+const COREOS: &[&str] = &[
+    "announce",
+    "etcd",
+    "etcd2",
+    "etcd_roles",
+    "exec_watch",
+    "flannel",
+    "fleet",
+    "hooks_from",
+    "locksmith",
+    "site",
+    "units",
+];
+
+/// The sections below `coreos` that apply only to CoreOS itself. They are reported and ignored.
+const UNSUPPORTED: &[&str] = &["oem", "update"];
+
+/// The sections selected by `--sections`. The default selects all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sections(Option<Vec<String>>);
+
+/// The error for an invalid name in `--sections`. The message suggests a similar valid name, if
+/// there is one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown section {}{}", quoted(.name), suggest_section(.name))]
+pub struct UnknownSection {
+    name: String,
+}
+
+fn suggest_section(name: &str) -> String {
+    let below: Vec<String> = COREOS.iter().map(|name| format!("coreos.{name}")).collect();
+    // Add a missing `coreos.` prefix, so that the suggestion for `etcd` is `coreos.etcd`.
+    let prefix = if COREOS.contains(&name) {
+        "coreos."
+    } else {
+        ""
+    };
+
+    let known = TOP.iter().copied().chain(below.iter().map(String::as_str));
+    suggestion(&format!("{prefix}{name}"), known)
+}
+
+impl Sections {
+    /// Selects sections by names such as `coreos`, `write_files` or `coreos.units`, spelled with `-` or `_`.
+    ///
+    /// # Errors
+    ///
+    /// [`UnknownSection`]: one of the names matches no section.
+    pub fn from_names<'a>(
+        names: impl IntoIterator<Item = &'a str>,
+    ) -> Result<Self, UnknownSection> {
+        let mut chosen = Vec::new();
+        for name in names {
+            let name = name.trim().replace('-', "_");
+            let known = match name.strip_prefix("coreos.") {
+                Some(below) => COREOS.contains(&below),
+                None => TOP.contains(&name.as_str()),
+            };
+            if !known {
+                return Err(UnknownSection { name });
+            }
+
+            // Select these two sections together, because they share one file on the host.
+            let opt_in = ["coreos.hooks_from", "coreos.site"];
+            if opt_in.contains(&name.as_str()) {
+                chosen.extend(opt_in.map(String::from));
+            } else {
+                chosen.push(name);
+            }
+        }
+        Ok(Self(Some(chosen)))
+    }
+
+    pub(super) fn has_top(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|chosen| {
+            let covers = |selected: &String| selected.split('.').next() == Some(name);
+            chosen.iter().any(covers)
+        })
+    }
+
+    fn has_coreos(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|chosen| {
+            let covers = |selected: &String| {
+                selected == "coreos" || selected.strip_prefix("coreos.") == Some(name)
+            };
+            chosen.iter().any(covers)
+        })
+    }
+
+    /// Returns whether all sections are selected. Unknown sections are reported only in that case.
+    fn are_all(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
+/// Converts the selected sections of a YAML cloud-config to a `Document`, and adds any errors and
+/// warnings to `report`.
+pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document {
+    let mut document = Document {
+        hooks: sections.has_coreos("exec_watch").then(Vec::new),
+        announcements: sections.has_coreos("announce").then(Vec::new),
+        ..Document::default()
+    };
+    if sections.has_coreos("hooks_from") {
+        document.hooks_from = HooksFrom::Absent;
+        hooks_from::report_misplaced(node, report);
+    }
+    if node.value == Value::Null {
+        return document;
+    }
+
+    for entry in node.entries("the document", report) {
+        if !TOP.contains(&entry.name.as_str()) {
+            if sections.has_top("coreos") && nearest(&entry.name, ["coreos"]).is_some() {
+                entry.refuse_misspelled("a cloud-config", &["coreos"], report);
+            } else if sections.are_all() && CLOUD_INIT.split(' ').any(|name| name == entry.name) {
+                let message = format!(
+                    "{} is applied only by cloud-init; ignored (use --sections coreos)",
+                    entry.name
+                );
+                report.warning(entry.position, message);
+            } else if sections.are_all() {
+                report_invalid(&entry, report);
+                entry.report_unknown("a cloud-config", TOP, report);
+            }
+        } else if sections.has_top(&entry.name) {
+            document.read_top(&entry, sections, report);
+        }
+    }
+
+    if let Some(site) = document.site.take() {
+        document.hooks_from.add_site(&site);
+    }
+    document.use_etcd2(report);
+    credentials::check(&document, report);
+    if sections.has_coreos("etcd") {
+        misplaced::check(node, &document, report);
+        if !sections.has_top("write_files") {
+            document.foreign_files = secured_files::list_paths(node);
+        }
+    }
+    if sections.has_coreos("etcd") || sections.has_top("write_files") {
+        secured_files::check(node, sections.has_top("write_files"), report);
+    }
+    document
+}
+
+impl Document {
+    fn read_top(&mut self, entry: &Entry<'_>, sections: &Sections, report: &mut Report) {
+        if entry.name != "coreos" {
+            report_invalid(entry, report);
+            report_unknown_addresses(entry, report);
+        }
+
+        match entry.name.as_str() {
+            "coreos" => {
+                for entry in entry.value.entries("coreos", report) {
+                    if sections.has_coreos(&entry.name) {
+                        report_invalid(&entry, report);
+                        report_unknown_addresses(&entry, report);
+                        self.read_coreos(&entry, report);
+                    }
+                }
+            }
+            "hostname" => self.hostname = entry.text("hostname", report).or(self.hostname.take()),
+            "manage_etc_hosts" => {
+                let value = entry.text("manage_etc_hosts", report);
+                self.manage_etc_hosts = value.or(self.manage_etc_hosts.take());
+            }
+            "ssh_authorized_keys" => {
+                let keys = entry.texts("ssh_authorized_keys", report);
+                self.ssh_authorized_keys.extend(keys);
+            }
+            "users" => {
+                let items = entry.value.items("users", report);
+                self.users
+                    .extend(items.iter().filter_map(|item| users::parse(item, report)));
+            }
+            _ => {
+                let items = entry.value.items("write_files", report);
+                self.write_files
+                    .extend(items.iter().filter_map(|item| files::parse(item, report)));
+            }
+        }
+    }
+
+    fn read_coreos(&mut self, entry: &Entry<'_>, report: &mut Report) {
+        match entry.name.as_str() {
+            "etcd" => variables::etcd(entry.value, &mut self.etcd, &mut self.credentials, report),
+            "etcd_roles" => credentials::read_roles(entry, &mut self.credentials, report),
+            "etcd2" => etcd2::parse(entry, &mut self.etcd2, &mut self.etcd2_report),
+            "fleet" => variables::fleet(entry.value, &mut self.fleet, report),
+            "flannel" => variables::flannel(entry.value, &mut self.flannel, report),
+            "locksmith" => variables::locksmith(entry.value, &mut self.locksmith, report),
+            "units" => {
+                let items = entry.value.items("coreos.units", report);
+                self.units
+                    .extend(items.iter().filter_map(|item| units::parse(item, report)));
+                misplaced::check_units(entry.value, self, report);
+            }
+            "exec_watch" => {
+                let items = entry.value.items("coreos.exec-watch", report);
+                let hooks = items.iter().filter_map(|item| hooks::parse(item, report));
+                self.hooks.get_or_insert_default().extend(hooks);
+            }
+            "hooks_from" => self.hooks_from = hooks_from::parse(entry, report),
+            "site" => self.site = hooks_from::parse_site(entry, report),
+            "announce" => {
+                let items = entry.value.items("coreos.announce", report);
+                let items = items
+                    .iter()
+                    .filter_map(|item| announce::parse(item, report));
+                self.announcements.get_or_insert_default().extend(items);
+            }
+            name if UNSUPPORTED.contains(&name) => {
+                let mut message = format!("coreos.{name} is for CoreOS itself; ignored");
+                if name == "update" {
+                    message += "; in place of reboot-strategy: etcd-lock, start etcd-reboot.path in coreos.units";
+                }
+                report.note(entry.position, message);
+            }
+            name if TOP.contains(&name) => {
+                let message = format!("{name} belongs at the top level, not below coreos; ignored");
+                report.warning(entry.position, message);
+            }
+            _ => {
+                // Only warn of a word that resembles `site`, because 0.4.0 accepted such a document.
+                let strict = Vec::from_iter(COREOS.iter().copied().filter(|name| *name != "site"));
+                entry.refuse_misspelled("coreos", &strict, report);
+            }
+        }
+    }
+
+    /// Uses the options from `coreos.etcd2`, unless the document also sets options in `coreos.etcd`.
+    fn use_etcd2(&mut self, report: &mut Report) {
+        let etcd2 = std::mem::take(&mut self.etcd2);
+        let found = std::mem::take(&mut self.etcd2_report);
+
+        if !self.etcd.is_set {
+            self.etcd = etcd2;
+            self.is_etcd2 = true;
+            report.append(found);
+        } else if let Some(variable) = etcd2.values.values().next() {
+            let message = "coreos.etcd2 is ignored because the document has coreos.etcd";
+            report.note(variable.position, message);
+            variables::refuse_ignored_tls(&etcd2, &self.etcd, report);
+        }
+    }
+}
+
+/// Reports each scalar that does not match its YAML tag.
+fn report_invalid(entry: &Entry<'_>, report: &mut Report) {
+    let mut parts = vec![entry.value];
+    while let Some(node) = parts.pop() {
+        match &node.value {
+            Value::Null | Value::Scalar { .. } | Value::Bytes(_) => {}
+            Value::Invalid(why) => report.error(node.position, why.clone()),
+            Value::List(items) => parts.extend(items),
+            Value::Map(pairs) => parts.extend(pairs.iter().flat_map(|(key, value)| [key, value])),
+        }
+    }
+}
+
+/// Reports each value that uses a variable such as `$private_ipv4` whose address is unknown.
+fn report_unknown_addresses(entry: &Entry<'_>, report: &mut Report) {
+    let mut parts = vec![entry.value];
+    while let Some(node) = parts.pop() {
+        match &node.value {
+            Value::Null | Value::Bytes(_) | Value::Invalid(_) => {}
+            Value::List(items) => parts.extend(items),
+            Value::Map(pairs) => parts.extend(pairs.iter().flat_map(|(key, value)| [key, value])),
+            Value::Scalar { text, .. } => {
+                if let Some(kind) = substitute::find_unknown(text) {
+                    let name = kind.name();
+                    let variable = kind.variable();
+                    let message = format!(
+                        "${name} is not known; set {variable} in the environment or in /etc/environment, or \
+                         use --detect-addresses"
+                    );
+                    report.error(node.position.without_column(), message);
+                }
+            }
+        }
+    }
+}

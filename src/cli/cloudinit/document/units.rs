@@ -1,0 +1,92 @@
+//! Parses the `coreos.units` section of a cloud-config, which lists systemd units.
+
+use oxetcd_base::yaml::node::{Located, Node};
+use oxetcd_base::yaml::report::{Position, Report};
+
+/// An item of `coreos.units`, before validation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unit {
+    /// The position of the item's first line in the document.
+    pub position: Position,
+    /// The unit's file name, including its type suffix, such as `etcd.service`. A unit with a
+    /// missing or empty name is ignored.
+    pub name: Option<Located<String>>,
+    /// The content of the unit file; `None` to keep an existing file.
+    pub content: Option<String>,
+    /// The files to write to the unit's `.d` directory.
+    pub drop_ins: Vec<DropIn>,
+    /// Whether to link the unit file to `/dev/null`, so that the unit cannot start.
+    pub mask: bool,
+    /// Whether to run `systemctl enable` for the unit.
+    pub enable: bool,
+    /// Whether to write, mask and enable the unit below `/run`, so that the changes last only until the next boot.
+    pub runtime: bool,
+    /// The command to run for the unit, such as `start`.
+    pub command: Option<Located<String>>,
+}
+
+/// An item of a unit's `drop-ins` list, before validation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DropIn {
+    /// The position of the item's first line in the document.
+    pub position: Position,
+    /// The file name within the unit's `.d` directory.
+    pub name: Option<Located<String>>,
+    /// The settings that extend or override the unit, in systemd's unit file syntax.
+    pub content: String,
+}
+
+const KEYS: &[&str] = &[
+    "command", "content", "drop_ins", "enable", "mask", "name", "runtime",
+];
+
+pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Unit> {
+    const WHAT: &str = "a unit";
+    let mut unit = Unit {
+        position: node.position.without_column(),
+        ..Unit::default()
+    };
+    let entries = node.entries(WHAT, report);
+    if !node.is_map() {
+        return None;
+    }
+
+    for entry in entries {
+        let what = format!("the {} of a unit", entry.name);
+        match entry.name.as_str() {
+            "name" => unit.name = entry.text(&what, report).or(unit.name),
+            "content" => unit.content = entry.value.text(&what, report).or(unit.content),
+            "drop_ins" => {
+                let items = entry.value.items(&what, report);
+                unit.drop_ins
+                    .extend(items.iter().map(|item| drop_in(item, report)));
+            }
+            "mask" => unit.mask = entry.value.bool(&what, report).unwrap_or(unit.mask),
+            "enable" => unit.enable = entry.value.bool(&what, report).unwrap_or(unit.enable),
+            "runtime" => unit.runtime = entry.value.bool(&what, report).unwrap_or(unit.runtime),
+            "command" => unit.command = entry.text(&what, report).or(unit.command),
+            _ => entry.report_unknown(WHAT, KEYS, report),
+        }
+    }
+    Some(unit)
+}
+
+fn drop_in(node: &Node, report: &mut Report) -> DropIn {
+    const WHAT: &str = "a drop-in";
+    let mut drop_in = DropIn {
+        position: node.position.without_column(),
+        ..DropIn::default()
+    };
+
+    for entry in node.entries(WHAT, report) {
+        match entry.name.as_str() {
+            "name" => drop_in.name = entry.text("the name of a drop-in", report).or(drop_in.name),
+            "content" => {
+                let content = entry.value.text("the content of a drop-in", report);
+                drop_in.content = content.unwrap_or(drop_in.content);
+            }
+            _ => entry.report_unknown(WHAT, &["content", "name"], report),
+        }
+    }
+    drop_in
+}

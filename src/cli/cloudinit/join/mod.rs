@@ -1,0 +1,111 @@
+//! `etcd-cloudinit --join`: adds an already running server to a fleet.
+//!
+//! A join applies a cloud-config as usual, with two additions:
+//!
+//! - It refuses a cloud-config that would not take effect on this host, or would abandon its data or its services.
+//! - It saves the cloud-config where `etcd-cloudinit.service` finds it at each boot.
+
+mod data;
+mod site;
+
+use std::fs;
+use std::path::Path;
+
+use oxetcd_base::yaml::report::{Report, Severity};
+use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
+
+use super::embedded;
+use super::form::{self, Form};
+use super::paths::DOCUMENT;
+use super::plan::Plan;
+use super::prepare::EtcdOptions;
+
+/// The units that must start at each boot.
+const BOOT_UNITS: [&str; 2] = ["etcd-cloudinit.service", PACKAGED_UNIT];
+
+/// The reason why `--join` refuses to apply a document on this host.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the document has no options in coreos.etcd, so it names no cluster to join")]
+    NoOptions,
+    #[error("etcd would not start with the document; correct the errors above")]
+    InvalidOptions,
+    #[error(
+        "the document has a coreos section both at the top level and in {DOCUMENT}; keep only one of them"
+    )]
+    TwoSections,
+    #[error("{0} is masked, so the next boot would ignore the document; run: systemctl unmask {0}")]
+    Masked(&'static str),
+    #[error("{variable} in {file} would override the document; remove that line")]
+    Overridden { variable: String, file: String },
+    #[error(transparent)]
+    Data(#[from] data::Conflict),
+    #[error(transparent)]
+    Site(#[from] site::Departure),
+}
+
+/// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
+/// the root of the host's file system.
+pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
+    if wanted.is_empty() {
+        return Err(Refusal::NoOptions);
+    }
+
+    // Refuse invalid etcd options now, because the operator who runs `--join` is there to see the
+    // error. At boot, rejecting them is left to the daemon.
+    let findings = report.findings();
+    if findings
+        .iter()
+        .any(|finding| finding.severity == Severity::Error)
+    {
+        return Err(Refusal::InvalidOptions);
+    }
+
+    if let Some(unit) = BOOT_UNITS.into_iter().find(|unit| is_masked(root, unit)) {
+        return Err(Refusal::Masked(unit));
+    }
+
+    let service = ServiceOptions::read(root);
+    let mut next = wanted.clone();
+    for (variable, file) in &service.files {
+        let value = &service.values[variable];
+        let from_document = next.insert(variable.clone(), value.clone());
+        if from_document.is_some_and(|wanted| wanted != *value) {
+            return Err(Refusal::Overridden {
+                variable: variable.clone(),
+                file: file.clone(),
+            });
+        }
+    }
+
+    Ok(data::check(root, &service.values, &next)?)
+}
+
+/// Checks that `plan` leaves the host in the site whose services it runs.
+pub(super) fn check_site(root: &Path, plan: &Plan) -> Result<(), Refusal> {
+    Ok(site::check(root, plan)?)
+}
+
+/// Adds steps to `plan` that save the cloud-config from `user_data` on the host, so that every
+/// later boot applies it again.
+pub(super) fn keep_document(plan: &mut Plan, user_data: &[u8]) -> Result<(), Refusal> {
+    let content = match embedded::extract(user_data) {
+        Some(document) if document.has_rival => return Err(Refusal::TwoSections),
+        Some(document) => document.content,
+        None => user_data.to_vec(),
+    };
+    let Some(Form::CloudConfig(text)) = form::detect(&content, &mut Report::default()) else {
+        return Err(Refusal::NoOptions);
+    };
+
+    plan.write_document(&text);
+    for unit in BOOT_UNITS {
+        plan.enable(unit);
+    }
+    Ok(())
+}
+
+fn is_masked(root: &Path, unit: &str) -> bool {
+    let target = fs::read_link(root.join("etc/systemd/system").join(unit));
+    target.is_ok_and(|target| target == Path::new("/dev/null"))
+}

@@ -1,0 +1,41 @@
+//! `etcd-cloudinit`: applies a cloud-config (called the "document" here) to the host it runs on.
+//!
+//! A document passes through these steps, which add their errors and warnings to a [`report`]:
+//!
+//! 1. [`sources`] loads its bytes.
+//! 2. [`form`] decompresses it and detects its format.
+//! 3. [`substitute`] replaces the address variables.
+//! 4. [`read`] parses the YAML.
+//! 5. [`document`] parses the sections.
+//! 6. [`merge`] fills in defaults.
+//! 7. [`check`] verifies that everything can be applied.
+//! 8. [`plan`] lists the files to write and the commands to run.
+//! 9. [`apply`] carries out the plan. No other step changes the host.
+//!
+//! [`prepare()`] runs steps 2 to 8, and does no I/O.
+
+pub mod accounts;
+pub mod addresses;
+pub mod apply;
+pub mod check;
+pub mod command;
+pub mod document;
+mod embedded;
+pub mod form;
+pub mod hook_record;
+mod host_addresses;
+pub mod interfaces;
+mod join;
+mod later_documents;
+pub mod merge;
+pub mod paths;
+pub mod plan;
+mod prepare;
+pub mod quote;
+#[cfg(test)]
+mod slip_tests;
+pub mod sources;
+mod specifiers;
+pub mod substitute;
+
+pub use prepare::{Context, Outcome, prepare};

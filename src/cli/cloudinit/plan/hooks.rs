@@ -1,0 +1,150 @@
+//! Plans the changes to hook files and to `etcd-hooks.service`.
+
+use std::collections::BTreeMap;
+
+use oxetcd_base::yaml::report::Report;
+use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
+
+use super::step::{Notify, Plan, Step};
+use crate::check::{HookChanges, Verb};
+use crate::document::{Document, HooksFrom};
+use crate::hook_record::{self, HookFile};
+use crate::paths::{self, HOOK_DIRECTORY, HOOK_RECORD};
+
+const HOOKS_SERVICE: &str = "etcd-hooks.service";
+
+/// The first line of a `hooks-from` file that was generated from `coreos.hooks-from`. It
+/// distinguishes a generated file from one that an operator wrote.
+const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change coreos.hooks-from in the cloud-config instead.\n";
+
+impl Plan {
+    /// Plans to write the cloud-config's hooks, and to remove the hooks that were deleted from it.
+    /// Also updates `HOOK_RECORD`, the file that lists the generated hooks.
+    pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
+        let notify = || Notify::Service(String::from(HOOKS_SERVICE));
+        // Record both old and new hooks before touching their files, so that an interrupted run
+        // leaves no generated file unrecorded.
+        let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
+        for hook in &mut before {
+            // Keep the hook's old content in the record until its file is rewritten. Otherwise, if
+            // this run is interrupted, the next run would mistake the old file for a local edit.
+            if let Some(content) = recorded.get(&hook.name) {
+                hook.content.clone_from(content);
+            }
+        }
+        if !before.is_empty() {
+            self.write_record(&before);
+        }
+
+        for hook in &hooks.write {
+            let content = [hook_record::HEADER, &hook.content].concat().into_bytes();
+            self.write(paths::hook(&hook.name), content, notify());
+        }
+        for hook in &hooks.remove {
+            let path = paths::hook(&hook.name);
+            let notify = notify();
+            self.steps.push(Step::Remove { path, notify });
+        }
+
+        // Finalize `HOOK_RECORD`, the list of generated hooks, only after their files are written
+        // or removed. An interrupted run then leaves no generated file unlisted.
+        if !hooks.write.is_empty() {
+            if before != hooks.write {
+                self.write_record(&hooks.write);
+            }
+        } else if hooks.has_record {
+            self.steps.push(Step::Remove {
+                path: String::from(HOOK_RECORD),
+                notify: Notify::Nothing,
+            });
+        }
+
+        self.queue_hook_services(hooks);
+    }
+
+    /// Plans the file that tells this host to load hooks from keys, as set by `coreos.hooks-from`.
+    /// If that setting is missing or empty, plans to remove the file that an earlier run generated.
+    ///
+    /// `etcd-hooks.service` is not restarted, because it reloads the file automatically.
+    pub(crate) fn add_hooks_from(
+        &mut self,
+        document: &Document,
+        read_file: &dyn Fn(&str) -> Option<String>,
+        report: &mut Report,
+    ) {
+        let path = format!("{HOOK_DIRECTORY}{OPT_IN_FILE}");
+        let existing = read_file(&path);
+        let is_generated = existing
+            .as_ref()
+            .is_some_and(|text| text.starts_with(OPT_IN_HEADER));
+
+        match &document.hooks_from {
+            HooksFrom::OptIn(text) => {
+                self.write(
+                    path,
+                    [OPT_IN_HEADER, text].concat().into_bytes(),
+                    Notify::Nothing,
+                );
+                self.keep_hook_service_running(document);
+            }
+            HooksFrom::Absent | HooksFrom::Empty(_) if is_generated => {
+                // Remove the generated file first, because a later `write_files` step may write a
+                // new file at the same path.
+                let notify = Notify::Nothing;
+                self.steps.insert(0, Step::Remove { path, notify });
+            }
+            HooksFrom::Empty(position) if existing.is_some() => {
+                let message = format!(
+                    "hooks-from is empty, but {path} still opts this host in; remove that file to opt out"
+                );
+                report.warning(*position, message);
+                self.keep_hook_service_running(document);
+            }
+            HooksFrom::Absent if existing.is_some() => self.keep_hook_service_running(document),
+            HooksFrom::Absent | HooksFrom::Empty(_) | HooksFrom::Skipped => {}
+        }
+    }
+
+    /// Plans to start `etcd-hooks.service`, which a host needs for hooks from keys even if it has
+    /// no local hooks. Does nothing if `coreos.units` masks that unit or sets a `command` for it.
+    fn keep_hook_service_running(&mut self, document: &Document) {
+        let has_command = document.units.iter().any(|unit| {
+            let is_service = unit
+                .name
+                .as_ref()
+                .is_some_and(|name| name.value == HOOKS_SERVICE);
+            is_service && (unit.command.is_some() || unit.mask)
+        });
+
+        if !has_command {
+            self.services
+                .retain(|service| service.unit != HOOKS_SERVICE);
+            self.queue_unless_listed(String::from(HOOKS_SERVICE), Some(Verb::Start));
+        }
+    }
+
+    fn write_record<'h>(&mut self, hooks: impl IntoIterator<Item = &'h HookFile>) {
+        let text = hook_record::to_text(hooks);
+        let path = String::from(HOOK_RECORD);
+        self.write(path, text.into_bytes(), Notify::Nothing);
+    }
+
+    /// Queues the `systemctl` commands that stop the units of removed hooks, and that start,
+    /// restart or stop `etcd-hooks.service`. Skips units listed in `coreos.units`, because those
+    /// are already queued.
+    fn queue_hook_services(&mut self, hooks: &HookChanges) {
+        for hook in &hooks.remove {
+            let unit = format!("etcd-hook@{}.service", hook.name);
+            self.queue_unless_listed(unit, Some(Verb::Stop));
+        }
+
+        let service = String::from(HOOKS_SERVICE);
+        if !hooks.write.is_empty() {
+            self.queue_unless_listed(service, Some(Verb::Start));
+        } else if !hooks.remove.is_empty() {
+            // Stop the service only if no other hook files remain for it to run.
+            let verb = (!hooks.has_others).then_some(Verb::Stop);
+            self.queue_unless_listed(service, verb);
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Plans the unit files from `coreos.units`, and the drop-ins that set services' environment variables.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use oxetcd_system::host::systemd::sandbox::DATA_DIRECTORY;
+
+use super::step::{Enable, Notify, Plan, Service, Step};
+use crate::check::Unit;
+use crate::{paths, quote};
+
+impl Plan {
+    /// Adds a unit's files to the plan. If the cloud-config asks for it, also plans to mask the
+    /// unit, enable it, or run its systemctl command.
+    pub(super) fn add_unit(&mut self, unit: &Unit) {
+        let name = &unit.name;
+        let is_network = unit.is_network();
+        let notify = if is_network {
+            Notify::Networkd
+        } else {
+            Notify::UnitFile(name.clone())
+        };
+
+        let path = unit.path();
+        match &unit.content {
+            Some(content) => self.write(path.clone(), content.clone().into_bytes(), notify.clone()),
+            None if unit.runtime && !unit.mask => self.steps.push(Step::Unmask {
+                path: path.clone(),
+                unit: name.clone(),
+            }),
+            None => {}
+        }
+        for drop_in in &unit.drop_ins {
+            let path = unit.drop_in_path(&drop_in.name);
+            self.write(path, drop_in.content.clone().into_bytes(), notify.clone());
+        }
+        if unit.mask {
+            let unit = name.clone();
+            self.steps.push(Step::Mask { path, unit });
+        }
+
+        if is_network {
+            return;
+        }
+        if unit.enable {
+            self.enables.push(Enable {
+                unit: name.clone(),
+                runtime: unit.runtime,
+            });
+        }
+
+        let service = Service {
+            unit: name.clone(),
+            verb: unit.verb,
+        };
+        if !self.services.contains(&service) {
+            self.services.push(service);
+        }
+    }
+
+    /// Adds one systemd drop-in per service, to set the service's environment variables.
+    pub(super) fn add_environments(
+        &mut self,
+        environments: &BTreeMap<&'static str, BTreeMap<String, String>>,
+    ) {
+        for (service, values) in environments {
+            let mut text = String::from("[Service]\n");
+            let (secret, open): (Vec<_>, Vec<_>) =
+                values.iter().partition(|(name, _)| is_secret(name));
+            for (name, value) in open {
+                text.push_str(&quote::environment_line(name, value));
+                text.push('\n');
+            }
+
+            if !secret.is_empty() {
+                let path = paths::secrets(service);
+                text.push_str(&format!("EnvironmentFile={path}\n"));
+                self.write_secrets(path, &secret, service);
+            }
+            if let Some(directory) = values.get("ETCD_DATA_DIR") {
+                text.push_str(&allow_data_directory(directory));
+            }
+
+            let path = paths::variables(service);
+            let unit = String::from(*service);
+            self.write(path, text.into_bytes(), Notify::UnitFile(unit));
+            self.restart_if_changed(service);
+        }
+    }
+
+    /// Writes variables to a file that only root can read.
+    fn write_secrets(&mut self, path: String, values: &[(&String, &String)], service: &str) {
+        let line = |(name, value): &(&String, &String)| quote::file_line(name, value) + "\n";
+        let text: String = values.iter().map(line).collect();
+        self.write_private(path, &text, Notify::Service(String::from(service)));
+    }
+}
+
+pub(super) fn is_secret(name: &str) -> bool {
+    name.ends_with("_PASSWORD")
+}
+
+/// Returns the unit settings that let `etcd.service` create and write to a custom data directory, and
+/// that stop the service before the directory is unmounted.
+fn allow_data_directory(directory: &str) -> String {
+    if !directory.starts_with('/') || Path::new(directory).starts_with(DATA_DIRECTORY) {
+        return String::new();
+    }
+
+    let writable = quote::word(&format!("-{directory}"));
+    // Escape `$` as well, because systemd expands variables in command lines.
+    let path = quote::word(directory).replace('$', "$$");
+    // Create the directory when the service starts, because its file system might not be mounted
+    // before then.
+    let create = r#"test -e "$$1" || install -d -m 0700 -o etcd -g etcd "$$1""#;
+    let mounted = quote::word(directory);
+    format!(
+        "ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n\
+         [Unit]\nRequiresMountsFor={mounted}\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_not_in_the_drop_in() {
+        let values = [
+            ("FLEET_ETCD_PASSWORD", "se cret"),
+            ("FLEET_PUBLIC_IP", "10.0.0.1"),
+        ];
+        let values = values.map(|(name, value)| (String::from(name), String::from(value)));
+        let mut plan = Plan::default();
+        plan.add_environments(&BTreeMap::from([("fleet.service", BTreeMap::from(values))]));
+        let file = |step: &Step| {
+            let Step::Write(file) = step else {
+                panic!("{step:?}");
+            };
+            (
+                file.mode,
+                String::from_utf8_lossy(&file.content).into_owned(),
+            )
+        };
+        let files: Vec<(u32, String)> = plan.steps.iter().map(file).collect();
+        assert_eq!(
+            files[0],
+            (0o600, String::from("FLEET_ETCD_PASSWORD=\"se cret\"\n"))
+        );
+        assert!(
+            files[1]
+                .1
+                .contains("EnvironmentFile=/run/etcd-cloudinit/fleet.service.env\n")
+        );
+        assert!(!files[1].1.contains("cret"));
+    }
+
+    #[test]
+    fn a_data_directory_elsewhere_is_writable() {
+        assert_eq!(
+            allow_data_directory("/srv/100% etcd"),
+            "ExecStartPre=+/bin/sh -c 'test -e \"$$1\" || install -d -m 0700 -o etcd -g etcd \"$$1\"' - \"/srv/100%% etcd\"\n\
+             ReadWritePaths=\"-/srv/100%% etcd\"\n\
+             [Unit]\nRequiresMountsFor=\"/srv/100%% etcd\"\n"
+        );
+        for inside in ["/var/lib/etcd", "/var/lib/etcd/n1", "n1.etcd"] {
+            assert_eq!(allow_data_directory(inside), "");
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Turns a raw cloud-config into a plan: the list of changes to make on the host. This module does
+//! no I/O.
+
+use std::collections::BTreeMap;
+
+use oxetcd_base::yaml::node::Node;
+use oxetcd_base::yaml::report::Report;
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
+
+use super::addresses::Addresses;
+use super::check::{self, MODE};
+use super::document::{self, Document, Sections};
+use super::form::{self, Form};
+use super::merge::{HostState, Metadata, is_localhost, to_host_name};
+use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
+use super::plan::{self, Announcements, File, Notify, Plan, Step};
+use super::{embedded, specifiers, substitute};
+
+/// The options and host state needed to turn a document into a plan.
+#[derive(Clone, Debug, Default)]
+pub struct Context {
+    /// The sections of the document that `--sections` selects. The default is all sections.
+    pub sections: Sections,
+    /// The user who receives the document's top-level SSH keys.
+    pub ssh_user: String,
+    /// The values for `$private_ipv4` and the other address variables.
+    pub addresses: Addresses,
+    /// The host's name, accounts and hooks before any change is made.
+    pub host: HostState,
+    /// The host name and SSH keys that came with the document, for example on a config drive.
+    pub metadata: Metadata,
+    /// The current content of `/etc/environment`, or `None` if the host's addresses should not be
+    /// exported to that file.
+    pub environment: Option<String>,
+}
+
+/// The result of parsing and validating a cloud-config: a plan to apply, or nothing to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// There is nothing to apply, because the document is empty and came without metadata.
+    Nothing,
+    /// The document was accepted. Holds the files to write and the commands to run.
+    Plan(Plan),
+}
+
+/// The environment variables of `etcd.service`, by name.
+pub(super) type EtcdOptions = BTreeMap<String, String>;
+
+/// The plan for a valid cloud-config, with the options that it sets for etcd.
+pub(super) struct Prepared {
+    pub(super) outcome: Outcome,
+    pub(super) etcd_options: EtcdOptions,
+}
+
+/// Turns a document into a plan. Returns `None`, with an error in `report`, if the document is rejected.
+pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
+    prepare_with(bytes, context, &|_| None, report).map(|prepared| prepared.outcome)
+}
+
+/// Works like [`prepare`], but uses `read_file` to read the host's credentials and the records of earlier runs.
+pub(super) fn prepare_with(
+    bytes: &[u8],
+    context: &Context,
+    read_file: &dyn Fn(&str) -> Option<String>,
+    report: &mut Report,
+) -> Option<Prepared> {
+    let document = match form::detect(bytes, report)? {
+        Form::CloudConfig(text) => {
+            let mut node = substitute::read_nodes(&text, &context.addresses, report)?;
+            embedded::lift(
+                &mut node,
+                &text,
+                &context.addresses,
+                &context.sections,
+                report,
+            );
+            expand_specifiers(&mut node, context, report);
+            document::parse(&node, &context.sections, report)
+        }
+        Form::Empty if context.metadata == Metadata::default() => {
+            return Some(Prepared {
+                outcome: Outcome::Nothing,
+                etcd_options: EtcdOptions::new(),
+            });
+        }
+        Form::Empty => Document::default(),
+    };
+
+    let merged = document.merge(&context.metadata, &context.host);
+    document::secured_files::check_written(&merged.document, read_file, report);
+    let wanted = check::announcements(&merged.document, report);
+    let checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
+
+    let announced = read_file(ANNOUNCE_RECORD).unwrap_or_default();
+    let names = announced
+        .lines()
+        .filter(|name| check::is_service_name(name));
+    let earlier = &names.map(String::from).collect();
+    let announcements = wanted
+        .as_deref()
+        .map(|wanted| Announcements { wanted, earlier });
+
+    let mut plan = plan::plan_with(
+        &checked,
+        announcements.as_ref(),
+        &context.host.accounts,
+        &context.host.hooks.recorded,
+    );
+    plan.keep_edits(
+        &checked,
+        &context.host.hooks,
+        &context.addresses,
+        read_file,
+        report,
+    );
+    plan.add_hooks_from(&merged.document, read_file, report);
+    plan.add_credentials(&merged.document, read_file, report);
+
+    if let Some(text) = &context.environment {
+        let files = &merged.document.write_files;
+        let mut paths = files.iter().filter_map(|file| file.path.as_ref());
+        // Do not export the host's addresses to `/etc/environment` if `write_files` lists that
+        // file, because the document takes precedence.
+        if !paths.any(|path| path.value == ENVIRONMENT) {
+            write_environment(text, &context.addresses, &mut plan);
+        }
+    }
+
+    let etcd_options = checked.environments.get(PACKAGED_UNIT).cloned();
+    Some(Prepared {
+        outcome: Outcome::Plan(plan),
+        etcd_options: etcd_options.unwrap_or_default(),
+    })
+}
+
+fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {
+    let Context {
+        sections,
+        host,
+        metadata,
+        ..
+    } = context;
+    let chosen = if sections.has_top("hostname") {
+        node.get("hostname").and_then(Node::scalar)
+    } else {
+        None
+    };
+    let chosen = chosen.or(metadata.hostname.as_deref());
+    let hostname = chosen.map(to_host_name).or_else(|| host.hostname.clone());
+    let hostname = hostname.filter(|name| !is_localhost(name));
+
+    if sections.has_top("coreos") {
+        specifiers::expand(
+            node,
+            hostname.as_deref(),
+            host.machine_id.as_deref(),
+            report,
+        );
+    }
+}
+
+fn write_environment(text: &str, addresses: &Addresses, plan: &mut Plan) {
+    let mut current = String::from(text);
+    for step in &plan.steps {
+        if let Step::Write(file) = step
+            && file.path == ENVIRONMENT
+        {
+            current = String::from_utf8_lossy(&file.content).into_owned();
+        }
+    }
+
+    let merged = plan::merge_environment(&current, addresses);
+    if merged == current {
+        return;
+    }
+
+    plan.steps
+        .retain(|step| !matches!(step, Step::Write(file) if file.path == ENVIRONMENT));
+    plan.steps.push(Step::Write(File {
+        path: String::from(ENVIRONMENT),
+        content: merged.into_bytes(),
+        mode: MODE,
+        owner: None,
+        notify: Notify::Nothing,
+    }));
+}

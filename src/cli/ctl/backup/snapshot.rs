@@ -1,0 +1,433 @@
+//! `etcdctl snapshot`: backups.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use serde_json::{Value, json};
+
+use oxetcd_base::util::plural::counted;
+use oxetcd_client::{Answer, Request};
+use oxetcd_lifecycle::backup::{self, Backup, BackupError, Description, Summary, V3Summary};
+use oxetcd_lifecycle::bootstrap::RestoreInputs;
+use oxetcd_system::config::hostname;
+use oxetcd_system::host::atomic_file::{self, AtomicFile, PRIVATE};
+use oxetcd_system::host::{stderr, systemd};
+
+use super::etcd_snapshot;
+use crate::security::host_print;
+use crate::session::{self, Session};
+use crate::terminal::progress::Progress;
+use crate::terminal::table;
+use crate::{Exit, GlobalOptions, Output, args};
+
+/// The name of a backup in a directory, as a format for the time in UTC.
+const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    let file = |help: &'static str| {
+        Arg::new("file")
+            .value_name("FILE")
+            .required(true)
+            .value_parser(value_parser!(PathBuf))
+            .value_hint(ValueHint::AnyPath)
+            .help(help)
+    };
+    Command::new("snapshot")
+        .about("Back up the whole cluster, check a backup, or restore it.")
+        .subcommand_required(true)
+        .after_help("Example: etcdctl snapshot save backup.snap")
+        .subcommands([
+            Command::new("save")
+                .about("Save a consistent backup of the running cluster.")
+                .after_help(
+                    "Examples:\n  \
+                     etcdctl snapshot save backup.snap\n  \
+                     etcdctl snapshot save --keep 14 /var/backups/etcd\n\
+                     \n\
+                     The file is verified before it is renamed into place. It contains users and their \
+                     password hashes, so only a caller who may change the cluster can save it: run the command on the \
+                     host of a member, or with --username root.",
+                )
+                .args([
+                    file("Output file, or a directory in which to create a timestamped file."),
+                    args::number(
+                        "keep",
+                        "COUNT",
+                        "Number of timestamped backups to keep in the directory (default: all).",
+                    ),
+                    args::switch(
+                        "local",
+                        "Save the local state of one member, for a cluster that has lost its quorum.",
+                    ),
+                ]),
+            Command::new("status")
+                .about("Verify a backup, and print its index, key count and size.")
+                .after_help("Example: etcdctl snapshot status backup.snap")
+                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7.")),
+            Command::new("restore")
+                .about("Create the data directory of a new cluster from a backup.")
+                .after_help(
+                    "Example: etcdctl snapshot restore backup.snap --data-dir /var/lib/etcd --name n1\n\
+                     \n\
+                     Stop etcd first, and run this command as the user of etcd. The member that starts with the directory \
+                     founds a new cluster; others join it with empty directories and -peers.",
+                )
+                .args([
+                    file("Backup, or snapshot of etcd 3.4 to 3.7."),
+                    args::option("data-dir", "DIR", "Data directory to create; it must be empty.")
+                        .required(true)
+                        .value_parser(value_parser!(PathBuf))
+                        .value_hint(ValueHint::DirPath),
+                    args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else the host name)."),
+                    args::option(
+                        "bump-revision",
+                        "COUNT",
+                        "Raise the v3 revision of the backup by more than COUNT; give the highest revision that clients may \
+                         have seen (default: derive the new revision from the clock).",
+                    )
+                    .allow_negative_numbers(true)
+                    .value_parser(value_parser!(u64)),
+                ]),
+        ])
+}
+
+/// Save, check or restore a backup.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let Some((verb, matches)) = matches.subcommand() else {
+        return Err(Exit::usage("snapshot: expected save, status or restore"));
+    };
+    let Some(file) = matches.get_one::<PathBuf>("file") else {
+        return Err(Exit::usage("snapshot: expected a file"));
+    };
+    match verb {
+        "save" => session::run(global, async |session| save(session, file, matches).await),
+        "restore" => restore(global.output, file, matches),
+        _ => print_status(file, global.output),
+    }
+}
+
+fn check<T>(read: impl FnOnce() -> T) -> T {
+    let mut progress = Progress::new();
+    progress.show("checking the backup");
+    let result = read();
+    progress.clear();
+    result
+}
+
+/// Decodes the content of `file`: a backup, or a snapshot of etcd.
+pub(crate) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Backup, Exit> {
+    match check(|| etcd_snapshot::read(file, &mut input))? {
+        Some(backup) => Ok(backup),
+        None => check(|| Backup::read_from(file, input)).map_err(invalid),
+    }
+}
+
+/// Checks a backup of oxetcd, without holding its keys in memory.
+pub(crate) fn inspect(file: &Path) -> Result<Description, Exit> {
+    let input = backup::open(file).map_err(invalid)?;
+    check(|| Description::read_from(file, input)).map_err(invalid)
+}
+
+fn invalid(error: BackupError) -> Exit {
+    Exit::usage(error.to_string())
+}
+
+pub(crate) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
+    move |error| Exit::usage(format!("cannot write {}: {error}", path.display()))
+}
+
+async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
+    let is_directory = file.is_dir();
+    let complete = if is_directory {
+        atomic_file::remove_abandoned(file);
+        unused_name(file).await
+    } else {
+        file.to_owned()
+    };
+    let next = AtomicFile::create(&complete, PRIVATE).map_err(cannot_write(&complete))?;
+    download(session, next.file(), &complete, matches.get_flag("local")).await?;
+    let (content, mut json) = verify_download(&complete, next.file())?;
+    next.commit().map_err(cannot_write(&complete))?;
+    let path = complete.display();
+    let text = format!("saved {path}: {content}\n");
+    json["file"] = json!(complete);
+    session.output.print_result(&text, &json)?;
+    match args::read_number(matches, "keep") {
+        Some(keep) if is_directory => {
+            remove_old(file, keep, &complete).map_err(cannot_write(file))?
+        }
+        Some(_) => stderr::line(format_args!(
+            "warning: --keep is ignored: {path} is not a directory"
+        )),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Verifies a downloaded backup, and describes it as text and as JSON.
+///
+/// The checksum suffices for one of a later release, so that upgrading the members does not stop the backups of other hosts.
+fn verify_download(path: &Path, file: &File) -> Result<(String, Value), Exit> {
+    let bytes = file.metadata().map_err(cannot_write(path))?.len();
+    let size = table::format_bytes(bytes);
+    match Description::read_from(path, file) {
+        Ok(backup) => {
+            let Summary { index, keys, .. } = backup.summary;
+            let (keys, v3) = (counted(keys, "key", "keys"), describe_v3(backup.v3));
+            let text = format!("{keys} at index {index}, {size}{v3}");
+            Ok((text, to_json(&backup)))
+        }
+        Err(error) => {
+            let Some(format) = error.later_format() else {
+                return Err(Exit::usage(format!("not saved: {error}")));
+            };
+            stderr::line(format_args!(
+                "warning: the backup is of a later release, so only its checksum was verified; upgrade etcdctl to read or restore it"
+            ));
+            let text = format!("format {format}, {size}");
+            Ok((text, json!({"format": format, "bytes": bytes})))
+        }
+    }
+}
+
+/// Writes a member's snapshot to the file that will become `path`.
+async fn download(
+    session: &Session,
+    mut file: &File,
+    path: &Path,
+    is_local: bool,
+) -> Result<(), Exit> {
+    let page = if is_local {
+        "/v2/snapshot?local=true"
+    } else {
+        "/v2/snapshot"
+    };
+    let mut progress = Progress::new();
+    let (mut written, mut result) = (0, Ok(()));
+    let response = session
+        .client
+        .download(&Request::page(page), |piece| {
+            written += piece.len() as u64;
+            progress.show_throttled(|| format!("{} saved", table::format_bytes(written)));
+            result = file.write_all(&piece);
+            result.is_ok()
+        })
+        .await;
+    progress.clear();
+    let response = response?;
+    if !response.is_success() {
+        return Err(refusal(&response));
+    }
+    result.map_err(cannot_write(path))
+}
+
+fn refusal(response: &Answer) -> Exit {
+    match response.status {
+        404 => Exit::refused(format!(
+            "{} has no backups; use etcdctl export for servers other than oxetcd",
+            response.member
+        )),
+        503 => {
+            let mut exit = Exit::from_answer(response);
+            exit.message += "\nwithout a quorum, --local saves what one member has";
+            exit
+        }
+        _ => Exit::from_answer(response),
+    }
+}
+
+/// Returns the path for a backup made now, after waiting for a second that has none.
+async fn unused_name(directory: &Path) -> PathBuf {
+    loop {
+        let path = directory.join(Timestamp::now().strftime(NAME).to_string());
+        if path.symlink_metadata().is_err() {
+            return path;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+fn is_generated_name(name: &str) -> bool {
+    DateTime::strptime(NAME, name).is_ok_and(|time| time.strftime(NAME).to_string() == name)
+}
+
+/// Remove the oldest backups in a directory until `keep` are left, of which the one just written is the latest: the clock of
+/// the host may have been wrong.
+fn remove_old(directory: &Path, keep: u64, latest: &Path) -> io::Result<()> {
+    let mut backups = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_str().unwrap_or_default();
+        if is_generated_name(name) && entry.file_type()?.is_file() && entry.path() != latest {
+            backups.push((entry.metadata()?.modified()?, entry.path()));
+        }
+    }
+    backups.sort();
+    let keep = usize::try_from(keep.saturating_sub(1)).unwrap_or(usize::MAX);
+    for (_, old) in &backups[..backups.len().saturating_sub(keep)] {
+        fs::remove_file(old)?;
+    }
+    Ok(())
+}
+
+fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
+    let Some(data_dir) = matches.get_one::<PathBuf>("data-dir") else {
+        return Err(Exit::usage("snapshot restore: --data-dir is required"));
+    };
+    let given = args::text(matches, "name").map(String::from);
+    let name = given
+        .or_else(|| systemd::member_name(data_dir))
+        .or_else(hostname)
+        .filter(|name| !name.is_empty());
+    let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
+    let (text, json) = restore_as(file, data_dir, &name, matches, |path| {
+        Ok((read(path, backup::open(path).map_err(invalid)?)?, None))
+    })?;
+    Ok(format.print_result(&text, &json)?)
+}
+
+pub(crate) fn is_valid_name(name: &str) -> bool {
+    !name.is_empty() && !name.contains('/') && !name.contains(char::is_control)
+}
+
+/// Restores a backup for the member `name`, with `--bump-revision`. Returns the result as text and as JSON.
+pub(crate) fn restore_as(
+    file: &Path,
+    data_dir: &Path,
+    name: &str,
+    matches: &ArgMatches,
+    open: impl FnOnce(&Path) -> Result<(Backup, Option<RestoreInputs>), Exit>,
+) -> Result<(String, Value), Exit> {
+    if !is_valid_name(name) {
+        return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));
+    }
+    let (mut backup, joint) = open(file)?;
+    let index = backup.summary().index;
+    let v3 = backup.v3_summary();
+    let v3_text = describe_v3(v3);
+    if let Some(count) = args::read_number(matches, "bump-revision") {
+        let bumped = backup.bump_revision(count);
+        bumped.map_err(|error| Exit::usage(format!("--bump-revision {count}: {error}")))?;
+    }
+    let mut progress = Progress::new();
+    progress.show("writing the data directory");
+    let cluster = backup.restore_among(data_dir, name, joint.as_ref());
+    progress.clear();
+    let cluster = cluster.map_err(|failure| Exit::usage(failure.to_string()))?;
+    let restored = match backup.origin() {
+        Some(origin) => {
+            etcd_snapshot::warn_of_defects(origin);
+            String::from("a snapshot of etcd")
+        }
+        None => format!("index {index}"),
+    };
+    if backup.hosts().is_managed {
+        host_print::warn_of_restored(backup.hosts());
+    }
+    if backup.has_rollouts() {
+        stderr::line(
+            "warning: rollouts wait until each host of this backup has reported (etcdctl host forget removes one that is gone); \
+             a host that registered later counts towards at-once only from its next report",
+        );
+    }
+    let json = json!({
+        "etcdIndex": index,
+        "dataDir": data_dir,
+        "name": name,
+        "clusterId": cluster.to_short(),
+    });
+    // Several hosts agree on the id when they start.
+    let cluster = joint.map_or_else(
+        || format!("the new cluster {cluster}"),
+        |_| String::from("a new cluster"),
+    );
+    let text = format!(
+        "restored {restored} to {}, as member {name} of {cluster}{v3_text}\n",
+        data_dir.display()
+    );
+    Ok((text, with_v3(json, v3)))
+}
+
+/// Returns the end of a line about a backup; empty if it never used the v3 API.
+fn describe_v3(summary: Option<V3Summary>) -> String {
+    summary.map_or_else(
+        String::new,
+        |V3Summary {
+             revision,
+             keys,
+             leases,
+         }| {
+            let (keys, leases) = (
+                counted(keys, "v3 key", "v3 keys"),
+                counted(leases, "lease", "leases"),
+            );
+            format!(", with {keys} and {leases} at revision {revision}")
+        },
+    )
+}
+
+fn with_v3(mut json: Value, summary: Option<V3Summary>) -> Value {
+    if let Some(V3Summary {
+        revision,
+        keys,
+        leases,
+    }) = summary
+    {
+        json["v3"] = json!({ "revision": revision, "keys": keys, "leases": leases });
+    }
+    json
+}
+
+fn to_json(backup: &Description) -> Value {
+    let summary = &backup.summary;
+    let json = json!({
+        "etcdIndex": summary.index,
+        "raftIndex": summary.raft_index,
+        "raftTerm": summary.raft_term,
+        "keys": summary.keys,
+        "members": summary.members,
+        "bytes": summary.bytes,
+    });
+    with_v3(json, backup.v3)
+}
+
+fn print_status(file: &Path, format: Output) -> Result<(), Exit> {
+    let mut input = backup::open(file).map_err(invalid)?;
+    if let Some(backup) = check(|| etcd_snapshot::read(file, &mut input))?
+        && let Some(origin) = backup.origin()
+    {
+        return etcd_snapshot::print_summary(&backup, origin, format);
+    }
+    let backup = check(|| Description::read_from(file, input)).map_err(invalid)?;
+    let summary = &backup.summary;
+    let row = [
+        summary.index.to_string(),
+        summary.raft_index.to_string(),
+        summary.raft_term.to_string(),
+        summary.keys.to_string(),
+        table::format_bytes(summary.bytes),
+        summary.members.join(","),
+    ];
+    let head = ["INDEX", "RAFT INDEX", "TERM", "KEYS", "SIZE", "MEMBERS"];
+    let mut text = table::aligned(head, &[row]);
+    if let Some(V3Summary {
+        revision,
+        keys,
+        leases,
+    }) = backup.v3
+    {
+        let row = [revision.to_string(), keys.to_string(), leases.to_string()];
+        text += &format!(
+            "\n{}",
+            table::aligned(["REVISION", "V3 KEYS", "LEASES"], &[row])
+        );
+    }
+    Ok(format.print_result(&text, &to_json(&backup))?)
+}

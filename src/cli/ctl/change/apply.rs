@@ -1,0 +1,213 @@
+//! `etcdctl apply`: makes the cluster's keys match a keys file, in one change.
+
+use std::time::Duration;
+
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use tokio::time::timeout;
+
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
+
+use super::check::{CheckedChange, ShownWarnings, check_change};
+use super::file::{KeysFileFlags, LoadedKeys};
+use super::queue::QueueWait;
+use super::report::ChangeReport;
+use super::unused_hooks::UnusedHooks;
+use super::wait::{Awaited, ChangeWait, Verb};
+use super::whole_file::AppliedFile;
+use super::write::PendingWrite;
+use super::{ChangeFlags, legacy_wait};
+use crate::rollout::explain::RESPONSE_TIMEOUT;
+use crate::rollout::print_progress;
+use crate::session::{self, Session};
+use crate::{Exit, GlobalOptions};
+
+const FILE_HELP: &str = "\
+Examples:
+  etcdctl apply .
+  sops -d secrets.sops.yaml | etcdctl apply . --secrets -
+  etcdctl apply keys.yaml -m 'Move to 8081' --undo-on-failure
+
+For a site, it shows the plan and asks on a terminal. --wait and --undo-on-failure are then always on.
+
+A keys file lists all keys below its prefixes:
+
+  api: v2                          # or v3
+  keys:
+    /config/app:                   # this file owns everything below
+      port: 8081
+      app.conf: !file app.conf.j2  # relative to this file
+      www: !dir www                # one key for each file
+
+Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
+and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
+A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
+
+const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
+     etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";
+
+#[derive(Parser)]
+#[command(name = "apply", about = "Apply a site, or make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
+struct ApplyFlags {
+    #[command(flatten)]
+    input: KeysFileFlags,
+    #[command(flatten)]
+    change: ChangeFlags,
+    #[arg(
+        long,
+        help = "Have the change undone if it is the only suspect of a failure. Waits first for open changes of the same hooks. Implies --wait."
+    )]
+    undo_on_failure: bool,
+    #[arg(
+        long,
+        help = "Do not wait for open changes, as for a repair. An automatic undo may then be impossible."
+    )]
+    now: bool,
+}
+
+/// A change that was written, with what the job had found out before the write.
+struct WrittenChange {
+    change: AppliedChange,
+    plan: PlannedChange,
+    awaited: Option<Awaited>,
+    warnings: ShownWarnings,
+    unused: UnusedHooks,
+}
+
+pub(crate) fn command() -> Command {
+    ApplyFlags::command()
+}
+
+/// Applies a keys file and, with `--wait`, waits for the hooks that watch its keys.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let mut flags =
+        ApplyFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    flags.change.wait |= flags.undo_on_failure;
+
+    let mut keys = flags.input.load(global)?;
+    let (mut global, limit) = flags.change.split_timeout(global);
+    global.hides_values = keys.hides_values();
+
+    let mut report = ChangeReport::new(global.output);
+    let outcome = session::run_v3(&global, async |session| {
+        apply(session, &flags, &mut keys, limit, &mut report).await
+    });
+    report.finish(outcome)
+}
+
+async fn apply(
+    session: &Session,
+    flags: &ApplyFlags,
+    keys: &mut LoadedKeys<'_>,
+    limit: Option<Duration>,
+    report: &mut ChangeReport,
+) -> Result<(), Exit> {
+    if keys.is_secret() && !session.client.fetch_rollouts().await?.has_coordinator {
+        return Err(Exit::refused(SECRET_UNSUPPORTED));
+    }
+
+    let mut queue = QueueWait::new(flags.now, limit);
+    let written = loop {
+        let attempt = try_write(session, flags, keys, &mut queue, report);
+        if let Some(written) = Box::pin(attempt).await.transpose() {
+            break written;
+        }
+        print_progress(session, "comparing the file again");
+        report.clear();
+    };
+    queue
+        .leave(session, keys.wanted.api, &keys.wanted.prefixes)
+        .await;
+
+    let WrittenChange {
+        change,
+        plan,
+        awaited,
+        warnings,
+        mut unused,
+    } = written?;
+    report.add_change("change", &change, None)?;
+
+    let wanted = &keys.wanted;
+    let session = &session.with_secrecy(plan.is_secret);
+    let file = AppliedFile {
+        session,
+        wanted,
+        plan: &plan,
+        index: change.index,
+    };
+    let mut wait = ChangeWait {
+        session,
+        verb: Verb::Apply {
+            undo_on_failure: flags.undo_on_failure,
+        },
+        change: &change,
+        file: Some(&file),
+        limit,
+        report,
+    };
+    let result = match awaited {
+        Some(Awaited::Hooks(hooks)) => {
+            let following = Box::pin(wait.follow(&hooks, queue.deadline()));
+            unused.guard_wait(session, following).await
+        }
+        Some(Awaited::Rollouts(rollouts)) => {
+            Box::pin(legacy_wait::run(&mut wait, &rollouts, &plan)).await
+        }
+        None => return Ok(()),
+    };
+
+    // Print any template warnings that have appeared since the change was applied. Use a timeout,
+    // because the cluster may have stopped responding while this command waited for the hosts.
+    let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, keys)).await;
+    result
+}
+
+/// Compares the file with the keys, checks the difference, and writes it. Returns `None` if the
+/// comparison must be repeated, because the job has waited in the queue or another job went first.
+async fn try_write(
+    session: &Session,
+    flags: &ApplyFlags,
+    keys: &mut LoadedKeys<'_>,
+    queue: &mut QueueWait,
+    report: &mut ChangeReport,
+) -> Result<Option<WrittenChange>, Exit> {
+    let CheckedChange {
+        plan,
+        watched,
+        unused,
+        warnings,
+    } = check_change(session, keys, report).await?;
+    let wanted = &keys.wanted;
+    let session = &session.with_secrecy(plan.is_secret);
+
+    let mut awaited = None;
+    if flags.change.wait {
+        awaited = Some(Awaited::find(session, wanted.api, &wanted.prefixes).await?);
+    }
+
+    let is_guarded = flags.undo_on_failure && matches!(awaited, Some(Awaited::Hooks(_)));
+    let request = ApplyRequest {
+        wanted: wanted.clone(),
+        expect: Some(plan.state.clone()),
+        message: flags.change.message.clone().unwrap_or_default(),
+        undo_on_failure: is_guarded,
+        secret: keys.is_secret(),
+        ..ApplyRequest::default()
+    };
+
+    let write = PendingWrite {
+        request,
+        plan: &plan,
+        watched: &watched,
+    };
+    let sent = write
+        .send(session, queue, report, |error| keys.explain(error))
+        .await?;
+    Ok(sent.map(|change| WrittenChange {
+        change,
+        plan,
+        awaited,
+        warnings,
+        unused,
+    }))
+}

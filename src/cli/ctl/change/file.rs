@@ -1,0 +1,308 @@
+//! Loads the keys file (the desired keys and values) for `diff` and `apply`, and shows how it
+//! differs from the cluster.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueHint};
+use serde_json::{Value, json};
+
+use oxetcd_base::api::Api;
+use oxetcd_base::util::plural::counted;
+use oxetcd_client::HistoryError;
+use oxetcd_fleet::history::{ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
+use oxetcd_fleet::hook_keys::HookGroup;
+use oxetcd_site::find_site_file;
+use oxetcd_site::keys_file::KeysFile;
+use oxetcd_system::host::stderr;
+
+use super::report::ChangeReport;
+use crate::mode::Mode;
+use crate::rollout::explain::to_line;
+use crate::session::Session;
+use crate::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
+use crate::{Exit, GlobalOptions};
+
+#[derive(Args)]
+pub(super) struct KeysFileFlags {
+    #[arg(value_name = "FILE", value_hint = ValueHint::FilePath, help = "Keys file in YAML or JSON; - for stdin.")]
+    file: PathBuf,
+    #[arg(
+        long,
+        help = "Print the keys without their values, which may be secret. Also hides the output of a failed hook, and the request bodies of --debug."
+    )]
+    no_values: bool,
+    #[arg(long, help = "Refuse a change that has warnings, with exit status 4.")]
+    strict: bool,
+}
+
+pub(super) struct LoadedKeys<'a> {
+    flags: &'a KeysFileFlags,
+    file: KeysFile,
+    pub(super) wanted: WantedKeys,
+}
+
+impl KeysFileFlags {
+    /// Parses the keys file and prints its warnings, without contacting the cluster.
+    pub(super) fn load(&self, global: &GlobalOptions) -> Result<LoadedKeys<'_>, Exit> {
+        if self.file.is_dir() {
+            let cause = if find_site_file(&self.file).is_some() {
+                "this is a site; use etcdctl plan to see what would change"
+            } else {
+                "this directory is not a site; name a keys file or a site file, or run etcdctl init"
+            };
+            return Err(Exit::usage(locate(&self.file, None, cause)));
+        }
+
+        let file = KeysFile::read(&self.file)
+            .map_err(|error| Exit::usage(locate(&self.file, error.line, &error.to_string())))?;
+
+        if file.api.is_none() && global.mode == Mode::Etcd {
+            let text = "without `api:` these are v2 keys, which etcdctl get does not show here; add `api: v3` or `api: v2`";
+            stderr::line(format_args!("warning: {}", locate(&self.file, None, text)));
+        }
+        for (line, text) in file.list_warnings() {
+            let warning = locate(&self.file, Some(line), &text);
+            stderr::line(format_args!("warning: {warning}"));
+        }
+
+        Ok(LoadedKeys {
+            flags: self,
+            wanted: file.to_wanted(),
+            file,
+        })
+    }
+}
+
+impl LoadedKeys<'_> {
+    pub(super) fn is_secret(&self) -> bool {
+        self.file.is_secret
+    }
+
+    pub(super) fn hides_values(&self) -> bool {
+        self.flags.no_values || self.file.is_secret
+    }
+
+    pub(super) fn is_strict(&self) -> bool {
+        self.flags.strict
+    }
+
+    /// Returns whether the file or its diff had a warning: of a hidden key, a dropped prefix, or a
+    /// key of another file.
+    pub(super) fn has_warnings(&self, plan: &PlannedChange) -> bool {
+        let takes_key = |diff: &KeyDiff| diff.other_file.is_some() && !diff.is_rewrite();
+        !self.file.list_warnings().is_empty()
+            || !plan.dropped_prefixes.is_empty()
+            || plan.keys.iter().any(takes_key)
+    }
+
+    /// Returns the file and the line in which the user has written `key`, or a line of its value.
+    pub(super) fn find_source(&self, key: &str, line: Option<usize>) -> Option<(PathBuf, usize)> {
+        self.file.find_source(&self.flags.file, key, line)
+    }
+
+    /// Computes the change that the keys file would make, and describes it in `report`. The
+    /// description lists the changed keys, and the prefixes that the file no longer contains. Also
+    /// returns the prefixes of that keyspace from which hosts take hooks.
+    pub(super) async fn plan(
+        &mut self,
+        session: &Session,
+        report: &mut ChangeReport,
+    ) -> Result<(PlannedChange, Vec<HookGroup>), Exit> {
+        // Compare the keys before making any other request. `compare` retries during a leader
+        // election, and gives the clearest error if the cluster refuses the change.
+        let mut plan = self
+            .compare(session)
+            .await
+            .map_err(|error| self.explain(error))?;
+
+        let mut groups = session.client.fetch_hook_groups().await?;
+        groups.retain(|group| group.api == self.wanted.api);
+        self.wanted.hook_prefixes = list_trusted_prefixes(&groups, &self.wanted);
+        // If the file defines hooks, compute the plan again. With `hook_prefixes` set, the plan can
+        // also rewrite unchanged hook definitions, to give them the authenticated author that hosts
+        // require.
+        if !self.wanted.hook_prefixes.is_empty() {
+            plan = self
+                .compare(session)
+                .await
+                .map_err(|error| self.explain(error))?;
+        }
+
+        let no_values = self.hides_values() || plan.is_secret;
+        let json = plan.keys.iter().map(|diff| to_json(diff, no_values));
+        report.add("keys", &format_plan(&plan, no_values), json.collect())?;
+
+        let dropped = &plan.dropped_prefixes;
+        if !dropped.is_empty() {
+            let text: String = dropped
+                .iter()
+                .map(|label| format_dropped_warning(&self.wanted, label))
+                .collect();
+            report.add("droppedPrefixes", &text, json!(dropped))?;
+        }
+
+        Ok((plan, groups))
+    }
+
+    async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
+        // `--debug` logs request and response bodies, which could reveal secrets. Send the request
+        // without that logging first, to learn whether the keys are marked as secret.
+        if session.prints_bodies() {
+            let masked = session.with_secrecy(true);
+            let plan = masked.client.diff_keys(&self.wanted).await?;
+            if plan.is_secret {
+                return Ok(plan);
+            }
+        }
+
+        session.client.diff_keys(&self.wanted).await
+    }
+
+    /// Converts an error to an [`Exit`]. If the cluster refused the change, adds the file name and the offending key's line.
+    pub(super) fn explain(&self, error: HistoryError) -> Exit {
+        let HistoryError::Refused(refusal) = &error else {
+            return error.into();
+        };
+
+        let line =
+            if let ChangeRefusal::Denied(key) | ChangeRefusal::InvalidKey { key, .. } = refusal {
+                self.file.find_line(key)
+            } else {
+                None
+            };
+        Exit::refused(locate(&self.flags.file, line, &refusal.to_string()))
+            .unauthorized_if(matches!(refusal, ChangeRefusal::Denied(_)))
+    }
+}
+
+/// Returns each key of a plan with its new value, which is `None` for a removed key.
+pub(super) fn list_new_values(plan: &PlannedChange) -> Vec<(&[u8], Option<&[u8]>)> {
+    plan.keys
+        .iter()
+        .map(|diff| (&*diff.key, diff.after.as_deref()))
+        .collect()
+}
+
+/// Lists the prefixes below which the keys file defines hooks that hosts will trust.
+fn list_trusted_prefixes(groups: &[HookGroup], wanted: &WantedKeys) -> Vec<String> {
+    groups
+        .iter()
+        .filter(|group| {
+            group.trusts_caller && wanted.keys.iter().any(|(key, _)| group.has_key(key))
+        })
+        .map(|group| group.prefix.clone())
+        .collect()
+}
+
+fn locate(path: &Path, line: Option<usize>, cause: &str) -> String {
+    let line = line.map(|line| format!(":{line}")).unwrap_or_default();
+    to_safe_line(format!("{}{line}: {cause}", path.display()).as_bytes())
+}
+
+/// Formats the warning about a prefix that the keys file no longer lists. The warning explains how
+/// to remove the keys that remain below the prefix.
+fn format_dropped_warning(wanted: &WantedKeys, label: &str) -> String {
+    let (api, prefix) = match label.strip_prefix("v3:") {
+        Some(prefix) => (Api::V3, prefix),
+        None => (Api::V2, label),
+    };
+
+    let is_plain = prefix
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
+    let name = if is_plain {
+        prefix.to_owned()
+    } else {
+        json!(prefix).to_string()
+    };
+
+    let directory = format!("{prefix}/");
+    let has_kept_part = wanted
+        .prefixes
+        .iter()
+        .any(|kept| kept.starts_with(&directory));
+    let remedy = if api != wanted.api {
+        format!(
+            "apply a file with `api: {}`, and `{name}: {{}}` below `keys:`",
+            api.name()
+        )
+    } else if has_kept_part {
+        format!("apply once with `{name}:` as the prefix, and only the keys to keep below it")
+    } else {
+        format!("add `{name}: {{}}` below `keys:` and apply")
+    };
+
+    let warning = format!(
+        "warning: {} applied {label} before and no longer has it, so its keys stay; to remove them, {remedy}",
+        wanted.file
+    );
+    to_line(&warning) + "\n"
+}
+
+fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
+    let mut text = String::new();
+    let mut keys_by_other_file: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
+    for diff in &plan.keys {
+        if diff.is_rewrite() {
+            let key = to_safe_line(&diff.key);
+            text += &format!("~ {key}   (same value, written again so that hosts trust it)\n");
+            continue;
+        }
+
+        let before = diff.before.as_deref();
+        let after = diff.after.as_deref();
+        let values = if no_values || after.is_none() {
+            DiffValues::Hidden
+        } else {
+            DiffValues::Shown
+        };
+        text += &format_key_diff(&diff.key, before, after, values);
+
+        if let Some(file) = &diff.other_file {
+            let verb = if after.is_none() {
+                "removes"
+            } else {
+                "changes"
+            };
+            keys_by_other_file
+                .entry((file.as_str(), verb))
+                .or_default()
+                .push(&diff.key);
+        }
+    }
+
+    // Put these warnings in the diff on stdout, not on stderr, so that the reviewer of a saved diff sees them.
+    for ((file, verb), keys) in keys_by_other_file {
+        text += &format!(
+            "warning: this {verb} {} that another file, {}, applied last ({}{}); give each prefix one file\n",
+            counted(keys.len(), "key", "keys"),
+            to_safe_line(file.as_bytes()),
+            to_safe_line(keys[0]),
+            if keys.len() > 1 { ", ..." } else { "" },
+        );
+    }
+    text
+}
+
+fn to_json(diff: &KeyDiff, no_values: bool) -> Value {
+    let action = match (&diff.before, &diff.after) {
+        (None, _) => "add",
+        (Some(_), None) => "remove",
+        (Some(_), Some(_)) => "change",
+    };
+    let mut json = json!({ "key": diff.key, "action": action });
+
+    if !no_values {
+        // Hide a removed value, as the text output does: it is not in the keys file, and may be a secret that was set by hand.
+        json["before"] = match diff.after {
+            Some(_) => json!(diff.before),
+            None => Value::Null,
+        };
+        json["after"] = json!(diff.after);
+    }
+    if let Some(file) = &diff.other_file {
+        json["otherFile"] = json!(file);
+    }
+    json
+}

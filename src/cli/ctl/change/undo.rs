@@ -1,0 +1,141 @@
+//! `etcdctl undo`: reverts a recorded change by making a new one.
+
+use std::collections::BTreeSet;
+
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+
+use oxetcd_base::api::Api;
+use oxetcd_fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
+use oxetcd_site::keys_file::list_parents;
+
+use super::ChangeFlags;
+use super::report::ChangeReport;
+use super::site_undo::refuse_retirement;
+use super::wait::{Awaited, ChangeWait, Verb};
+use crate::rollout::{AwaitedHooks, WaitDeadline};
+use crate::session::{self, Session};
+use crate::site_names::{find_site, name_keys_in_error};
+use crate::{Exit, GlobalOptions};
+
+/// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
+/// hooks.
+///
+/// A larger change is looked up by the keys' parent prefixes instead. Only prefixes whose history
+/// is recorded qualify. If there are none, all keys are listed anyway.
+const AWAITED_KEYS_MAX: usize = 16;
+
+#[derive(Parser)]
+#[command(
+    name = "undo",
+    about = "Restore the values from before a change, as a new change.",
+    after_help = "Example: etcdctl undo 14 --wait\n\n\
+                  It refuses if one of the values has changed since. Revert the site or the keys file too, or the next apply repeats the change."
+)]
+struct UndoFlags {
+    #[arg(
+        value_name = "ID",
+        help = "Change to undo, as etcdctl history lists it."
+    )]
+    id: u64,
+    #[command(flatten)]
+    change: ChangeFlags,
+    #[arg(
+        long,
+        help = "Undo also if that removes all keys of a prefix, or a service of a site from all its hosts."
+    )]
+    force: bool,
+}
+
+pub(crate) fn command() -> Command {
+    UndoFlags::command()
+}
+
+/// Undoes a change and, with `--wait`, waits for the hooks that watch its keys.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let UndoFlags { id, change, force } =
+        UndoFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let (global, limit) = change.split_timeout(global);
+    let request = UndoRequest {
+        id,
+        force,
+        message: change.message.clone().unwrap_or_default(),
+    };
+
+    let mut report = ChangeReport::new(global.output);
+    let mut site = None;
+    let outcome = session::run_v3(&global, async |session| {
+        let entry = session.client.fetch_change(id).await?;
+        site = find_site(&entry);
+        if let Some(site) = &site
+            && !force
+        {
+            refuse_retirement(session, site, entry.clone()).await?;
+        }
+
+        let mut awaited = None;
+        if change.wait {
+            // Skip looking up the affected hooks if the history lacks some of the change's keys or
+            // values (`is_partial`). The server will refuse that undo anyway, and say why.
+            if let Some(site) = &site {
+                awaited = Some(Awaited::Hooks(
+                    AwaitedHooks::find_in_site(session, site).await?,
+                ));
+            } else if let Some(api) = entry.api
+                && !entry.is_partial
+            {
+                awaited = Some(find_hooks_of(session, api, &entry.keys).await?);
+            }
+        }
+
+        let undone = session.client.undo_change(&request).await?;
+        report.add_change("change", &undone, Some(id))?;
+
+        let mut wait = ChangeWait {
+            session: &session.with_secrecy(entry.is_secret),
+            verb: Verb::Undo,
+            change: &undone,
+            file: None,
+            limit,
+            report: &mut report,
+        };
+        let deadline = WaitDeadline::new(limit);
+        match awaited {
+            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, deadline)).await,
+            Some(Awaited::Rollouts(rollouts)) => {
+                wait.wait_for_keys(&rollouts, deadline).await?.to_result()
+            }
+            None => Ok(()),
+        }
+    });
+
+    report.finish(match site {
+        Some(site) => outcome.map_err(|exit| name_keys_in_error(&site, exit)),
+        None => outcome,
+    })
+}
+
+/// Finds the hooks that watch the keys of a change. Fails if there is none.
+async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<Awaited, Exit> {
+    let mut paths: Vec<String> = keys
+        .iter()
+        .map(|diff| diff.key.to_text().into_owned())
+        .collect();
+
+    if paths.len() > AWAITED_KEYS_MAX {
+        let query = HistoryQuery {
+            limit: Some(0),
+            ..HistoryQuery::default()
+        };
+        let mut tracked = session.client.fetch_history(&query).await?.tracked;
+
+        let parents: BTreeSet<&str> = paths.iter().flat_map(|key| list_parents(key)).collect();
+        tracked.retain(|entry| {
+            entry.api == api && parents.contains(entry.prefix.trim_end_matches('/'))
+        });
+        if !tracked.is_empty() {
+            paths = tracked.into_iter().map(|entry| entry.prefix).collect();
+        }
+    }
+
+    Awaited::find(session, api, &paths).await
+}

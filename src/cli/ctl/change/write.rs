@@ -1,0 +1,71 @@
+//! Writes a checked change, after the changes that are ahead of it in the queue.
+
+use oxetcd_client::HistoryError;
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest, ChangeRefusal, PlannedChange};
+
+use super::queue::QueueWait;
+use super::report::ChangeReport;
+use crate::Exit;
+use crate::session::Session;
+
+/// The maximum number of times that a guarded job tries again because another write came first.
+const CONFLICTS_MAX: usize = 100;
+
+pub(crate) struct PendingWrite<'a> {
+    pub(crate) request: ApplyRequest,
+    pub(crate) plan: &'a PlannedChange,
+    /// The keys, besides the changed ones, whose open changes go first.
+    pub(crate) watched: &'a [String],
+}
+
+impl PendingWrite<'_> {
+    /// Writes the change, and queues first if it has `undo_on_failure`. Returns `None` if the
+    /// comparison must be repeated, because the job has waited or another job went first.
+    pub(crate) async fn send(
+        self,
+        session: &Session,
+        queue: &mut QueueWait,
+        report: &mut ChangeReport,
+        explain: impl Fn(HistoryError) -> Exit,
+    ) -> Result<Option<AppliedChange>, Exit> {
+        let Self {
+            mut request,
+            plan,
+            watched,
+        } = self;
+        let is_guarded = request.undo_on_failure;
+
+        loop {
+            let mut passed = None;
+            if is_guarded {
+                let Some(open) = queue.wait(session, &request.wanted, plan, watched).await? else {
+                    return Ok(None);
+                };
+                request.after = if queue.is_urgent {
+                    None
+                } else {
+                    open.last_change
+                };
+                passed = Some(open);
+            }
+
+            let may_retry = is_guarded && queue.conflicts < CONFLICTS_MAX;
+            match session.client.apply_keys(&request).await {
+                Ok(change) => {
+                    if let Some(passed) = &passed {
+                        queue.report(session, passed, report)?;
+                    }
+                    return Ok(Some(change));
+                }
+                Err(HistoryError::Refused(ChangeRefusal::Contended)) if may_retry => {
+                    queue.conflicts += 1
+                }
+                Err(HistoryError::Refused(ChangeRefusal::Outdated)) if may_retry => {
+                    queue.conflicts += 1;
+                    return Ok(None);
+                }
+                Err(error) => return Err(explain(error)),
+            }
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! `etcdctl recover`: guides through the loss of a majority of members, on a host with systemd.
+
+use std::io::{self, BufRead, IsTerminal, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::process::{Command as Process, Stdio};
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+
+use oxetcd_base::cluster::Address;
+use oxetcd_client::{Client, LocalDaemon, Request};
+use oxetcd_system::host::stderr;
+use oxetcd_system::host::systemd::{FOLLOWER, LEADER};
+
+use crate::terminal::output;
+use crate::{Exit, GlobalOptions, args};
+
+const EXAMPLE: &str = "\
+Examples:
+  # On the member that has the latest data:
+  etcdctl recover
+  # Then on each other host, with the peer address of that member:
+  etcdctl recover --join 10.0.0.1:7001
+
+Describes each step and asks for confirmation. Must be run as root.";
+
+/// The unit of the daemon.
+const UNIT: &str = "etcd.service";
+
+/// The drop-in with which the daemon is started once. systemd keeps what it has read, so the file is removed before the
+/// daemon starts: no later start can repeat the recovery.
+const DIRECTORY: &str = "/run/systemd/system/etcd.service.d";
+const DROP_IN: &str = "/run/systemd/system/etcd.service.d/99-recover.conf";
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("recover")
+        .about("Rebuild the cluster from one member after a permanent loss of quorum.")
+        .after_help(EXAMPLE)
+        .args([
+            args::option(
+                "join",
+                "HOST:PORT",
+                "Discard the data of this host and join the recovered member at this peer address.",
+            ),
+            args::switch("yes", "Do not ask before each step."),
+        ])
+}
+
+/// One step: what it does, in words, and how.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Step {
+    explanation: String,
+    action: Action,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Action {
+    Stop,
+    /// Start the daemon once with these arguments besides its own.
+    Start(Vec<String>),
+}
+
+/// Recover.
+pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let join = args::text(matches, "join").map(|text| {
+        Address::parse(text).map_err(|problem| Exit::usage(format!("--join: {text:?} {problem}")))
+    });
+    let join = join.transpose()?;
+    let is_confirmed = matches.get_flag("yes");
+    if !is_confirmed && !io::stdin().is_terminal() {
+        return Err(Exit::usage(
+            "recover asks before each step; without a terminal, use --yes",
+        ));
+    }
+    let status = show("StatusText")?;
+    if join.is_none() && has_leader(&status) {
+        return Err(Exit::usage(format!(
+            "{UNIT} has a leader ({status}): the cluster has its quorum, and there is nothing to recover"
+        )));
+    }
+    let property = show("ExecStart")?;
+    let command = parse_command(&property).ok_or_else(|| {
+        Exit::usage(format!(
+            "this host has no {UNIT}; see \"A lost quorum\" in troubleshooting.md"
+        ))
+    })?;
+    join.as_ref().map(check_reachable).transpose()?;
+    for step in list_steps(join.as_ref()) {
+        output::print(&format!("{}\n", step.explanation))?;
+        if !is_confirmed && !confirm()? {
+            return Err(Exit::usage(match step.action {
+                Action::Stop => "cancelled; nothing was changed",
+                Action::Start(_) => {
+                    "cancelled; etcd is stopped and its data is unchanged (systemctl start etcd starts it again)"
+                }
+            }));
+        }
+        match step.action {
+            Action::Stop => systemctl(&["stop", UNIT])?,
+            Action::Start(arguments) => start_once(command, &arguments).inspect_err(|_| {
+                stderr::line(format_args!(
+                    "{UNIT}: {}",
+                    show("StatusText").unwrap_or_default()
+                ));
+            })?,
+        }
+    }
+    output::print(&format!(
+        "{}: {}\n{}",
+        UNIT,
+        show("StatusText")?,
+        describe_next(join.as_ref())
+    ))?;
+    Ok(())
+}
+
+fn list_steps(join: Option<&Address>) -> Vec<Step> {
+    let stop = Step {
+        explanation: String::from("Step 1: stop etcd on this host."),
+        action: Action::Stop,
+    };
+    let start = match join {
+        None => Step {
+            explanation: String::from(
+                "Step 2: start etcd as the only member of a new cluster, with all data that this host has. What the lost \
+                 members had and this one did not receive is lost. Members of the old cluster must not run any more.",
+            ),
+            action: Action::Start(vec![String::from("-force-new-cluster")]),
+        },
+        Some(address) => Step {
+            explanation: format!(
+                "Step 2: start etcd without the old data of this host, as a member of the cluster of {address}."
+            ),
+            // The discovery token stays: it may be the proof. etcd checks the proof before it sets the data aside.
+            action: Action::Start(vec![String::from("-force"), format!("-peers={address}")]),
+        },
+    };
+    vec![stop, start]
+}
+
+/// Checks that something listens at `address`, so that a mistyped one costs no data.
+fn check_reachable(address: &Address) -> Result<(), Exit> {
+    let connect = |to| TcpStream::connect_timeout(&to, Duration::from_secs(5)).is_ok();
+    let resolved = (address.host.as_str(), address.port).to_socket_addrs();
+    if resolved.is_ok_and(|mut all| all.any(connect)) {
+        return Ok(());
+    }
+    Err(Exit::usage(format!(
+        "--join: cannot connect to {address}; nothing was changed (expected the peer address of the recovered member)"
+    )))
+}
+
+fn describe_next(join: Option<&Address>) -> String {
+    if join.is_some() {
+        return String::new();
+    }
+    let address = read_peer_address().map_or("PEER_ADDRESS_OF_THIS_HOST".to_owned(), |own| {
+        own.to_string()
+    });
+    format!("Next: run etcdctl recover --join {address} on each other host.\n")
+}
+
+/// Asks the recovered member, which leads its new cluster, for its peer address.
+fn read_peer_address() -> Option<Address> {
+    let client = Client::new(vec![LocalDaemon::packaged_socket()]);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .ok()?;
+    let response = runtime
+        .block_on(client.send(&Request::page("/v2/leader")))
+        .ok()?;
+    Address::parse(std::str::from_utf8(&response.body).ok()?).ok()
+}
+
+/// Whether the status of the daemon names a leader.
+fn has_leader(status: &str) -> bool {
+    matches!(status.split([' ', ',']).next(), Some(LEADER | FOLLOWER))
+}
+
+/// The command line in the property `ExecStart`: `{ path=... ; argv[]=/usr/bin/etcd ; ... }`.
+fn parse_command(property: &str) -> Option<&str> {
+    let (_, after) = property.split_once("argv[]=")?;
+    let (command, _) = after.split_once(" ;")?;
+    Some(command.trim())
+}
+
+fn show(property: &str) -> Result<String, Exit> {
+    let output = Process::new("systemctl")
+        .args(["show", "-P", property, UNIT])
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| Exit::usage(format!("cannot run systemctl: {error}")))?;
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+fn systemctl(words: &[&str]) -> Result<(), Exit> {
+    // Its warnings are about the drop-in, which is removed again.
+    let output = Process::new("systemctl").args(words).output();
+    let shown = words.join(" ");
+    match output {
+        Ok(output) if output.status.success() => Ok(()),
+        Ok(output) => Err(Exit::usage(format!(
+            "systemctl {shown} failed; see journalctl -u {UNIT}\n{}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ))),
+        Err(error) => Err(Exit::usage(format!(
+            "cannot run systemctl {shown}: {error}"
+        ))),
+    }
+}
+
+/// Start the daemon with more arguments, only this time.
+fn start_once(command: &str, arguments: &[String]) -> Result<(), Exit> {
+    let text = format!(
+        "[Service]\nExecStart=\nExecStart={command} {}\n",
+        arguments.join(" ")
+    );
+    let written = std::fs::create_dir_all(DIRECTORY).and_then(|()| std::fs::write(DROP_IN, text));
+    written.map_err(|error| Exit::usage(format!("cannot write {DROP_IN}: {error}")))?;
+    let read = systemctl(&["daemon-reload"]);
+    let removed = std::fs::remove_file(DROP_IN);
+    removed.map_err(|error| {
+        Exit::usage(format!(
+            "cannot remove {DROP_IN}: {error} (remove it by hand)"
+        ))
+    })?;
+    let started = read.and_then(|()| systemctl(&["start", UNIT]));
+    systemctl(&["daemon-reload"])?;
+    started
+}
+
+fn confirm() -> Result<bool, Exit> {
+    let failed = |error: io::Error| Exit::usage(format!("cannot ask: {error}"));
+    stderr::print(format_args!("Continue? [y/N] "));
+    io::stderr().flush().map_err(failed)?;
+    let mut answer = String::new();
+    io::stdin().lock().read_line(&mut answer).map_err(failed)?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_of_the_unit_is_kept() {
+        let property = "{ path=/usr/bin/etcd ; argv[]=/usr/bin/etcd -v ; ignore_errors=no ; start_time=[n/a] }";
+        assert_eq!(parse_command(property), Some("/usr/bin/etcd -v"));
+        assert_eq!(parse_command(""), None);
+    }
+
+    #[test]
+    fn only_a_cluster_without_a_leader_is_recovered() {
+        assert!(
+            has_leader("leader of 3, index 4, term 2")
+                && has_leader("follower of n1, one of 3, index 4")
+                && has_leader("follower, one of 3, index 4")
+        );
+        assert!(!has_leader("no leader among 3, index 4, term 9") && !has_leader(""));
+    }
+
+    #[test]
+    fn others_join_by_the_address_of_the_recovered_member() {
+        let address = Address::parse("10.0.0.1:7001").expect("an address");
+        let steps = list_steps(Some(&address));
+        assert_eq!(steps[0].action, Action::Stop);
+        let expected = ["-force", "-peers=10.0.0.1:7001"].map(String::from);
+        assert_eq!(steps[1].action, Action::Start(expected.into()));
+    }
+}

@@ -1,0 +1,60 @@
+//! `etcdctl cluster-version`.
+
+use clap::{ArgMatches, Command};
+use hyper::Method;
+use serde::Deserialize;
+
+use oxetcd_client::Request;
+
+use crate::terminal::output;
+use crate::{Exit, GlobalOptions, Output, session};
+
+const ENDPOINT: &str = "/v2/cluster-version";
+
+#[derive(Deserialize)]
+struct Versions {
+    version: u32,
+}
+
+/// Returns the command line.
+pub(crate) fn command() -> Command {
+    Command::new("cluster-version")
+        .about("Print the cluster version, or raise it after an upgrade.")
+        .after_help("Example: etcdctl cluster-version")
+        .subcommand(
+            Command::new("raise")
+                .about("Raise the cluster version. Older releases cannot be members afterwards.")
+                .after_help("Example: etcdctl cluster-version raise\n\n\
+                     All members must be running and upgraded. It cannot be undone: save a backup first."),
+        )
+}
+
+/// Prints the cluster version, after raising it if asked to.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let method = match matches.subcommand() {
+        Some(_) => Method::PUT,
+        None => Method::GET,
+    };
+    session::run(global, async |session| {
+        let request = Request {
+            method,
+            ..Request::page(ENDPOINT)
+        };
+        let response = session.client.send(&request).await?;
+        if response.status == 404 {
+            return Err(Exit::refused(format!(
+                "{} runs a release without cluster versions: upgrade all members first",
+                response.member
+            )));
+        }
+        if !response.is_success() {
+            return Err(Exit::from_answer(&response));
+        }
+        if session.output == Output::Json {
+            return Ok(output::print(&String::from_utf8_lossy(&response.body))?);
+        }
+        let Versions { version } = serde_json::from_slice(&response.body)
+            .map_err(|error| Exit::refused(format!("{ENDPOINT}: {error}")))?;
+        Ok(output::print(&format!("{version}\n"))?)
+    })
+}

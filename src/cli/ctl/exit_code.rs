@@ -1,0 +1,211 @@
+//! The exit codes of `etcdctl`, and the line on stderr.
+
+use std::io;
+
+use serde_json::json;
+
+use oxetcd_client::error_code::UNAUTHORIZED;
+use oxetcd_client::{Answer, ApiError, Cause, Error, v3};
+use oxetcd_system::net::ConnectError;
+
+/// Invalid arguments.
+const USAGE: u8 = 1;
+
+/// No member could be reached.
+const UNREACHABLE: u8 = 2;
+
+/// A certificate was not accepted.
+const UNAUTHENTICATED: u8 = 3;
+
+/// The cluster refused the request, or sent no response.
+const REFUSED: u8 = 4;
+
+/// A check of the cluster failed, as in etcdctl 2.
+const UNHEALTHY: u8 = 5;
+
+/// `diff` found a difference. diff(1) and kubectl use 1, which is an error here.
+const DIFFERENT: u8 = 6;
+
+/// The beginning of a line for people, with two spaces as in 0.4.
+const PREFIX: &str = "Error:  ";
+
+/// The failure of a command: a line on stderr, and the exit code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exit {
+    /// 1 for invalid arguments or a local error, 2 if no member could be reached, 3 if a certificate was not
+    /// accepted, 4 if the cluster refused the request, 5 if it is unhealthy; 0 for success.
+    pub code: u8,
+    /// The line; empty for none.
+    pub message: String,
+    /// The API's error, if it is one.
+    api: Option<ApiError>,
+    /// Whether the cluster refused the caller, with status 401.
+    pub(super) is_unauthorized: bool,
+}
+
+impl Exit {
+    /// Invalid arguments, or a local error.
+    pub fn usage(message: impl Into<String>) -> Self {
+        // It may quote an argument, such as a secret in place of its file.
+        Self::error(USAGE, oxetcd_base::util::redact::message(&message.into()))
+    }
+
+    /// No member could be reached.
+    pub fn unreachable(message: impl Into<String>) -> Self {
+        Self::error(UNREACHABLE, message)
+    }
+
+    /// A certificate was not accepted.
+    pub(super) fn unauthenticated(message: impl Into<String>) -> Self {
+        Self::error(UNAUTHENTICATED, message)
+    }
+
+    /// The cluster refused the request, or a required argument is missing.
+    pub fn refused(message: impl Into<String>) -> Self {
+        Self::error(REFUSED, message)
+    }
+
+    /// Fails if a check of the cluster did; the output has the reason.
+    pub(super) fn unless_healthy(is_healthy: bool) -> Result<(), Self> {
+        is_healthy
+            .then_some(())
+            .ok_or_else(|| Self::plain(UNHEALTHY, ""))
+    }
+
+    /// Creates the failure of a rollout that has not reached all hosts.
+    pub(super) fn incomplete(message: impl Into<String>) -> Self {
+        Self::error(UNHEALTHY, message)
+    }
+
+    /// Creates the status of a `diff` that has printed a difference.
+    pub(super) fn different() -> Self {
+        Self::plain(DIFFERENT, "")
+    }
+
+    /// More than one cluster responded.
+    pub(super) fn split(message: impl Into<String>) -> Self {
+        Self::error(UNHEALTHY, message)
+    }
+
+    /// A line without the prefix `Error:`.
+    pub fn plain(code: u8, message: impl Into<String>) -> Self {
+        let message = message.into();
+        Self {
+            code,
+            message,
+            api: None,
+            is_unauthorized: false,
+        }
+    }
+
+    /// Notes whether the cluster refused the caller.
+    pub(super) fn unauthorized_if(self, is_unauthorized: bool) -> Self {
+        Self {
+            is_unauthorized,
+            ..self
+        }
+    }
+
+    /// Returns whether a member has accepted the caller, and responded with an error of the API.
+    pub(super) fn is_decided_by_cluster(&self) -> bool {
+        self.api.is_some() && !self.is_unauthorized
+    }
+
+    /// Returns the line without `Error:`, for use inside another message.
+    pub(super) fn reason(&self) -> &str {
+        self.message.strip_prefix(PREFIX).unwrap_or(&self.message)
+    }
+
+    /// The error as a JSON object, on one line.
+    pub(super) fn to_json(&self) -> String {
+        let mut object = json!({ "exitCode": self.code, "message": self.reason() });
+        if let Some(error) = &self.api {
+            object["errorCode"] = json!(error.error_code);
+            object["message"] = json!(error.message);
+            object["cause"] = json!(error.cause);
+            object["index"] = json!(error.index);
+        }
+        object.to_string()
+    }
+
+    /// Success without output.
+    pub fn success() -> Self {
+        Self::plain(0, "")
+    }
+
+    /// For a response that is not a success: the API's error, or the status and body.
+    pub(super) fn from_answer(answer: &Answer) -> Self {
+        if let Ok(error) = serde_json::from_slice::<ApiError>(&answer.body) {
+            return Self::from(error);
+        }
+        if answer.read_refusal().is_some() {
+            return Self::from(answer.to_error());
+        }
+        let text = String::from_utf8_lossy(&answer.body);
+        Self::refused(format!(
+            "{}: response with status {}: {}",
+            answer.member,
+            answer.status,
+            text.trim()
+        ))
+        .unauthorized_if(answer.status == 401)
+    }
+
+    fn error(code: u8, message: impl Into<String>) -> Self {
+        Self::plain(code, format!("{PREFIX}{}", message.into()))
+    }
+}
+
+impl From<Error> for Exit {
+    fn from(error: Error) -> Self {
+        match error {
+            // The line of 0.4, which says enough about a closed port.
+            Error::NoMember(tried) => {
+                let causes = tried
+                    .iter()
+                    .filter(|(_, cause)| *cause != Cause::Connect(ConnectError::Refused));
+                let causes: String = causes
+                    .map(|(member, cause)| format!("\n{}: {cause}", member.url()))
+                    .collect();
+                Self::refused(format!(
+                    "501: All the given peers are not reachable \
+                     (Tried to connect to each peer twice and failed) [0]{causes}"
+                ))
+            }
+            Error::Api(error) => Self {
+                api: Some(error.clone()),
+                is_unauthorized: error.error_code == UNAUTHORIZED,
+                ..Self::refused(error.to_string())
+            },
+            Error::NoResponse { .. } | Error::InvalidResponse { .. } => {
+                Self::refused(error.to_string())
+            }
+        }
+    }
+}
+
+impl From<v3::Error> for Exit {
+    fn from(error: v3::Error) -> Self {
+        if let v3::Error::Client(error) = error {
+            return error.into();
+        }
+        Self::refused(error.to_string())
+    }
+}
+
+impl From<ApiError> for Exit {
+    fn from(error: ApiError) -> Self {
+        Self::from(Error::Api(error))
+    }
+}
+
+/// Printing failed. A closed pipe is not an error: its reader needs no more output.
+impl From<io::Error> for Exit {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::BrokenPipe {
+            Self::success()
+        } else {
+            Self::usage(format!("cannot write to stdout: {error}"))
+        }
+    }
+}

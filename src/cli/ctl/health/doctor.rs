@@ -1,0 +1,140 @@
+//! `etcdctl doctor`: the state of the cluster, checked, with what to do.
+
+use std::path::Path;
+
+use clap::{ArgMatches, Command};
+use serde::Serialize;
+
+use super::diagnosis::diagnose;
+use super::finding::{Finding, Level, finding};
+use super::rollouts::{HaltDetails, RolloutSurvey};
+use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
+use super::{cas, expiry, exposure, fleet, host};
+use crate::hook::STATE_DIRECTORY;
+use crate::session::{self, Session};
+use crate::terminal::{output, table};
+use crate::{Exit, GlobalOptions, Output, args, members};
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("doctor")
+        .about("Diagnose the cluster and the certificates, hooks, services and backups of its hosts, and suggest fixes.")
+        .after_help(
+            "Example: etcdctl doctor\n\
+             \n\
+             The exit status is 5 if there is a problem; warnings do not change it.",
+        )
+        .arg(
+            args::option("state-dir", "DIRECTORY", "State directory of the hooks.")
+                .default_value(STATE_DIRECTORY),
+        )
+}
+
+#[derive(Serialize)]
+struct FindingJson<'a> {
+    level: &'static str,
+    check: &'static str,
+    finding: &'a str,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    advice: &'a str,
+}
+
+/// Runs all checks.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    session::run(global, async |session| {
+        let hooks = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
+        let members = match members::list(session).await {
+            Ok(members) => members,
+            Err(exit) => {
+                // An expiry may be the cause.
+                let own = expiry::check_own(session).await;
+                if own.iter().any(|found| found.level == Level::Problem) {
+                    print(session.output, &own)?;
+                }
+                return Err(exit);
+            }
+        };
+        let (survey, own) = tokio::join!(
+            Survey::take_of(session, members),
+            expiry::check_own(session)
+        );
+        let findings = examine(session, &survey, own, Path::new(hooks), HaltDetails::Shown).await;
+        print(session.output, &findings)?;
+        Exit::unless_healthy(
+            findings
+                .iter()
+                .all(|finding| finding.level != Level::Problem),
+        )
+    })
+}
+
+/// Checks the cluster, and this host with the findings about its certificates and the state directory of its hooks.
+pub(super) async fn examine(
+    session: &Session,
+    survey: &Survey,
+    own: Vec<Finding>,
+    hooks: &Path,
+    details: HaltDetails,
+) -> Vec<Finding> {
+    let is_incomplete = survey.members.iter().any(|one| one.answer.is_err());
+    let has_quorum = is_incomplete && confirm_quorum(session).await;
+    let rollouts = if has_quorum || !is_incomplete {
+        RolloutSurvey::take(session).await
+    } else {
+        RolloutSurvey::default()
+    };
+    let (exposed, managed, halts, hosts) = tokio::join!(
+        exposure::diagnose(session, survey),
+        cas::diagnose(session, survey),
+        rollouts.diagnose(session, details),
+        fleet::diagnose(session, survey, &rollouts)
+    );
+    let notices = host::diagnose_notices(hooks, &hosts);
+
+    let conflicts = survey.conflicts.iter();
+    conflicts
+        .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
+        .chain(diagnose(&survey.members, own, has_quorum))
+        .chain(exposed)
+        .chain(managed)
+        .chain(halts)
+        .chain(hosts)
+        .chain(host::diagnose(hooks, &rollouts))
+        .chain(notices)
+        .collect()
+}
+
+fn print(format: Output, findings: &[Finding]) -> Result<(), Exit> {
+    let text = match format {
+        Output::Json => {
+            let all: Vec<_> = findings.iter().map(to_json).collect();
+            // Strings always have a JSON form.
+            format!("{}\n", serde_json::to_string(&all).unwrap_or_default())
+        }
+        Output::Simple | Output::Extended => format_findings(findings),
+    };
+    Ok(output::print(&text)?)
+}
+
+fn to_json(finding: &Finding) -> FindingJson<'_> {
+    FindingJson {
+        level: finding.level.name(),
+        check: finding.check,
+        finding: &finding.text,
+        advice: &finding.advice,
+    }
+}
+
+/// Formats a table, with the advice below each finding.
+pub(crate) fn format_findings(findings: &[Finding]) -> String {
+    let mut rows = Vec::new();
+    for finding in findings {
+        let level = finding.level.name().to_owned();
+        rows.push([level, finding.check.to_owned(), finding.text.clone()]);
+        for line in finding.advice.lines() {
+            let advice = format!("  {line}");
+            rows.push([String::new(), String::new(), advice]);
+        }
+    }
+    table::aligned(["RESULT", "CHECK", "FINDING"], &rows)
+}

@@ -1,0 +1,134 @@
+//! `etcdctl status`.
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use tokio::time::timeout;
+
+use oxetcd_system::host::stderr;
+
+use super::member_table;
+use super::survey::{self, Answered, Survey};
+use crate::rollout::explain::summarize_halt;
+use crate::session::{self, Session};
+use crate::site::status::SiteScreen;
+use crate::terminal::output;
+use crate::{Exit, GlobalOptions, Output, args};
+
+/// The time between two updates of `--watch`.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The longest wait for the halts, which a cluster without a leader cannot list.
+const HALTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Clears a terminal.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("status")
+        .about("Print the health of a site's services, or the state of each member.")
+        .after_help(
+            "Examples:\n  etcdctl status .\n  etcdctl status\n  etcdctl status --watch\n\
+             \n\
+             With SITE, it prints each service's healthy instances and applied commit, the cause of each fault, and the \
+             commands that help. It exits with 5 if a service has a problem.\n\
+             \n\
+             Without SITE, it prints the members, and mentions halted rollouts on stderr. \
+             LAG is the number of entries by which a member trails the most advanced one. STORE is the size of all keys and \
+             values. FREE is the free space on the disk of its data directory. VERSION is its release of oxetcd. \
+             CLUSTER-VERSION is the cluster version in effect, then the highest that the member supports.",
+        )
+        .arg(
+            Arg::new("file")
+                .value_name("SITE")
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::AnyPath)
+                .help("Site file, or a directory with a site.yaml."),
+        )
+        .arg(args::switch(
+            "watch",
+            "Refresh every 2 seconds, until interrupted.",
+        ))
+}
+
+/// Prints the services of a site, or the state of each member.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let is_repeated = matches.get_flag("watch");
+    let clear = if is_repeated && io::stdout().is_terminal() {
+        CLEAR
+    } else {
+        ""
+    };
+    let site = matches
+        .get_one::<PathBuf>("file")
+        .map(|path| SiteScreen::open(path))
+        .transpose()?;
+    let global = match &site {
+        Some(site) => site.connect(global)?,
+        None => global.clone(),
+    };
+
+    let started = Instant::now();
+    session::run(&global, async |session| {
+        loop {
+            let outcome = match &site {
+                Some(site) => {
+                    let (text, outcome) = site.read(session).await?;
+                    output::print(&format!("{clear}{text}"))?;
+                    outcome
+                }
+                None => {
+                    let survey = Survey::take(session).await?;
+                    let is_led = survey.members.iter().any(has_leader);
+                    let text = member_table::describe(survey.members, session.output);
+                    output::print(&format!("{clear}{text}"))?;
+
+                    // A further request must not use up a time limit that the table has met.
+                    if is_led
+                        && global
+                            .total_timeout
+                            .is_none_or(|limit| started.elapsed() + HALTS_TIMEOUT < limit)
+                    {
+                        mention_halts(session).await;
+                    }
+                    survey::refuse_split(&survey.conflicts)
+                }
+            };
+
+            if !is_repeated {
+                return outcome;
+            }
+            if let Err(exit) = outcome
+                && !exit.message.is_empty()
+            {
+                stderr::line(exit.message);
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
+    })
+}
+
+fn has_leader(member: &Answered) -> bool {
+    let report = member.answer.as_ref();
+    report.is_ok_and(|report| report.metrics.number_or_0("etcd_server_has_leader") > 0.0)
+}
+
+/// Names the halts that the caller may read. Uses stderr, because scripts parse the table.
+async fn mention_halts(session: &Session) {
+    if matches!(session.output, Output::Json) {
+        return;
+    }
+    let Ok(Ok(overview)) = timeout(HALTS_TIMEOUT, session.client.fetch_rollouts()).await else {
+        return;
+    };
+
+    for rollout in &overview.rollouts {
+        if let Some(halt) = &rollout.halt {
+            let summary = summarize_halt(&rollout.group, halt);
+            stderr::line(format!("halted: {summary}; see etcdctl rollout status"));
+        }
+    }
+}

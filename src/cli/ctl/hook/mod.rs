@@ -1,0 +1,461 @@
+//! `etcdctl hook`: check, list and run the hooks of a host.
+
+pub(super) mod exec_watch;
+pub(super) mod hook_accept;
+mod hook_changes;
+pub(super) mod hook_check;
+pub(super) mod hook_convert;
+pub(super) mod hook_metrics;
+pub(super) mod hook_new;
+pub(super) mod hook_retry;
+pub(super) mod hook_service;
+pub(super) mod hook_status;
+mod hook_write;
+mod key_hooks;
+pub(super) mod render;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use serde_json::json;
+
+use oxetcd_agent::hook::{HookSet, run_hooks};
+use oxetcd_base::api::Api;
+use oxetcd_hookfile::schema::directory::HookDirectory;
+use oxetcd_hookfile::schema::keys::{
+    FILE_ITEM_KEYS, HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS,
+};
+use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
+
+use super::terminal::table;
+use super::{Exit, GlobalOptions, args};
+pub(crate) use hook_changes::render_changes;
+use hook_service::{ConnectRetry, print_line, serve, to_exit};
+
+/// The default directory of hook files.
+pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";
+
+/// The directory of state files, unless systemd sets `STATE_DIRECTORY`.
+pub(super) const STATE_DIRECTORY: &str = "/var/lib/etcd-hooks";
+
+/// The width of the help column that shows each setting and its value. A longer entry gets a line of its own.
+const NAME_WIDTH: usize = 26;
+
+/// The width of the help column that describes each setting, chosen to fit an 80-column terminal.
+const HELP_WIDTH: usize = 50;
+
+/// Generates the help text for hook files from the schema.
+pub(super) fn describe_file() -> String {
+    let describe = |keys: &[HookKey], kind: HookKind| -> String {
+        keys.iter()
+            .filter(|key| key.of == kind)
+            .map(describe_key)
+            .collect()
+    };
+
+    format!(
+        "A hook is a YAML file NAME.yaml in {DIRECTORY}, with these keys (shown with their default, or an \
+         example):\n\n{}\nBy default the command runs for each change, with the environment variables of \
+         exec-watch. Such a hook also takes:\n\n{}\nWith templates or once, the hook acts on the current state of the keys \
+         instead:\n\n{}\nEach item of templates has:\n\n{}\nAn item of files is a template, or has dest and one \
+         of:\n\n{}\nThe directory and the files must belong to root and be \
+         writable by root only.\n\nIf the directory has a file {OPT_IN_FILE} with a line such as `prefixes: [/hooks/web]`, \
+         each key below those prefixes is a hook too. Whoever may write such a key is root on this host.",
+        describe(HOOK_KEYS, HookKind::Any),
+        describe(HOOK_KEYS, HookKind::Events),
+        describe(HOOK_KEYS, HookKind::State),
+        describe(TEMPLATE_ITEM_KEYS, HookKind::State),
+        describe(FILE_ITEM_KEYS, HookKind::State),
+    )
+}
+
+fn describe_key(key: &HookKey) -> String {
+    let mut lines = String::new();
+    let mut first = format!("{}: {}", key.name, key.value);
+    if first.len() > NAME_WIDTH {
+        lines.push_str(&format!("  {first}\n"));
+        first.clear();
+    }
+
+    for line in wrap(key.help) {
+        lines.push_str(&format!("  {first:NAME_WIDTH$} {line}\n"));
+        first.clear();
+    }
+    lines
+}
+
+/// Wraps text at [`HELP_WIDTH`] columns. clap's own wrapping would lose the indentation.
+fn wrap(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= HELP_WIDTH => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            Some(_) | None => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+pub(super) fn command() -> Command {
+    let directory = directory_option();
+    let names = Arg::new("name").value_name("NAME").num_args(0..);
+    let about = "Manage the hooks that rewrite files and reload services when keys change.";
+
+    Command::new("hook")
+        .about(about)
+        .long_about(format!("{about}\n\n{}", describe_file()))
+        .after_help("Example: etcdctl hook check && etcdctl hook run --all")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(
+            Command::new("check")
+                .about("Check hooks, render their templates from the current keys, and print their errors.")
+                .after_help("Example: etcdctl hook check proxy")
+                .args([
+                    directory.clone(),
+                    names.clone().help("Hooks to check (default: all)."),
+                    state_option(),
+                    args::switch("render", "Fail if the keys cannot be read to render the templates (default: warn)."),
+                ]),
+        )
+        .subcommand(
+            Command::new("list")
+                .about("List the hooks with their keys and commands.")
+                .after_help("Example: etcdctl hook list")
+                .args([directory.clone(), state_option()]),
+        )
+        .subcommand(hook_new::command().arg(directory.clone()))
+        .subcommand(hook_convert::command())
+        .subcommand(
+            Command::new("run")
+                .about("Watch the keys and run the commands until SIGINT or SIGTERM.")
+                .long_about(format!(
+                    "Watch the keys and run the commands until SIGINT or SIGTERM.\n\n{}",
+                    describe_file()
+                ))
+                .after_help("Example: etcdctl hook run --all")
+                .args([
+                    directory,
+                    names.help("Hooks to run."),
+                    args::switch("all", "Run all hooks; invalid ones are reported and skipped."),
+                    args::switch(
+                        "once",
+                        "Dry run: print what the templates would change in their files, and exit. hook write writes them.",
+                    ),
+                    state_option(),
+                ]),
+        )
+        .subcommand(hook_write::command().args([
+            directory_option(),
+            state_option().help(format!("Directory of the state files of the hook service (default: {STATE_DIRECTORY}).")),
+        ]))
+        .subcommand(hook_accept::command().arg(state_option()))
+        .subcommand(hook_retry::command().arg(state_option()))
+        .subcommand(hook_status::command().arg(state_option()))
+        .subcommand(hook_metrics::command().arg(state_option()))
+}
+
+fn directory_option() -> Arg {
+    Arg::new("dir")
+        .long("dir")
+        .value_name("DIRECTORY")
+        .default_value(DIRECTORY)
+        .value_parser(value_parser!(PathBuf))
+        .value_hint(ValueHint::DirPath)
+        .help("Directory of the hooks.")
+}
+
+fn api_option(help: &'static str) -> Arg {
+    args::option("api", "API", help)
+        .value_parser(Api::NAMES)
+        .default_value("v2")
+}
+
+fn read_api(matches: &ArgMatches) -> Api {
+    let api = args::text(matches, "api").and_then(Api::from_name);
+    api.unwrap_or_default()
+}
+
+fn state_option() -> Arg {
+    Arg::new("state-dir")
+        .long("state-dir")
+        .value_name("DIRECTORY")
+        .value_parser(value_parser!(PathBuf))
+        .value_hint(ValueHint::DirPath)
+        .help(format!(
+            "Directory of the state files, which record what was handled (default: $STATE_DIRECTORY, or \
+             {STATE_DIRECTORY})."
+        ))
+}
+
+pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    match matches.subcommand() {
+        Some(("check", matches)) => {
+            refuse_paths(matches)?;
+            let state = state_directory(matches);
+            let hooks = open_all(matches, &state)?;
+            let errors = if matches.contains_id("name") {
+                Vec::new()
+            } else {
+                key_hooks::check(hooks.path(), &state)
+            };
+            hook_check::check(
+                global,
+                &hooks,
+                &names_or_all(&hooks, matches)?,
+                matches.get_flag("render"),
+                errors,
+            )
+        }
+        Some(("accept", matches)) => hook_accept::run(global, matches, &state_directory(matches)),
+        Some(("convert", matches)) => hook_convert::run(matches),
+        Some(("list", matches)) => list(global, matches),
+        Some(("metrics", matches)) => hook_metrics::run(matches, &state_directory(matches)),
+        Some(("new", matches)) => hook_new::run(global, matches, directory(matches)),
+        Some(("retry", matches)) => hook_retry::run(global, matches, &state_directory(matches)),
+        Some(("run", matches)) if matches.get_flag("once") => {
+            let hooks = open_all(matches, &state_directory(matches))?;
+            hook_check::print_differences(
+                global,
+                &hooks,
+                &names_or_all(&hooks, matches)?,
+                &state_directory(matches),
+            )
+        }
+        Some(("run", matches)) => run_until_stopped(global, matches),
+        Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
+        Some(("write", matches)) => {
+            // Use `--state-dir` or the default path, but not the `STATE_DIRECTORY` environment
+            // variable. `hook write` runs in another service's `ExecStartPre=`, so that variable
+            // names the other service's directory.
+            let state = matches.get_one::<PathBuf>("state-dir");
+            let state = state.map_or(Path::new(STATE_DIRECTORY), PathBuf::as_path);
+
+            let hooks = open_all(matches, state)?;
+            hook_write::run(
+                global,
+                matches,
+                &hooks,
+                &names_or_all(&hooks, matches)?,
+                state,
+            )
+        }
+        _ => Err(Exit::usage(
+            "hook: expected accept, check, convert, list, metrics, new, retry, run, status or write",
+        )),
+    }
+}
+
+/// Refuses a file in place of a hook's name, and names the commands that check files.
+fn refuse_paths(matches: &ArgMatches) -> Result<(), Exit> {
+    let mut names = matches.get_many::<String>("name").into_iter().flatten();
+    match names.find(|name| name.contains('/')) {
+        Some(path) => Err(Exit::usage(format!(
+            "{path} is a path, but hook check takes the names of the hooks in --dir; \
+             to check a hook from git, run etcdctl diff or etcdctl render with its keys file"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn directory(matches: &ArgMatches) -> &Path {
+    let directory = matches.get_one::<PathBuf>("dir");
+    directory.map_or(Path::new(DIRECTORY), PathBuf::as_path)
+}
+
+fn open_directory(matches: &ArgMatches) -> Result<HookDirectory, Exit> {
+    HookDirectory::warn_of_misnamed(directory(matches), print_line);
+    HookDirectory::open(directory(matches)).map_err(|error| Exit::plain(1, error.to_string()))
+}
+
+/// Opens the hook directory, and adds the saved copies of the hooks defined in keys.
+fn open_all(matches: &ArgMatches, state: &Path) -> Result<HookDirectory, Exit> {
+    let mut hooks = open_directory(matches)?;
+    key_hooks::add(&mut hooks, state);
+    Ok(hooks)
+}
+
+/// Returns the hook names on the command line. Fails if a named hook does not exist.
+fn given_names<'a>(
+    hooks: &HookDirectory,
+    matches: &'a ArgMatches,
+) -> Result<Vec<&'a String>, Exit> {
+    let names: Vec<&String> = matches.get_many("name").into_iter().flatten().collect();
+    match names.iter().find(|name| !hooks.names().contains(name)) {
+        Some(name) => Err(Exit::usage(format!("hook {name} not found"))),
+        None => Ok(names),
+    }
+}
+
+fn names_or_all(hooks: &HookDirectory, matches: &ArgMatches) -> Result<Vec<String>, Exit> {
+    let names = given_names(hooks, matches)?;
+    if names.is_empty() {
+        return Ok(hooks.names().to_vec());
+    }
+    Ok(names.into_iter().cloned().collect())
+}
+
+fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let hooks = open_all(matches, &state_directory(matches))?;
+
+    let mut rows = Vec::new();
+    let mut items = Vec::new();
+    for name in hooks.names() {
+        let (key, source, command) = match hooks.read(name) {
+            Ok(hook) => (
+                hook.format_keys(),
+                hook.source.as_ref().map(|source| source.label()),
+                hook.command_line(),
+            ),
+            Err(error) => {
+                let first_line = error.to_string().lines().take(1).collect();
+                (String::from("-"), None, first_line)
+            }
+        };
+
+        let mut item = json!({ "name": name, "key": key, "command": command });
+        if let Some(source) = &source {
+            item["source"] = json!(source);
+        }
+        items.push(item);
+        rows.push([
+            name.clone(),
+            key,
+            source.unwrap_or_else(|| String::from("local")),
+            command,
+        ]);
+    }
+
+    let text = if items.iter().any(|item| item.get("source").is_some()) {
+        table::aligned(["NAME", "KEY", "SOURCE", "COMMAND"], &rows)
+    } else {
+        let rows = Vec::from_iter(
+            rows.into_iter()
+                .map(|[name, key, _, command]| [name, key, command]),
+        );
+        table::aligned(["NAME", "KEY", "COMMAND"], &rows)
+    };
+    Ok(global.output.print_result(&text, &json!(items))?)
+}
+
+fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    oxetcd_agent::hook::raise_open_files();
+    let hooks = open_directory(matches)?;
+    let names = given_names(&hooks, matches)?;
+    let all = matches.get_flag("all");
+    if all != names.is_empty() {
+        return Err(Exit::usage("hook run: expected names of hooks, or --all"));
+    }
+
+    let state = state_directory(matches);
+    std::fs::create_dir_all(&state)
+        .map_err(|error| Exit::usage(format!("cannot create {}: {error}", state.display())))?;
+    let set = HookSet {
+        directory: directory(matches).to_owned(),
+        names: (!all).then(|| names.into_iter().cloned().collect()),
+        state,
+    };
+
+    let mut errors = Vec::new();
+    let loaded = set.load(|error| errors.push(error.to_string()));
+    if !all && !errors.is_empty() {
+        return Err(Exit::plain(1, errors.join("\n")));
+    }
+    errors
+        .iter()
+        .flat_map(|error| error.lines())
+        .for_each(|error| print_line(None, error));
+
+    let has_opted_in = all && set.directory.join(OPT_IN_FILE).exists();
+    let Some(loaded) = loaded.filter(|loaded| has_opted_in || loaded.values().any(Option::is_some))
+    else {
+        return Err(Exit::usage("no hook to run"));
+    };
+
+    let uses_v2 = loaded.values().flatten().any(|hook| hook.api() == Api::V2);
+    serve(
+        global,
+        uses_v2,
+        ConnectRetry::UntilReached,
+        async |client, shutdown| {
+            // Hooks that are defined in keys must come from an authenticated server, or they could
+            // be forged. If no endpoint authenticates the server, fall back to `client`. That is
+            // safe, because the hook loader then refuses to run such hooks.
+            let verified = key_hooks::to_verified_client(global, &client)
+                .unwrap_or_else(|| Arc::clone(&client));
+            let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;
+            ended.map(|()| 0).map_err(|error| to_exit(&error))
+        },
+    )
+}
+
+fn state_directory(matches: &ArgMatches) -> PathBuf {
+    let of_systemd = || {
+        let all = std::env::var("STATE_DIRECTORY").ok()?;
+        let first = all.split(':').next().filter(|first| !first.is_empty());
+        first.map(PathBuf::from)
+    };
+
+    let given = matches.get_one::<PathBuf>("state-dir").cloned();
+    given
+        .or_else(of_systemd)
+        .unwrap_or_else(|| PathBuf::from(STATE_DIRECTORY))
+}
+
+#[cfg(test)]
+mod tests {
+    use oxetcd_hookfile::schema::file::parse;
+
+    use super::*;
+
+    /// A file with these keys and the values that the help shows.
+    fn file(wanted: impl Fn(&HookKey) -> bool) -> String {
+        let keys = HOOK_KEYS.iter().filter(|key| wanted(key));
+        keys.map(|key| format!("{}: {}\n", key.name, key.value))
+            .collect()
+    }
+
+    #[test]
+    fn the_help_shows_every_key_with_a_valid_value_and_the_real_default() {
+        for kind in [HookKind::Events, HookKind::State] {
+            let is_of = |key: &HookKey| [HookKind::Any, kind].contains(&key.of);
+            // A state hook is recursive by default, which the example of `vars` relies on.
+            let applies =
+                |key: &HookKey| is_of(key) && (kind == HookKind::Events || key.name != "recursive");
+            assert!(parse(&file(applies)).is_ok(), "{kind:?}");
+
+            // Without another key of its own kind the hook would not be one by state.
+            let is_needed = |key: &HookKey| matches!(key.name, "key" | "command" | "templates");
+            let required = file(|key| is_of(key) && is_needed(key));
+            let with_defaults = |key: &HookKey| {
+                is_of(key) && (key.is_default && key.name != "recursive" || is_needed(key))
+            };
+            let (with_defaults, required) = (parse(&file(with_defaults)), parse(&required));
+            let timeout = |text: &str| text.replace("timeout: Some(300s)", "timeout: None");
+            assert_eq!(
+                timeout(&format!("{with_defaults:?}")),
+                format!("{required:?}")
+            );
+        }
+        let keys = || {
+            HOOK_KEYS
+                .iter()
+                .chain(TEMPLATE_ITEM_KEYS)
+                .chain(FILE_ITEM_KEYS)
+        };
+        let help = describe_file();
+        let words: Vec<&str> = help.split_whitespace().collect();
+        let words = words.join(" ");
+        assert!(keys().all(|key| wrap(key.help).iter().all(|line| words.contains(line))));
+        assert!(
+            help.lines()
+                .filter(|line| line.starts_with("  "))
+                .all(|line| line.len() <= 80)
+        );
+        assert!(keys().all(|key| key.help.ends_with('.')));
+    }
+}

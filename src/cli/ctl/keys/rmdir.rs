@@ -1,0 +1,28 @@
+//! `etcdctl rmdir`.
+
+use clap::{ArgMatches, Command};
+
+use oxetcd_client::Delete;
+
+use crate::{Exit, GlobalOptions, args, session};
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("rmdir")
+        .about("Remove an empty directory, or a key.")
+        .override_usage("etcdctl rmdir KEY")
+        .after_help("Example: etcdctl rmdir /services")
+        .args([args::key("Directory to remove."), args::rest()])
+}
+
+/// Remove a directory.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    session::run(global, async |session| {
+        let key = args::read_key(matches)?;
+        let delete = Delete {
+            directory: true,
+            ..Delete::default()
+        };
+        session.print_directory(&delete.request(key)).await
+    })
+}

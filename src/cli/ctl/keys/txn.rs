@@ -1,0 +1,101 @@
+//! `etcdctl txn`.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use hyper::Method;
+use serde::Deserialize;
+
+use oxetcd_base::util::user_file;
+use oxetcd_client::{Answer, Body, Event, Request};
+
+use crate::terminal::output;
+use crate::{Exit, GlobalOptions, Output, session};
+
+/// The size limit of a transaction, in bytes; no member accepts a larger request.
+const SIZE_MAX: u64 = 64 * user_file::MIB;
+
+/// The exit status if a comparison did not hold.
+const NOT_SUCCEEDED: u8 = 4;
+
+/// The answer to a transaction.
+#[derive(Deserialize)]
+struct Transacted {
+    succeeded: bool,
+    results: Vec<Event>,
+}
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    Command::new("txn")
+        .about("Run a transaction: compare keys, then apply several operations atomically.")
+        .after_help(
+            "Examples:\n  \
+             # Move a value unless it has changed.\n  \
+             etcdctl txn <<'END'\n  \
+             {\"compare\": [{\"key\": \"/a\", \"value\": \"1\"}],\n   \
+             \"then\": [{\"action\": \"delete\", \"key\": \"/a\"}, {\"action\": \"create\", \"key\": \"/b\", \"value\": \"1\"}],\n   \
+             \"else\": [{\"action\": \"get\", \"key\": \"/a\"}]}\n  \
+             END\n\
+             \n\
+             A comparison has a key and one of value, index and exists. The actions are get, set, create and delete; set \
+             and create take value, ttl and dir, delete takes dir and recursive. Prints the value of each result on a \
+             line, empty for a removed key. The exit status is 4 if a comparison did not hold.",
+        )
+        .arg(
+            Arg::new("file")
+                .value_name("FILE")
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::FilePath)
+                .help("File with the transaction, in JSON (default: stdin)."),
+        )
+}
+
+/// Send a transaction, and print its results.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let file = matches.get_one::<PathBuf>("file");
+    let file = file.filter(|file| file.as_path() != Path::new("-"));
+    let json = match file {
+        Some(file) => user_file::read(file, SIZE_MAX)
+            .map_err(|error| Exit::usage(format!("cannot read {}: {error}", file.display())))?,
+        None => user_file::read_from(std::io::stdin(), SIZE_MAX)
+            .map_err(|error| Exit::usage(format!("cannot read stdin: {error}")))?,
+    };
+    session::run(global, async |session| {
+        let request = Request {
+            method: Method::POST,
+            body: Some(Body::Json(json.into())),
+            ..Request::page("/v2/txn")
+        };
+        let answer = session.client.send(&request).await?;
+        if answer.status == 404 && !answer.is_oxetcd {
+            return Err(Exit::refused(format!(
+                "{} has no transactions; only oxetcd has",
+                answer.member
+            )));
+        }
+        if !answer.is_success() {
+            return Err(Exit::from_answer(&answer));
+        }
+        let transacted = parse(&answer)?;
+        output::print(&match session.output {
+            Output::Json => format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end()),
+            Output::Simple | Output::Extended => format_values(&transacted.results),
+        })?;
+        if transacted.succeeded {
+            Ok(())
+        } else {
+            Err(Exit::plain(NOT_SUCCEEDED, "a comparison did not hold"))
+        }
+    })
+}
+
+fn parse(answer: &Answer) -> Result<Transacted, Exit> {
+    serde_json::from_slice(&answer.body)
+        .map_err(|error| Exit::refused(format!("{}: invalid response: {error}", answer.member)))
+}
+
+fn format_values(results: &[Event]) -> String {
+    let value = |event: &Event| event.node.value.clone().unwrap_or_default() + "\n";
+    results.iter().map(value).collect()
+}

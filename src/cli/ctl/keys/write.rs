@@ -1,0 +1,35 @@
+//! The write of `set`, `mk` and `update`.
+
+use clap::ArgMatches;
+
+use oxetcd_base::api::Api;
+use oxetcd_client::Put;
+
+use crate::secret_write::write_secret;
+use crate::terminal::password::read_secret;
+use crate::{Exit, GlobalOptions, args, session};
+
+/// Writes the value of the arguments under these conditions, and prints it unless it is a secret.
+pub(super) fn run(
+    global: &GlobalOptions,
+    matches: &ArgMatches,
+    conditions: Put,
+) -> Result<(), Exit> {
+    // The prompt must come before the threads of the session.
+    let secret = read_secret(global.debug, matches)?;
+    session::run(global, async move |session| {
+        let (key, is_secret) = (args::read_key(matches)?, secret.is_some());
+        let Put { value, ttl, .. } = args::read_put(matches, secret)?;
+        let request = Put {
+            value,
+            ttl,
+            ..conditions
+        }
+        .request(key);
+        if is_secret {
+            write_secret(session, Api::V2, key, session.send(&request)).await?;
+            return Ok(());
+        }
+        session.print_file(&request).await
+    })
+}

@@ -1,0 +1,204 @@
+//! Finds secrets that a template or a copy writes to a world-readable file.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_client::Client;
+use oxetcd_fleet::history::{HistoryQuery, PlannedChange, WantedKeys};
+use oxetcd_fleet::hook_keys::{HookGroup, to_hook_name};
+use oxetcd_fleet::report::inputs::RenderingHost;
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_template::watched::tree::{clean, is_within};
+
+use super::definitions::Definition;
+use super::finding::{Finding, Place};
+use super::hooks::CheckedHook;
+use super::keys::HookKeys;
+use super::{Checker, Proposal};
+
+/// The customary prefix of secrets. It counts without a mark, which only a key's readers can see.
+const SECRETS: &str = "/secrets";
+
+const READABLE_BY_OTHERS: u32 = 0o004;
+
+/// Finds the secrets that `hook` exposes with the present keys. Skips templates in local
+/// files.
+pub(crate) async fn find_exposed(client: &Client, name: &str, hook: Hook) -> Vec<Finding> {
+    let wanted = WantedKeys {
+        api: hook.api,
+        ..WantedKeys::default()
+    };
+    let plan = PlannedChange::default();
+
+    let mut checker = Checker::new(client, Proposal::without_groups(&wanted, &plan));
+    checker
+        .check_present_modes(name, Definition::from_hook(hook), &[])
+        .await;
+    checker.findings
+}
+
+/// Finds the secrets that the hooks of `group` expose with the present keys.
+pub(crate) async fn find_exposed_in_group(client: &Client, group: &HookGroup) -> Vec<Finding> {
+    let wanted = WantedKeys {
+        api: group.api,
+        ..WantedKeys::default()
+    };
+    let plan = PlannedChange::default();
+
+    let mut by_key: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for host in group.hosts.iter().filter(|host| host.is_trusted) {
+        for key in &host.hook_keys {
+            by_key.entry(key).or_default().push(&host.name);
+        }
+    }
+
+    let mut checker = Checker::new(client, Proposal::without_groups(&wanted, &plan));
+    for (key, hosts) in by_key {
+        if let Some(value) = checker.read_value(&group.prefix, key).await
+            && let Ok(definition) = Definition::parse(group.api, key, &value)
+        {
+            checker
+                .check_present_modes(to_hook_name(key), definition, &hosts)
+                .await;
+        }
+    }
+    checker.findings
+}
+
+impl Checker<'_> {
+    /// Warns of each world-readable file to which the change brings a secret.
+    pub(super) async fn check_modes(&mut self, hook: &CheckedHook, keys: &HookKeys) {
+        for (template, sources) in self.list_new_sources(hook, keys) {
+            if let Some((finding, secret)) = self
+                .find_exposure(hook, template.index, &sources, keys)
+                .await
+            {
+                self.add(finding.at(hook.locate_line(template, None)).at(secret));
+            }
+        }
+
+        for copy in hook.list_copies() {
+            let known = keys.values.keys().map(String::as_str);
+            let mut sources = BTreeSet::from_iter(known.filter(|key| copy.source.has_key(key)));
+            if sources.is_empty() {
+                sources.insert(&copy.source.key);
+            }
+            sources.retain(|key| hook.is_changed || self.is_changed(key));
+            if sources.len() > 1 {
+                self.keep_possible_secrets(&copy.source.key, &mut sources)
+                    .await;
+            }
+
+            if let Some(index) = copy.index
+                && let Some((finding, secret)) =
+                    self.find_exposure(hook, index, &sources, keys).await
+            {
+                self.add(finding.at(secret));
+            }
+        }
+    }
+
+    /// Removes the keys below `prefix` that are not secret, with one request instead of one for each.
+    async fn keep_possible_secrets(&self, prefix: &str, keys: &mut BTreeSet<&str>) {
+        if self.proposal.is_secret || is_within(&clean(prefix), SECRETS) {
+            return;
+        }
+
+        let query = HistoryQuery::last_change_of(self.proposal.wanted.api, prefix);
+        let Ok(page) = Box::pin(self.client.fetch_history(&query)).await else {
+            return;
+        };
+        // A member before 0.5.0 only says whether a change is secret.
+        let has_secret_change = page.changes.iter().any(|change| change.is_secret);
+        if !page.is_secret.unwrap_or(has_secret_change) {
+            keys.retain(|key| page.secret_below.iter().any(|mark| is_within(key, mark)));
+        }
+    }
+
+    pub(super) async fn counts_as_secret(&mut self, key: &str) -> bool {
+        // The inline template of a local hook has no key.
+        !key.is_empty()
+            && (is_within(&clean(key), SECRETS) || self.is_secret(key).await == Some(true))
+    }
+
+    async fn check_present_modes(&mut self, name: &str, definition: Definition, hosts: &[&str]) {
+        let hosts = hosts.iter().map(|&name| RenderingHost {
+            name: name.to_owned(),
+            address: None,
+            warnings: Vec::new(),
+            is_pending: false,
+        });
+        if let Some(mut hook) =
+            CheckedHook::from_definition(name, definition.into(), hosts.collect())
+        {
+            let keys = self.read_inputs(&mut hook).await;
+            self.check_modes(&hook, &keys).await;
+        }
+    }
+
+    /// Returns a warning and the place of the secret, if the item `index` exposes one of `sources`.
+    async fn find_exposure(
+        &mut self,
+        hook: &CheckedHook,
+        index: usize,
+        sources: &BTreeSet<&str>,
+        keys: &HookKeys,
+    ) -> Option<(Finding, Place)> {
+        let settings = &hook.definition.as_ref()?.hook;
+        let templates = settings
+            .templates
+            .iter()
+            .map(|item| (&item.dest, item.mode));
+        let paths = settings.paths.iter().map(|item| (&item.dest, item.mode));
+        let (dest, mode) = templates.chain(paths).nth(index)?;
+
+        let (setting, reason) = match mode {
+            Some(mode) if mode & READABLE_BY_OTHERS == 0 => return None,
+            Some(_) => ("mode", "is world-readable"),
+            None => ("dest", "is world-readable if the hook creates it"),
+        };
+
+        for &key in sources {
+            let is_public = keys
+                .values
+                .get(key)
+                .is_some_and(|value| is_public_pem(value));
+            if is_public || !self.counts_as_secret(key).await {
+                continue;
+            }
+
+            let text = format!(
+                "{} gets the secret {key}, and {reason}; set `mode: \"0600\"`, or \"0640\" with an `owner`",
+                dest.display()
+            );
+            let finding = Finding::warning(text)
+                .at(hook.locate_setting(Some(index), setting))
+                .with_origin(&hook.describe());
+            return Some((finding, Place::new(key, None)));
+        }
+        None
+    }
+}
+
+/// Returns whether a value has only certificates or public keys, which often share a secret prefix
+/// with their private key.
+fn is_public_pem(value: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(value);
+    let mut blocks = text.split("-----BEGIN ").skip(1);
+    text.starts_with("-----BEGIN ")
+        && blocks.all(|block| block.starts_with("CERTIFICATE") || block.starts_with("PUBLIC KEY"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bundle_with_a_private_key_is_not_public() {
+        let certificate = "-----BEGIN CERTIFICATE-----\nYQ==\n-----END CERTIFICATE-----\n";
+        let bundle = format!("{certificate}-----BEGIN EC PRIVATE KEY-----\n");
+
+        assert!(is_public_pem(certificate.repeat(2).as_bytes()));
+        assert!(!is_public_pem(bundle.as_bytes()));
+        assert!(!is_public_pem(b"password"));
+    }
+}

@@ -1,0 +1,183 @@
+//! Prints progress lines while a command waits for rollouts, and detects whether the rollouts still advance.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
+use oxetcd_system::host::stderr;
+
+use super::blockers::{describe_absent_followers, list_waiting_hooks};
+use super::explain::{SilentHosts, describe, name_phase};
+use super::hooks::{HookLine, format_label, list_unregistered, name_stage};
+use super::targets::WaitTargets;
+use crate::Output;
+use crate::session::Session;
+use crate::site_names::name_keys_of;
+
+/// The host states seen in earlier polls, kept to print only changes and to detect progress.
+#[derive(Default)]
+pub(super) struct WaitProgress {
+    /// The last printed state, by hook and host name.
+    printed: BTreeMap<(Group, String), &'static str>,
+    /// All host states and wait reasons seen so far. Only a new entry counts as progress, so that a
+    /// host that keeps retrying cannot extend the deadline forever.
+    seen: BTreeSet<(Group, String)>,
+    /// The warnings about stuck hosts from the last poll, kept to avoid repeating them.
+    stuck: BTreeSet<String>,
+    /// The hooks that were seen in another state than waiting or applied.
+    active: BTreeSet<Group>,
+}
+
+impl WaitProgress {
+    /// Prints changed host states, and warns about newly stuck hosts. Returns whether any rollout has made progress.
+    pub(super) fn print(
+        &mut self,
+        session: &Session,
+        overview: &Overview,
+        steps: Vec<HookLine<'_>>,
+    ) -> bool {
+        let seen_before = self.seen.len();
+
+        let mut by_group: BTreeMap<&Group, Vec<HookLine<'_>>> = BTreeMap::new();
+        for step in steps.into_iter().filter(|step| !step.is_routine_load()) {
+            by_group.entry(step.group).or_default().push(step);
+        }
+        for (group, steps) in &by_group {
+            // Always name a site's service, because other services can come and go during the wait.
+            let label = match group.to_site() {
+                Some(_) => format!("{}: ", describe(group)),
+                None => format_label(overview, group),
+            };
+            for line in self.take_new_steps(steps) {
+                print_progress(session, &format!("{label}{line}"));
+            }
+        }
+
+        let mut stuck = BTreeSet::new();
+        for rollout in overview
+            .rollouts
+            .iter()
+            .filter(|rollout| by_group.contains_key(&rollout.group))
+        {
+            let mut warnings = Vec::from_iter(describe_absent_followers(rollout));
+            for waiters in list_waiting_hooks(rollout) {
+                self.seen.insert((rollout.group.clone(), waiters.reason()));
+                if waiters.is_stuck() {
+                    warnings.push(waiters.describe(&SilentHosts::default()));
+                }
+            }
+
+            for warning in warnings {
+                let text = name_keys_of(&rollout.group, &warning);
+                stuck.insert(format!("{}: {text}", describe(&rollout.group)));
+            }
+        }
+        for warning in stuck.difference(&self.stuck) {
+            print_progress(session, &format!("etcdctl: warning: {warning}"));
+        }
+        self.stuck = stuck;
+
+        self.seen.len() > seen_before
+    }
+
+    /// Returns a line such as `[1/3] w2: changing` for each host whose state has changed, and records the state as printed.
+    /// All `steps` must belong to the same hook.
+    fn take_new_steps(&mut self, steps: &[HookLine<'_>]) -> Vec<String> {
+        let to_id = |step: &HookLine<'_>| (step.group.clone(), step.host.to_owned());
+        let has_begun = |step: &&HookLine<'_>| {
+            step.state != name_stage(HookStage::Waiting) || step.detail.is_some()
+        };
+        let (old, mut new): (Vec<_>, Vec<_>) = steps
+            .iter()
+            .filter(has_begun)
+            .partition(|step| self.printed.get(&to_id(step)) == Some(&step.state));
+
+        // Print the finished hosts first. This keeps the lines in chronological order, because one
+        // host's turn ends before the next begins.
+        new.sort_by_key(|step| !step.is_applied());
+        let mut finished = old.iter().filter(|step| step.is_applied()).count();
+        let total = steps.iter().filter(|step| !step.is_left_out).count();
+
+        // Omit a site's services that only confirm their state, because a site can have many.
+        if let Some(step) = new.iter().find(|step| !step.is_applied()) {
+            self.active.insert(step.group.clone());
+        }
+        let is_shown = new
+            .iter()
+            .any(|step| step.group.to_site().is_none() || self.active.contains(step.group));
+
+        let mut lines = Vec::new();
+        for step in new {
+            if step.is_applied() {
+                finished += 1;
+            }
+            if is_shown {
+                lines.push(format!("[{finished}/{total}] {}", step.describe()));
+            }
+
+            self.printed.insert(to_id(step), step.state);
+            self.seen
+                .insert((step.group.clone(), format!("{}: {}", step.host, step.state)));
+        }
+        lines
+    }
+}
+
+/// Prints a line to stderr. Prints nothing with JSON output, because scripts then parse all of stderr as the error.
+pub(crate) fn print_progress(session: &Session, line: &str) {
+    if session.output != Output::Json {
+        stderr::line(line);
+    }
+}
+
+/// Lists the current status line of each hook on each host. For hooks that take part in a rollout,
+/// omits drained hosts.
+pub(super) fn list_steps<'a>(
+    targets: &'a WaitTargets,
+    overview: &'a Overview,
+) -> Vec<HookLine<'a>> {
+    let mut steps = Vec::new();
+    for rollout in &overview.rollouts {
+        let hosts = rollout.hosts.iter().filter(|host| !host.is_drained);
+        steps.extend(hosts.map(|host| find_step(targets, rollout, host)));
+    }
+
+    steps.extend(
+        list_unregistered(overview, &targets.hooks)
+            .into_iter()
+            .map(HookLine::new),
+    );
+    steps
+}
+
+/// Returns a host's status line while `etcdctl` waits for a rollout.
+fn find_step<'a>(
+    targets: &WaitTargets,
+    rollout: &'a ListedRollout,
+    host: &'a ListedHost,
+) -> HookLine<'a> {
+    let mut step = HookLine {
+        group: &rollout.group,
+        host: &host.name,
+        state: name_stage(HookStage::Waiting),
+        detail: None,
+        is_left_out: targets.is_left_out(rollout, host),
+    };
+    let is_running = matches!(host.phase, Phase::Changing | Phase::RollingBack);
+
+    if step.is_left_out {
+        step.state = name_stage(HookStage::Silent);
+    } else if targets.is_unconfirmed(rollout, host) && !is_running {
+        // Show "waiting" until the host confirms that it has reread its keys. Its recorded state
+        // could still belong to an earlier change.
+        return step;
+    } else if !targets.is_pending(rollout, host) {
+        step.state = name_stage(HookStage::Applied);
+    } else if host.phase != Phase::Applied || host.waits_for.is_some() {
+        step.state = name_phase(rollout, host);
+        step.detail = host.reason.as_deref().or(host.wait_reason.as_deref());
+    } else if let Some(fault) = &host.service_fault {
+        step.state = name_phase(rollout, host);
+        step.detail = Some(&fault.reason);
+    }
+    step
+}

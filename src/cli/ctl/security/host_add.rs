@@ -1,0 +1,279 @@
+//! `etcdctl host add`: the files of a client of managed TLS.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use clap::ArgMatches;
+use hyper::Method;
+use serde_json::json;
+use x509_parser::pem::parse_x509_pem;
+
+use oxetcd_base::access::ROOT;
+use oxetcd_base::access::hosts::{HostRefusal, KeyId};
+use oxetcd_base::cluster::join_token::P256Key;
+use oxetcd_base::util::user_file;
+use oxetcd_lifecycle::membership::enrolment::{HostList, Issued, ListedHost, NewClient};
+use oxetcd_system::host::atomic_file::{self, PRIVATE};
+use oxetcd_system::host::stderr;
+use oxetcd_system::net::managed::{HostKey, read_public_key};
+
+use super::certificates::{CA, CERTIFICATE, KEY};
+use super::{auth, browser, host_api};
+use crate::session::Session;
+use crate::{Exit, args};
+
+const CLIENT_ERRORS: Range<u16> = 400..500;
+
+/// The file that keeps a replaced key, which may be enrolled in another cluster.
+const OLD_KEY: &str = "etcd.key.old";
+
+/// The directory of a client.
+struct Files<'a> {
+    directory: &'a Path,
+    /// The public half of the private key that it had at the start.
+    key: Option<P256Key>,
+}
+
+/// Enrols a client with a new key, or renews an enrolled one.
+pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), Exit> {
+    let files = Files::open(Path::new(args::text(matches, "dir").unwrap_or(name)))?;
+    let (role, ttl) = (args::text(matches, "role"), matches.get_one("ttl").copied());
+    let list = host_api::list(session).await?;
+    if ttl.is_some() && list.tokens.is_none() {
+        return Err(host_api::outdated("--ttl"));
+    }
+    let has_key = files.key.is_some() || list.get(name).is_none();
+    if matches.get_flag("browser") && !has_key && role.is_none() {
+        return Err(Exit::usage(format!(
+            "--browser needs the private key of {name}: give its directory as --dir"
+        )));
+    }
+    let Issued { certificate, ca } = match (list.get(name), role) {
+        (Some(known), _) => {
+            let key = choose_key(known, &files, role.is_some())?.map(|key| key.to_string());
+            let role = role.unwrap_or(&known.role).to_owned();
+            let client = Some(json!(NewClient { role, key, ttl }));
+            auth::parse(
+                &host_api::send(session, Method::PUT, &format!("hosts/{name}"), client).await?,
+            )?
+        }
+        (None, Some(role)) => {
+            check_unused(&list, &files)?;
+            enrol(session, name, role.to_owned(), ttl, &files).await?
+        }
+        (None, None) => {
+            return Err(Exit::usage(format!(
+                "--role is required, since {name} is not enrolled"
+            )));
+        }
+    };
+    match certificate {
+        Some(pem) => files.write(CERTIFICATE, &pem)?,
+        None => stderr::line(format_args!(
+            "warning: only {CA} is written, since the cluster lacks the public key of {name}; for a new certificate, put its {CERTIFICATE} into the directory and repeat this command"
+        )),
+    }
+    files.write(CA, &ca)?;
+    if matches.get_flag("browser") || has_key && browser::path(files.directory).exists() {
+        browser::export(files.directory, name)?;
+    }
+    let directory = files.directory.display();
+    let done = if has_key {
+        format!("Host {name} enrolled; its files are in {directory}")
+    } else {
+        format!("Host {name} renewed; it keeps its key, and needs the files in {directory}")
+    };
+    auth::print_done(session, &done)
+}
+
+/// Renews the administrator whose key is in `directory`, or else enrols a new key there. Returns the client's name.
+///
+/// `default_name` applies only to a new key, so that a renamed laptop keeps its enrolment.
+pub(crate) async fn add_administrator(
+    session: &Session,
+    directory: &Path,
+    given_name: Option<&str>,
+    default_name: &str,
+    ttl: u64,
+) -> Result<String, Exit> {
+    let files = Files::open(directory)?;
+    let list = host_api::list(session).await?;
+    let current = list.hosts.iter().find(|host| {
+        host.role == ROOT && !host.revoked && files.key.is_some_and(|key| is_key_of(host, &key))
+    });
+    let current_name = current.map(|host| host.name.as_str());
+    let name = given_name.or(current_name).unwrap_or(default_name);
+
+    let role = ROOT.to_owned();
+    let ttl = Some(ttl);
+    let issued: Issued = if current_name == Some(name) {
+        let key = files.key.map(|key| key.to_string());
+        let client = Some(json!(NewClient { role, key, ttl }));
+        auth::parse(&host_api::send(session, Method::PUT, &format!("hosts/{name}"), client).await?)?
+    } else if list.get(name).is_none() {
+        enrol(session, name, role, ttl, &files).await?
+    } else {
+        return Err(Exit::refused(format!(
+            "{name} is revoked, or enrolled with another key or role: choose another --name"
+        )));
+    };
+
+    let certificate = issued
+        .certificate
+        .ok_or_else(|| host_api::outdated("site login"))?;
+    files.write(CERTIFICATE, &certificate)?;
+    files.write(CA, &issued.ca)?;
+    Ok(name.to_owned())
+}
+
+/// Gives the client whose key is in `directory` the members' present CAs, and keeps its expiry. Returns its name, or none
+/// if `list` has no such client that is still valid.
+pub(crate) async fn refresh(
+    session: &Session,
+    list: &HostList,
+    directory: &Path,
+) -> Result<Option<String>, Exit> {
+    let Ok(files @ Files { key: Some(key), .. }) = Files::open(directory) else {
+        return Ok(None);
+    };
+    let is_own = |host: &&ListedHost| is_key_of(host, &key) && !host.revoked && !host.expired;
+    let Some(host) = list.hosts.iter().find(is_own) else {
+        return Ok(None);
+    };
+
+    let client = json!(NewClient {
+        role: host.role.clone(),
+        key: Some(key.to_string()),
+        ttl: None,
+    });
+    let path = format!("hosts/{}", host.name);
+    let issued: Issued =
+        auth::parse(&host_api::send(session, Method::PUT, &path, Some(client)).await?)?;
+
+    if let Some(certificate) = &issued.certificate {
+        files.write(CERTIFICATE, certificate)?;
+    }
+    files.write(CA, &issued.ca)?;
+    Ok(Some(host.name.clone()))
+}
+
+/// Returns the public key for a renewal; none for the one that the cluster has recorded.
+fn choose_key(
+    known: &ListedHost,
+    files: &Files<'_>,
+    has_role: bool,
+) -> Result<Option<P256Key>, Exit> {
+    let name = known.name.clone();
+    let certified = files
+        .read_certified_key()
+        .filter(|key| known.key_digest.is_none() || is_key_of(known, key));
+    match files.key.or(certified) {
+        _ if known.revoked => Err(Exit::refused(HostRefusal::Revoked(name).to_string())),
+        // The operator may mean another person, and expect a key.
+        None if has_role => Err(Exit::refused(format!(
+            "{}; to renew a client, leave out --role",
+            HostRefusal::NameTaken(name)
+        ))),
+        None if known.key_digest.is_none() => Err(host_api::outdated(
+            "a renewal without the files of the client",
+        )),
+        key => Ok(key),
+    }
+}
+
+/// Checks that the directory is not that of another client.
+fn check_unused(list: &HostList, files: &Files<'_>) -> Result<(), Exit> {
+    let is_holder =
+        |host: &&ListedHost| !host.revoked && files.key.is_some_and(|key| is_key_of(host, &key));
+    match list.hosts.iter().find(is_holder) {
+        Some(holder) => Err(Exit::refused(format!(
+            "{}: use another --dir",
+            HostRefusal::OtherName(holder.name.clone())
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn is_key_of(host: &ListedHost, key: &P256Key) -> bool {
+    host.key_digest == Some(KeyId::from(key).to_hex())
+}
+
+/// Enrols a new key: one that is in the directory may have been copied. The key is on disk before it is enrolled.
+async fn enrol(
+    session: &Session,
+    name: &str,
+    role: String,
+    ttl: Option<u64>,
+    files: &Files<'_>,
+) -> Result<Issued, Exit> {
+    let (directory, had_directory) = (files.directory, files.directory.exists());
+    let key = HostKey::generate().map_err(|error| Exit::usage(error.to_string()))?;
+    if files.key.is_some() {
+        files.rename(KEY, OLD_KEY)?;
+    }
+    files.write(KEY, &key.to_pem())?;
+    let key = Some(key.public().to_string());
+    let client = Some(json!(NewClient { role, key, ttl }));
+    let answer = auth::request(session, Method::PUT, &format!("hosts/{name}"), client).await;
+    // After another failure the key may be enrolled.
+    let is_refused = answer
+        .as_ref()
+        .is_ok_and(|answer| CLIENT_ERRORS.contains(&answer.status));
+    if is_refused && files.key.is_some() {
+        files.rename(OLD_KEY, KEY)?;
+    } else if is_refused {
+        let _ = fs::remove_file(directory.join(KEY));
+        if !had_directory {
+            let _ = fs::remove_dir(directory);
+        }
+    } else if files.key.is_some() {
+        let _ = fs::remove_file(directory.join(browser::PASSWORD));
+        stderr::line(format_args!(
+            "warning: {name} was not enrolled, so it has a new key; the earlier one is now {}",
+            directory.join(OLD_KEY).display()
+        ));
+    }
+    auth::parse(&host_api::expect(answer?)?)
+}
+
+impl<'a> Files<'a> {
+    fn open(directory: &'a Path) -> Result<Self, Exit> {
+        let path = directory.join(KEY);
+        let key = match user_file::read(&path, user_file::SIZE_MAX) {
+            Ok(pem) => HostKey::from_pem(&pem)
+                .map(|key| Some(key.public()))
+                .ok_or_else(|| io::Error::other("not a P-256 key in PKCS#8; use another --dir")),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        };
+        let key = key.map_err(|error| failed(&path, &error))?;
+        Ok(Self { directory, key })
+    }
+
+    fn read_certified_key(&self) -> Option<P256Key> {
+        let text = user_file::read(&self.directory.join(CERTIFICATE), user_file::SIZE_MAX).ok()?;
+        read_public_key(&parse_x509_pem(text.as_bytes()).ok()?.1.contents.into())
+    }
+
+    fn write(&self, file: &str, text: &str) -> Result<(), Exit> {
+        let path = self.directory.join(file);
+        let created = DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(self.directory);
+        let written = created.and_then(|()| atomic_file::write(&path, text.as_bytes(), PRIVATE));
+        written.map(drop).map_err(|error| failed(&path, &error))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), Exit> {
+        let [from, to] = [from, to].map(|file| self.directory.join(file));
+        fs::rename(&from, to).map_err(|error| failed(&from, &error))
+    }
+}
+
+fn failed(path: &Path, error: &io::Error) -> Exit {
+    Exit::usage(format!("{}: {error}", path.display()))
+}

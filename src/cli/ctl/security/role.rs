@@ -1,0 +1,245 @@
+//! `etcdctl role`: the roles of access control.
+
+use clap::{ArgMatches, Command};
+use hyper::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use oxetcd_base::access::GUEST;
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_client::clean_key_with_slash;
+use oxetcd_system::host::stderr;
+
+use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use super::{host_api, role_ranges};
+use crate::session::{self, Session};
+use crate::{Exit, GlobalOptions, args};
+
+#[derive(Deserialize)]
+struct Role {
+    role: String,
+    #[serde(default)]
+    permissions: Permissions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Permissions {
+    kv: Patterns,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Patterns {
+    read: Option<Vec<String>>,
+    write: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Roles {
+    roles: Option<Vec<Role>>,
+}
+
+/// The command line.
+pub(crate) fn command() -> Command {
+    let verb = |verb: &'static str, about: &'static str, example: &'static str| {
+        Command::new(verb)
+            .about(about)
+            .after_help(format!("Example: etcdctl role {example}"))
+    };
+    let change = |command: Command| {
+        command
+            .args([
+                name("ROLE", "Name of the role."),
+                args::option(
+                    "path",
+                    "PATH",
+                    "v2 key, or a prefix of v2 keys if it ends with *, such as /web/*. With managed TLS, the same v3 keys too, and \
+                     ${host} stands for the name of the enrolled host that calls.",
+                ),
+                args::switch("read", "Permission to read."),
+                args::switch("write", "Permission to write."),
+                args::switch("readwrite", "Permission to read and write.").alias("rw"),
+            ])
+            .args(role_ranges::options())
+            .arg(crate::global::key_file().global(true))
+    };
+    Command::new("role")
+        .about("Manage roles and their permissions.")
+        .subcommand_required(true)
+        .after_help("Example: etcdctl role grant web --path '/web/*' --readwrite")
+        .subcommands([
+            verb("add", "Create a role without permissions.", "add web")
+                .arg(name("ROLE", "Name of the role.")),
+            verb("get", "Print a role with its permissions.", "get web")
+                .arg(name("ROLE", "Name of the role.")),
+            verb("list", "List all roles.", "list"),
+            verb("remove", "Remove a role.", "remove web").arg(name("ROLE", "Name of the role.")),
+            change(verb(
+                "grant",
+                "Grant a permission to a role.",
+                "grant web --path '/web/*' --readwrite",
+            )),
+            change(verb(
+                "revoke",
+                "Revoke a permission from a role.",
+                "revoke web --path '/web/*' --write",
+            )),
+        ])
+}
+
+/// Manage roles.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    session::run(global, async |session| {
+        let Some((verb, matches)) = matches.subcommand() else {
+            return Err(Exit::usage("role: expected a command"));
+        };
+        let name = read_name(matches);
+        let path = path("roles", name);
+        match verb {
+            "add" => {
+                if send(session, Method::GET, &path, None).await?.is_success() {
+                    return Err(fail(format!("Role {name} already exists")));
+                }
+                let role = json!({"role": name});
+                expect(&send(session, Method::PUT, &path, Some(role)).await?)?;
+                print_done(session, &format!("Role {name} created"))
+            }
+            "get" => {
+                let answer = send(session, Method::GET, &path, None).await?;
+                let (mut text, mut json): (_, Value) =
+                    (format_role(&parse(&answer)?), parse(&answer)?);
+                let ranges = if answer.is_oxetcd {
+                    role_ranges::list(session, name).await?
+                } else {
+                    Vec::new()
+                };
+                if let Some(fields) = json.as_object_mut().filter(|_| !ranges.is_empty()) {
+                    let (sections, ranges) = role_ranges::format(&ranges);
+                    text.push_str(&sections);
+                    fields.insert("v3".to_owned(), ranges);
+                }
+                Ok(session.output.print_result(&text, &json)?)
+            }
+            "list" => {
+                let answer = send(session, Method::GET, "roles", None).await?;
+                let all: Roles = parse(&answer)?;
+                let roles = all.roles.unwrap_or_default();
+                let lines = roles.iter().map(|role| format!("{}\n", role.role));
+                print_answer(session, &answer, &lines.collect::<String>())
+            }
+            "remove" => {
+                expect(&send(session, Method::DELETE, &path, None).await?)?;
+                warn_of_hosts(session, name).await;
+                print_done(session, &format!("Role {name} removed"))
+            }
+            verb => change(session, verb, (name, &path), matches).await,
+        }
+    })
+}
+
+/// Fetches the names of the roles.
+pub(crate) async fn list_names(session: &Session) -> Result<Vec<String>, Exit> {
+    let all: Roles = parse(&send(session, Method::GET, "roles", None).await?)?;
+    let roles = all.roles.into_iter().flatten();
+    Ok(roles.map(|role| role.role).collect())
+}
+
+/// Names the enrolled hosts that have a role that was removed. Other servers have no list of hosts.
+async fn warn_of_hosts(session: &Session, role: &str) {
+    let hosts = host_api::list(session).await.into_iter();
+    let hosts = hosts.flat_map(|list| list.hosts);
+    let hosts = hosts.filter(|host| host.role == role && !host.revoked);
+    let names: Vec<_> = hosts.map(|host| host.name).collect();
+    if !names.is_empty() {
+        stderr::line(format_args!(
+            "warning: these hosts have no rights until the role {role} is added again: {}",
+            names.join(", ")
+        ));
+    }
+}
+
+/// Warns if a role keeps the path with the keys of a revoked range. Other servers may have no paths.
+async fn warn_of_path(session: &Session, role: &str, revoked: &KeyRange, named: [bool; 2]) {
+    let answer = send(session, Method::GET, &path("roles", role), None).await;
+    let Ok(found) = answer.and_then(|answer| parse::<Role>(&answer)) else {
+        return;
+    };
+    let Patterns { read, write } = found.permissions.kv;
+    let kept = [read.filter(|_| named[0]), write.filter(|_| named[1])];
+    let mut kept = kept.into_iter().flatten().flatten();
+    if let Some(pattern) = kept.find(|pattern| KeyRange::of_pattern(pattern) == *revoked) {
+        stderr::line(format_args!(
+            "warning: the role {role} keeps the v2 keys of {pattern}; revoke them with --path"
+        ));
+    }
+}
+
+/// Grant or revoke a permission.
+async fn change(
+    session: &Session,
+    verb: &str,
+    (name, path): (&str, &str),
+    matches: &ArgMatches,
+) -> Result<(), Exit> {
+    if let Some(range) = role_ranges::read_range(matches) {
+        if verb == "grant" && range.0.ends_with(b"*") {
+            stderr::line(format_args!(
+                "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix"
+            ));
+        }
+        if verb == "grant" && name == GUEST {
+            stderr::line(format_args!(
+                "warning: v3 keys of guest are only for users with that role, not for callers without a user"
+            ));
+        }
+        let named = read_rights(matches)?;
+        role_ranges::change(session, name, range.clone(), named, verb == "grant").await?;
+        if verb == "revoke" {
+            let (key, end) = range;
+            warn_of_path(session, name, &KeyRange { key, end }, named).await;
+        }
+        return print_done(session, &format!("Role {name} updated"));
+    }
+    let pattern = args::text(matches, "path").filter(|pattern| !pattern.is_empty());
+    let pattern = pattern.ok_or_else(|| fail("No path specified; please use `-path`"))?;
+    // No key has another form, so such a pattern would match none.
+    let clean = clean_key_with_slash(pattern);
+    if verb == "grant" && pattern != clean {
+        let why = format!("Not canonical path; please use `-path={clean}`");
+        return Err(fail(why));
+    }
+    let permissions: Value = match read_rights(matches)? {
+        [true, false] => json!({"read": [pattern]}),
+        [false, _] => json!({"write": [pattern]}),
+        [true, true] => json!({"read": [pattern], "write": [pattern]}),
+    };
+    let change = json!({"role": name, verb: {"kv": permissions}});
+    let answer = send(session, Method::PUT, path, Some(change)).await?;
+    expect(&answer)?;
+    if verb == "revoke" && answer.is_oxetcd {
+        role_ranges::complete_revocation(session, name, pattern, read_rights(matches)?).await?;
+    }
+    print_done(session, &format!("Role {name} updated"))
+}
+
+/// Returns whether the options name reading, and writing.
+fn read_rights(matches: &ArgMatches) -> Result<[bool; 2], Exit> {
+    match ["read", "write", "readwrite"].map(|flag| matches.get_flag(flag)) {
+        [read, write, false] if read != write => Ok([read, write]),
+        [false, false, true] => Ok([true, true]),
+        _ => Err(fail(
+            "Please specify exactly one of -read, -write or -readwrite",
+        )),
+    }
+}
+
+fn format_role(role: &Role) -> String {
+    let lines = |patterns: &Option<Vec<String>>| -> String {
+        let patterns = patterns.iter().flatten();
+        patterns.map(|pattern| format!("\t{pattern}\n")).collect()
+    };
+    let kv = &role.permissions.kv;
+    let (read, write) = (lines(&kv.read), lines(&kv.write));
+    format!("Role: {}\nKV Read:\n{read}KV Write:\n{write}", role.role)
+}

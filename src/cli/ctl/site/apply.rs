@@ -1,0 +1,336 @@
+//! `etcdctl apply SITE`: plans a site, asks, queues, writes it as one change, and waits for the hosts.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+
+use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::api::Api;
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest, KeyDiff};
+use oxetcd_site::find_site_file;
+use oxetcd_site::plan::Plan;
+
+use super::commit::{Checkout, read_checked};
+use super::comparison::{Comparison, compare};
+use super::credentials::connect_options;
+use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
+use super::output::fold_repeats;
+use super::print::report_plan;
+use super::{adoption, consent, failure, health, results};
+use crate::change::{
+    AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
+};
+use crate::rollout::explain::RESPONSE_TIMEOUT;
+use crate::rollout::{AwaitedHooks, WaitDeadline, print_progress};
+use crate::session::{self, Session};
+use crate::site_names::name_keys_in_error;
+use crate::{Exit, GlobalOptions, Output, args};
+
+/// The longest wait for hosts that are still joining.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+const SITE_FLAGS: [&str; 6] = [
+    "secrets",
+    "first",
+    "accept-key",
+    "allow-missing",
+    "allow-older",
+    "allow-unrelated",
+];
+
+struct SiteJob<'a> {
+    site: LoadedSite,
+    checkout: Option<Checkout>,
+    matches: &'a ArgMatches,
+    allowed_missing: Vec<String>,
+    accepted_keys: Vec<String>,
+    limit: Option<Duration>,
+    queue: QueueWait,
+    report: ChangeReport,
+    /// The plan that was last shown and accepted.
+    approved: Option<Plan>,
+}
+
+struct WrittenSite {
+    comparison: Comparison,
+    change: AppliedChange,
+    hooks: AwaitedHooks,
+}
+
+pub(crate) fn command() -> Command {
+    let flags = [
+        secrets_option(),
+        args::switch("yes", "Do not ask for consent on a terminal."),
+        args::option(
+            "first",
+            "HOST",
+            "Make this host the first healthy one to try the change.",
+        ),
+        hosts_option(
+            "accept-key",
+            "Accept a new key of this host, as after a reinstallation. Can be repeated.",
+        ),
+        allow_missing_option(),
+        args::switch(
+            "allow-older",
+            "Accept a commit that is an ancestor of the applied one.",
+        ),
+        args::switch(
+            "allow-unrelated",
+            "Take a service off all its hosts although this repository lacks the applied commit.",
+        ),
+    ];
+    keys_apply::command()
+        .mut_arg("file", |file| {
+            file.help("Directory or file of a site, or a keys file; - for a keys file on stdin.")
+        })
+        .arg(args::switch("dry-run", "Name the command that previews a change.").hide(true))
+        .args(flags.map(|flag| flag.help_heading("Options for a site")))
+}
+
+/// Applies a site, or else a keys file.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    if matches.get_flag("dry-run") {
+        return Err(Exit::usage(
+            "apply has no --dry-run; use etcdctl plan for a site, or etcdctl diff for a keys file",
+        ));
+    }
+
+    let path = matches.get_one::<PathBuf>("file");
+    let Some(site_file) = path.and_then(|path| find_site_file(path)) else {
+        refuse_flags(matches, &SITE_FLAGS, "a site")?;
+        return keys_apply::run(global, matches);
+    };
+    refuse_flags(matches, &["no_values"], "a keys file")?;
+
+    // `--timeout` limits the whole wait, and not each request.
+    let mut job = SiteJob::new(&site_file, global, matches)?;
+    let global = GlobalOptions {
+        timeout: None,
+        ..connect_options(global, &job.site.compiled.header)?
+    };
+
+    let outcome = session::run(&global, async |session| {
+        let written = Box::pin(job.write(&session.with_secrecy(true))).await?;
+        Box::pin(job.follow(session, &written)).await
+    });
+    let outcome = outcome.map_err(|exit| name_keys_in_error(job.site.name(), exit));
+    job.report.finish(outcome)
+}
+
+impl<'a> SiteJob<'a> {
+    fn new(
+        site_file: &Path,
+        global: &GlobalOptions,
+        matches: &'a ArgMatches,
+    ) -> Result<Self, Exit> {
+        let mut checkout = Checkout::read(site_file)?;
+        let site = read_checked(site_file, checkout.as_mut(), matches)?;
+        Ok(Self {
+            allowed_missing: site.read_hosts(matches, "allow-missing")?,
+            accepted_keys: site.read_hosts(matches, "accept-key")?,
+            site,
+            checkout,
+            matches,
+            limit: global.timeout,
+            queue: QueueWait::new(matches.get_flag("now"), global.timeout),
+            report: ChangeReport::new(global.output),
+            approved: None,
+        })
+    }
+
+    async fn write(&mut self, session: &Session) -> Result<WrittenSite, Exit> {
+        let written = loop {
+            if let Some(written) = self.try_write(session).await.transpose() {
+                break written;
+            }
+            print_progress(session, "planning again");
+        };
+
+        let prefixes = layout::list_prefixes(self.site.name());
+        self.queue.leave(session, Api::V2, &prefixes).await;
+        written
+    }
+
+    /// Plans and writes the site. Returns `None` if the plan must be repeated, because another job went first.
+    async fn try_write(&mut self, session: &Session) -> Result<Option<WrittenSite>, Exit> {
+        let patience = self.limit.unwrap_or(JOIN_TIMEOUT).min(JOIN_TIMEOUT);
+        let comparison = compare(session, &self.site, &self.allowed_missing, patience).await?;
+        self.approve(session, &comparison).await?;
+
+        let mut hooks = AwaitedHooks::find_in_site(session, self.site.name()).await?;
+        // A hook reports a rewrite of equal values only when it is asked.
+        if !comparison.difference.keys.iter().any(KeyDiff::is_rewrite) {
+            hooks.spare_current_services();
+        }
+
+        self.mark_secrets(session, &comparison).await?;
+        let write = PendingWrite {
+            request: self.to_request(&comparison),
+            plan: &comparison.difference,
+            // Queue behind all changes of the site, because the plan assumes that hosts have its stored version.
+            watched: &comparison.wanted.prefixes,
+        };
+
+        let sent = write
+            .send(session, &mut self.queue, &mut self.report, Exit::from)
+            .await?;
+        Ok(sent.map(|change| WrittenSite {
+            comparison,
+            change,
+            hooks,
+        }))
+    }
+
+    /// Shows the plan if it is new, and fails unless the flags and the operator allow it.
+    async fn approve(&mut self, session: &Session, comparison: &Comparison) -> Result<(), Exit> {
+        let site = self.site.name();
+        let plan = &comparison.plan;
+        if !comparison.stored.reads_secrets {
+            return Err(Exit::refused(format!(
+                "permission denied: applying this site needs the role {}",
+                layout::apply_role(site)
+            )));
+        }
+        if !plan.missing_secrets.is_empty() {
+            return Err(plan.missing_secrets.clone().into());
+        }
+
+        let is_new = !self
+            .approved
+            .as_ref()
+            .is_some_and(|approved| plan.has_effects_of(approved));
+        if is_new {
+            report_plan(session, site, comparison, &mut self.report)?;
+        }
+        if self.matches.get_flag("strict") {
+            comparison.refuse_warnings()?;
+        }
+        if comparison.is_empty() {
+            return Ok(());
+        }
+
+        consent::check_keys(plan, &self.accepted_keys)?;
+        if let Some(host) = args::text(self.matches, "first") {
+            consent::check_first(comparison, host)?;
+        }
+        if let Some(checkout) = &self.checkout {
+            let compiled = &self.site.compiled;
+            checkout
+                .check_history(session, compiled, comparison, self.matches)
+                .await?;
+        }
+        if is_new && !self.matches.get_flag("yes") {
+            consent::ask(site, comparison, session.output).await?;
+        }
+
+        self.approved = Some(plan.clone());
+        Ok(())
+    }
+
+    /// Marks the secrets before they are written, so that the history never shows them.
+    async fn mark_secrets(&self, session: &Session, comparison: &Comparison) -> Result<(), Exit> {
+        let prefix = layout::all_secrets_prefix(self.site.name());
+        for diff in &comparison.difference.keys {
+            let key = diff.key.to_text();
+            if key.starts_with(&prefix) {
+                session.client.mark_secret(Api::V2, &key).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn to_request(&self, comparison: &Comparison) -> ApplyRequest {
+        let message = args::text(self.matches, "message").unwrap_or_default();
+        ApplyRequest {
+            wanted: comparison.wanted.clone(),
+            expect: Some(comparison.difference.state.clone()),
+            message: match &self.checkout {
+                Some(checkout) => checkout.append_to(message),
+                None => message.to_owned(),
+            },
+            undo_on_failure: comparison.allows_undo(),
+            first: args::text(self.matches, "first").map(str::to_owned),
+            ..ApplyRequest::default()
+        }
+    }
+
+    /// Waits until the whole site is in force, and reports each host.
+    async fn follow(&mut self, session: &Session, written: &WrittenSite) -> Result<(), Exit> {
+        let WrittenSite {
+            comparison,
+            change,
+            hooks,
+        } = written;
+        let text = change.id.map(|id| format!("applying change {id}\n"));
+        self.report.add(
+            "change",
+            &text.unwrap_or_default(),
+            serde_json::json!(change),
+        )?;
+
+        // The text of a failure is masked below. JSON has the output of commands in several places.
+        let secret_lines = results::list_secret_lines(self.site.name(), comparison);
+        let hides_output = session.output == Output::Json && !secret_lines.is_empty();
+        let file = AppliedFile {
+            session: &session.with_secrecy(true),
+            wanted: &comparison.wanted,
+            plan: &comparison.difference,
+            index: change.index,
+        };
+        let mut wait = ChangeWait {
+            session: &session.with_secrecy(hides_output),
+            verb: Verb::Apply {
+                undo_on_failure: comparison.allows_undo(),
+            },
+            change,
+            file: Some(&file),
+            limit: self.limit,
+            report: &mut self.report,
+        };
+        let deadline = self.queue.deadline();
+        if let Err(mut exit) = wait.follow(hooks, deadline.clone()).await {
+            let masked = results::mask_output(&exit.message, &secret_lines);
+            exit.message = fold_repeats(&masked).join("\n");
+            if let Some(id) = change.id {
+                let locating = Box::pin(failure::locate(
+                    session,
+                    &self.site.compiled,
+                    &comparison.plan,
+                    hooks,
+                    id,
+                ));
+                if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await {
+                    exit.message.push_str(&places);
+                }
+            }
+            return Err(exit);
+        }
+
+        let outcome = Box::pin(results::fetch_outcome(session, hooks, change.id)).await?;
+        Box::pin(adoption::report_modes(
+            session,
+            &self.site,
+            comparison,
+            &mut self.report,
+        ))
+        .await?;
+        results::report_hosts(comparison, &outcome, &mut self.report)?;
+        Box::pin(self.check_health(session, &deadline)).await
+    }
+
+    async fn check_health(
+        &mut self,
+        session: &Session,
+        deadline: &WaitDeadline,
+    ) -> Result<(), Exit> {
+        let remaining = self.limit.and(Some(deadline.remaining()));
+        let checked =
+            health::check_instances(session, self.site.name(), remaining, &mut self.report).await;
+        if checked.is_err() {
+            self.report.mark_incomplete();
+        }
+        checked
+    }
+}

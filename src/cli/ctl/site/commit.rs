@@ -1,0 +1,258 @@
+//! Compares a site with its git commit, and that commit with the one that was applied last.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use clap::ArgMatches;
+
+use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::api::Api;
+use oxetcd_base::util::plural::join_names;
+use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
+use oxetcd_fleet::site::Assignments;
+use oxetcd_fleet::site_names::{COMMIT_LABEL, DIRTY_MARK, split_commit};
+use oxetcd_site::git::{Difference, DifferenceKind, GitError, Relation, Repository};
+use oxetcd_site::plan::Action;
+use oxetcd_site::{Compiled, load};
+
+use super::comparison::Comparison;
+use super::input::LoadedSite;
+use crate::Exit;
+use crate::rollout::print_progress;
+use crate::session::Session;
+use crate::terminal::diff::to_safe_line;
+
+/// A site's directory in a git repository.
+pub(super) struct Checkout {
+    repository: Repository,
+    directory: PathBuf,
+    /// The checked-out commit, or `None` before the first one.
+    commit: Option<String>,
+    differences: Vec<Difference>,
+    is_dirty: bool,
+}
+
+/// Reads a site, and compares its files with the commit of `checkout`.
+pub(super) fn read_checked(
+    site_file: &Path,
+    checkout: Option<&mut Checkout>,
+    matches: &ArgMatches,
+) -> Result<LoadedSite, Exit> {
+    let sources = load(site_file)?;
+
+    // Check the checkout first, because the compiler would report only the consequences of a missing file.
+    let mut warnings = Vec::new();
+    if let Some(checkout) = checkout {
+        let differences = checkout.list_differences(sources.files.keys())?;
+        (checkout.is_dirty, warnings) = sources.check_checkout(&differences)?;
+    }
+
+    let mut site = LoadedSite::read(&sources, matches)?;
+    site.compiled.warnings.extend(warnings);
+    Ok(site)
+}
+
+impl Checkout {
+    /// Asks git about the directory of a site. Returns `None` outside a repository.
+    pub(super) fn read(site_file: &Path) -> Result<Option<Self>, GitError> {
+        // Leave the report of an unreadable directory to the loader.
+        let Ok(directory) = site_file.with_file_name(".").canonicalize() else {
+            return Ok(None);
+        };
+        let Some(repository) = Repository::find(&directory) else {
+            return Ok(None);
+        };
+
+        Ok(Some(Self {
+            differences: repository.compare(std::slice::from_ref(&directory))?,
+            commit: repository.read_head()?,
+            repository,
+            directory,
+            is_dirty: false,
+        }))
+    }
+
+    /// Returns the differences from the commit, by their paths in the site's directory. A link among the site's
+    /// `files` has the differences of its target.
+    fn list_differences<'f>(
+        &self,
+        files: impl Iterator<Item = &'f String>,
+    ) -> Result<Vec<(String, DifferenceKind)>, GitError> {
+        let mut listed = Vec::new();
+        for Difference { path, kind } in &self.differences {
+            // A difference above the site's directory covers all of it.
+            let below = path.strip_prefix(&self.directory).unwrap_or(Path::new(""));
+            listed.push((below.to_string_lossy().into_owned(), *kind));
+        }
+
+        let (mut links, mut targets) = (Vec::new(), Vec::new());
+        for file in files {
+            let path = self.directory.join(file);
+            if path.is_symlink()
+                && let Ok(target) = path.canonicalize()
+                && target.starts_with(self.repository.root())
+            {
+                links.push(file);
+                targets.push(target);
+            }
+        }
+        if targets.is_empty() {
+            return Ok(listed);
+        }
+
+        for Difference { path, kind } in self.repository.compare(&targets)? {
+            for (link, target) in links.iter().zip(&targets) {
+                if target.starts_with(&path) {
+                    listed.push(((*link).clone(), kind));
+                }
+            }
+        }
+        Ok(listed)
+    }
+
+    /// Returns `message` with the commit as its last line.
+    pub(super) fn append_to(&self, message: &str) -> String {
+        let Some(commit) = &self.commit else {
+            return message.to_owned();
+        };
+
+        let mark = if self.is_dirty { DIRTY_MARK } else { "" };
+        let text = format!("{}\n{COMMIT_LABEL}{commit}{mark}", message.trim_end());
+        text.trim_start().to_owned()
+    }
+
+    /// Fails if the applied commit suggests that this is the wrong checkout, unless a flag allows that.
+    pub(super) async fn check_history(
+        &self,
+        session: &Session,
+        site: &Compiled,
+        comparison: &Comparison,
+        matches: &ArgMatches,
+    ) -> Result<(), Exit> {
+        let query = HistoryQuery {
+            key: Some(format!("{}/{}", layout::SITES_PREFIX, site.header.name)),
+            api: Some(Api::V2),
+            ..HistoryQuery::default()
+        };
+        let changes = session.client.fetch_history(&query).await?.changes;
+        let Some(applied) = find_applied(&changes) else {
+            return Ok(());
+        };
+
+        match self.repository.relate(applied)? {
+            Relation::Known => Ok(()),
+            Relation::Newer | Relation::Disconnected if matches.get_flag("allow-older") => Ok(()),
+            Relation::Newer => Err(Exit::refused(format!(
+                "commit {:.12} is older than the applied commit {applied:.12}, so nothing was changed; \
+                 update your checkout, or pass --allow-older",
+                self.commit.as_deref().unwrap_or_default()
+            ))),
+            Relation::Disconnected => {
+                let note = format!(
+                    "etcdctl: note: this shallow clone lacks the history of the applied commit {applied:.12}, and may be older"
+                );
+                print_progress(session, &note);
+                Ok(())
+            }
+            Relation::Unknown => {
+                let leaving = list_leaving(site, comparison);
+                if !leaving.is_empty() && !matches.get_flag("allow-unrelated") {
+                    return Err(Exit::refused(format!(
+                        "this repository lacks the applied commit {applied:.12}, and the plan takes {} off all present hosts, \
+                         so nothing was changed; check that this is the site's repository, and run git fetch (with \
+                         --unshallow in a shallow clone), or pass --allow-unrelated",
+                        join_names(leaving)
+                    )));
+                }
+
+                if !matches.get_flag("allow-older") {
+                    let note = format!(
+                        "etcdctl: note: this checkout lacks the applied commit {applied:.12}, and may be older"
+                    );
+                    print_progress(session, &note);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+impl From<GitError> for Exit {
+    fn from(error: GitError) -> Self {
+        Self::usage(to_safe_line(error.to_string().as_bytes()))
+    }
+}
+
+/// Lists the services that the plan removes from a host, and that stay on none of their present hosts.
+fn list_leaving<'c>(site: &Compiled, comparison: &'c Comparison) -> BTreeSet<&'c str> {
+    let key = layout::assignments_key(&site.header.name);
+    let stored = comparison.stored.keys.get(&key);
+    let present = stored
+        .and_then(|json| Assignments::parse(json))
+        .unwrap_or_default();
+
+    let mut leaving = BTreeSet::new();
+    for change in &comparison.plan.changes {
+        if change.effect.action == Action::Remove {
+            leaving.insert(change.service.as_str());
+        }
+    }
+    for (target, before) in &present.targets {
+        if let Some(after) = site.assignments.targets.get(target) {
+            for staying in before.services.intersection(&after.services) {
+                leaving.remove(staying.as_str());
+            }
+        }
+    }
+    leaving
+}
+
+/// Returns the last recorded commit that was not undone. `changes` are sorted newest first.
+fn find_applied(changes: &[HistoryEntry]) -> Option<&str> {
+    let mut undone = BTreeSet::new();
+
+    for change in changes {
+        if undone.contains(&change.id) {
+            continue;
+        }
+        undone.extend(change.undoes);
+        if let (_, Some(commit)) = split_commit(change) {
+            return Some(commit.trim_end_matches(DIRTY_MARK));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(id: u64, commit: &str) -> HistoryEntry {
+        HistoryEntry {
+            id,
+            file: Some("site:live".to_owned()),
+            message: Some(format!("Deploy\nCommit: {commit}")),
+            ..HistoryEntry::default()
+        }
+    }
+
+    fn undo(id: u64, undone: u64) -> HistoryEntry {
+        HistoryEntry {
+            id,
+            undoes: Some(undone),
+            ..HistoryEntry::default()
+        }
+    }
+
+    #[test]
+    fn an_undone_commit_is_not_the_applied_one() {
+        for (changes, expected) in [
+            (vec![apply(2, "bb+dirty"), apply(1, "aa")], Some("bb")),
+            (vec![undo(3, 2), apply(2, "bb"), apply(1, "aa")], Some("aa")),
+            (vec![undo(4, 3), undo(3, 2), apply(2, "bb")], Some("bb")),
+            (vec![apply(1, "--help")], None),
+        ] {
+            assert_eq!(find_applied(&changes), expected);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Checks that the operator has agreed to what an apply would do.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Write};
+
+use oxetcd_site::plan::{Action, Plan};
+
+use super::comparison::Comparison;
+use super::print::format_plan;
+use crate::{Exit, Output};
+
+/// Fails if a known host has a new key that `--accept-key` does not cover.
+pub(super) fn check_keys(plan: &Plan, accepted: &[String]) -> Result<(), Exit> {
+    let replaced = plan
+        .rights
+        .iter()
+        .filter(|rights| rights.needs_consent && !accepted.contains(&rights.target));
+    let hosts = Vec::from_iter(replaced.map(|rights| rights.target.as_str())).join(",");
+    if hosts.is_empty() {
+        return Ok(());
+    }
+
+    Err(Exit::refused(format!(
+        "the key of {hosts} differs from the one in the site, so nothing was changed; \
+         if you have reinstalled the host, pass --accept-key {hosts}"
+    )))
+}
+
+/// Fails unless `name` can be the first host to try the change.
+pub(super) fn check_first(comparison: &Comparison, name: &str) -> Result<(), Exit> {
+    let changes = comparison.plan.list_changes_on(name);
+    let host = comparison.status.hosts.get(name);
+
+    let obstacle = if changes
+        .iter()
+        .all(|change| change.effect.action == Action::Remove)
+    {
+        "has no service that is new or changes"
+    } else if host.is_none_or(|host| host.is_silent) {
+        "is silent"
+    } else if host.is_some_and(|host| host.is_drained) {
+        "is drained"
+    } else {
+        return Ok(());
+    };
+    Err(Exit::refused(format!(
+        "--first: {name} {obstacle}, so nothing was changed; choose another host"
+    )))
+}
+
+/// Asks for consent if the command runs on a terminal.
+pub(super) async fn ask(site: &str, comparison: &Comparison, output: Output) -> Result<(), Exit> {
+    let shows_stdout = io::stdout().is_terminal();
+    if !shows_stdout && !io::stdin().is_terminal() && !io::stderr().is_terminal() {
+        return Ok(());
+    }
+
+    let mut question = String::new();
+    if output == Output::Json || !shows_stdout {
+        question = format_plan(comparison);
+    }
+    question += &format!("Apply this plan to {site}? [y/N] ");
+
+    if confirm(question).await? {
+        return Ok(());
+    }
+    Err(Exit::refused(
+        "the plan was declined, so nothing was changed",
+    ))
+}
+
+/// Asks a question on the terminal, and returns whether the reply is yes. Fails without a terminal.
+pub(super) async fn confirm(question: String) -> Result<bool, Exit> {
+    // Ask on another thread, so that the connections to the cluster are served meanwhile.
+    let asked = tokio::task::spawn_blocking(move || read_reply(&question)).await;
+    let reply = asked
+        .unwrap_or_else(|error| Err(io::Error::other(error)))
+        .map_err(|error| {
+            Exit::refused(format!("cannot ask on the terminal: {error}; pass --yes"))
+        })?;
+
+    Ok(matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// Asks on the controlling terminal, because stdin may carry the secrets.
+fn read_reply(question: &str) -> io::Result<String> {
+    let mut terminal = File::options().read(true).write(true).open("/dev/tty")?;
+    terminal.write_all(question.as_bytes())?;
+
+    let mut reply = String::new();
+    BufReader::new(terminal).read_line(&mut reply)?;
+    Ok(reply)
+}

@@ -1,0 +1,134 @@
+//! `etcdctl site login`: exchanges the fleet's secret for an administrator's certificate.
+
+use std::time::{Duration, Instant};
+
+use clap::{ArgMatches, Command};
+use hyper::Method;
+use nix::unistd::{User, gethostname, getuid};
+use serde_json::json;
+
+use oxetcd_base::access::hosts::check_name;
+use oxetcd_site::{Header, read_header};
+use oxetcd_system::host::stderr;
+
+use super::credentials::{Credentials, secret_file_option};
+use super::holder::{Holder, Standing, refuse_secret};
+use super::locate::require_site;
+use super::user_data::list_roles;
+use crate::security::{auth, host_add, role};
+use crate::session::{self, Session};
+use crate::{Exit, GlobalOptions, args};
+
+const LIFETIME_DAYS: u64 = 90;
+
+/// The time that members which have just joined get to form their cluster.
+const FORMING_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+pub(crate) fn command() -> Command {
+    Command::new("login")
+        .about("Get or renew an administrator's certificate for the site, and create its roles.")
+        .after_help(
+            "Example: etcdctl site login\n\n\
+             It needs the fleet's secret. The certificate lasts 90 days, and is kept in ~/.config/etcdctl/sites/NAME/.",
+        )
+        .args([
+            args::option("name", "NAME", "Name of this client in the history (default: the current one, or USER@HOSTNAME.SITE)."),
+            secret_file_option(),
+        ])
+}
+
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let header = read_header(&require_site(matches)?)?;
+    let credentials = Credentials::locate(&header.name)?;
+    let secret = credentials.require_secret(matches)?;
+
+    let given_name = args::text(matches, "name");
+    let default_name = name_client(&header.name);
+    check_name(given_name.unwrap_or(&default_name))
+        .map_err(|refusal| Exit::usage(format!("--name: {refusal}")))?;
+
+    session::block_on(global.total_timeout, async {
+        let holder = Holder::open(global, &header, &secret)?;
+        prepare_cluster(&holder, &header, &credentials).await?;
+        credentials.replace_secret(&secret)?;
+        let session = holder.session;
+
+        let directory = &credentials.directory;
+        let ttl = LIFETIME_DAYS * 24 * 3600;
+        let name = host_add::add_administrator(&session, directory, given_name, &default_name, ttl)
+            .await?;
+        let done = format!(
+            "Logged in to {} as {name} for {LIFETIME_DAYS} days; the certificate is in {}",
+            header.name,
+            directory.display()
+        );
+        auth::print_done(&session, &done)
+    })
+}
+
+/// Waits until the cluster has formed, and creates the site's missing roles.
+async fn prepare_cluster(
+    holder: &Holder,
+    header: &Header,
+    credentials: &Credentials,
+) -> Result<(), Exit> {
+    let deadline = Instant::now() + FORMING_TIMEOUT;
+    let mut is_first = true;
+
+    while let Err(mut exit) = create_roles(&holder.session, header).await {
+        if let standing @ (Standing::Dropped | Standing::Foreign) = holder.ask_members().await {
+            return Err(refuse_secret(standing, credentials));
+        }
+        if Instant::now() >= deadline {
+            exit.message += "\nhint: check the addresses in `members`, and systemctl status etcd on each member";
+            return Err(exit);
+        }
+
+        if is_first {
+            stderr::line(format_args!(
+                "waiting up to {} s for the cluster: {}",
+                FORMING_TIMEOUT.as_secs(),
+                exit.reason()
+            ));
+            is_first = false;
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+/// Creates the missing roles. An existing role stays as it is, because root may have narrowed it.
+async fn create_roles(session: &Session, header: &Header) -> Result<(), Exit> {
+    session.sync().await?;
+    let existing = role::list_names(session).await?;
+
+    for (name, permissions) in list_roles(header) {
+        if !existing.contains(&name) {
+            let patterns = json!({ "read": permissions.read, "write": permissions.write });
+            let role = json!({ "role": name, "permissions": { "kv": patterns } });
+            auth::expect(
+                &auth::send(
+                    session,
+                    Method::PUT,
+                    &auth::path("roles", &name),
+                    Some(role),
+                )
+                .await?,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns `USER@HOSTNAME.SITE`. The site is part of it, because each site of a cluster has its own key.
+fn name_client(site: &str) -> String {
+    let user = User::from_uid(getuid())
+        .ok()
+        .flatten()
+        .map_or_else(|| getuid().to_string(), |user| user.name);
+    let host = gethostname().unwrap_or_default();
+
+    let is_invalid = |letter: char| !letter.is_ascii_alphanumeric() && !"-_.@".contains(letter);
+    format!("{user}@{}.{site}", host.to_string_lossy()).replace(is_invalid, "-")
+}

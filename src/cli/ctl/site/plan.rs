@@ -1,0 +1,95 @@
+//! `etcdctl plan`: shows what applying a site would do on each host.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use serde_json::{Map, Value};
+
+use oxetcd_base::access::site_layout as layout;
+
+use super::commit::{Checkout, read_checked};
+use super::comparison::compare;
+use super::credentials::connect_options;
+use super::input::{LoadedSite, allow_missing_option, secrets_option};
+use super::locate::require_site_at;
+use super::print::report_plan;
+use crate::change::ChangeReport;
+use crate::site_names::name_keys_in_error;
+use crate::terminal::diff::indent_safely;
+use crate::{Exit, GlobalOptions, args, session};
+
+const HELP: &str = "\
+Example: etcdctl plan .
+
++ marks a new path, ~ a changed one, - a removed one, and ? an effect that is unknown. No command runs. \
+Exits with 0 if the plan is empty, with 6 if it is not, and with 1 if the site has a mistake.";
+
+pub(crate) fn command() -> Command {
+    Command::new("plan")
+        .about("Show the files, commands and rights that applying a site would change.")
+        .after_help(HELP)
+        .args([
+            Arg::new("file")
+                .value_name("SITE")
+                .required(true)
+                .value_parser(value_parser!(PathBuf))
+                .value_hint(ValueHint::AnyPath)
+                .help("Site file, or a directory with a site.yaml."),
+            secrets_option(),
+            allow_missing_option(),
+            args::switch(
+                "strict",
+                "Refuse a site that has warnings, with exit status 4.",
+            ),
+            args::switch("hooks", "Also print the generated hooks."),
+        ])
+}
+
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let path = matches
+        .get_one::<PathBuf>("file")
+        .cloned()
+        .unwrap_or_default();
+    let site_file = require_site_at(&path)?;
+    let site = read_checked(&site_file, Checkout::read(&site_file)?.as_mut(), matches)?;
+    let allowed_missing = site.read_hosts(matches, "allow-missing")?;
+    let global = GlobalOptions {
+        hides_values: true,
+        ..connect_options(global, &site.compiled.header)?
+    };
+
+    let mut report = ChangeReport::new(global.output);
+    let outcome = session::run(&global, async |session| {
+        let comparison = compare(session, &site, &allowed_missing, Duration::ZERO).await?;
+        report_plan(session, site.name(), &comparison, &mut report)?;
+
+        if matches.get_flag("hooks") {
+            report_hooks(&site, &mut report)?;
+        }
+        if matches.get_flag("strict") {
+            comparison.refuse_warnings()?;
+        }
+        if comparison.is_empty() {
+            Ok(())
+        } else {
+            Err(Exit::different())
+        }
+    });
+    report.finish(outcome.map_err(|exit| name_keys_in_error(site.name(), exit)))
+}
+
+fn report_hooks(site: &LoadedSite, report: &mut ChangeReport) -> Result<(), Exit> {
+    let mut text = String::new();
+    let mut hooks = Map::new();
+
+    for (key, value) in &site.compiled.keys {
+        if let Some((_, service)) = layout::parse_hook_key(key) {
+            let hook: Value = serde_json::from_slice(value).unwrap_or_default();
+            let yaml = serde_yaml::to_string(&hook).unwrap_or_default();
+            text += &format!("hook of {service}\n{}", indent_safely(&yaml));
+            hooks.insert(service.to_owned(), hook);
+        }
+    }
+    report.add("hooks", &text, Value::Object(hooks))
+}

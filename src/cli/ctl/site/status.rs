@@ -1,0 +1,197 @@
+//! `etcdctl status SITE`: prints the view of a site's services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use oxetcd_fleet::report::Level;
+use oxetcd_fleet::rollout::advice::quote;
+use oxetcd_fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
+use oxetcd_site::{Header, read_name_and_members};
+
+use super::comparison::check_cluster;
+use super::credentials::connect_options;
+use super::locate::{find_enclosing_site, require_site_at};
+use super::output::fold_repeats;
+use crate::rollout::explain::to_line;
+use crate::session::Session;
+use crate::terminal::table;
+use crate::{Exit, GlobalOptions, Output};
+
+/// The number of lines that are printed from the end of a failed step's output.
+const OUTPUT_LINES_MAX: usize = 12;
+
+/// The number of hosts in one state that are named rather than counted.
+const NAMED_HOSTS_MAX: usize = 4;
+
+pub(crate) struct SiteScreen {
+    header: Header,
+    /// The start of a command that reaches this site from the current directory.
+    program: String,
+    /// The command that applies this site, which takes the path as its argument.
+    apply_command: String,
+}
+
+impl SiteScreen {
+    /// Reads only the site's name and members, so that a mistake in a service does not hide the status.
+    pub(crate) fn open(path: &Path) -> Result<Self, Exit> {
+        let file = require_site_at(path)?;
+        let enclosing = find_enclosing_site().and_then(|found| found.canonicalize().ok());
+        let program = if enclosing == file.canonicalize().ok() {
+            "etcdctl".to_owned()
+        } else {
+            format!("etcdctl --site {}", quote(&path.to_string_lossy()))
+        };
+
+        Ok(Self {
+            header: read_name_and_members(&file)?,
+            program,
+            apply_command: format!("etcdctl apply {}", quote(&path.to_string_lossy())),
+        })
+    }
+
+    pub(crate) fn connect(&self, global: &GlobalOptions) -> Result<GlobalOptions, Exit> {
+        connect_options(global, &self.header)
+    }
+
+    /// Returns the text to print, and the result of the command.
+    pub(crate) async fn read(&self, session: &Session) -> Result<(String, Result<(), Exit>), Exit> {
+        let site = self.header.name.as_str();
+        check_cluster(&self.header, &session.client.fetch_site_status(site).await?)?;
+        let mut view = session.client.fetch_service_view(site).await?;
+
+        for advice in view
+            .findings
+            .iter_mut()
+            .flat_map(|finding| &mut finding.advice)
+        {
+            if advice.command == Advice::APPLY {
+                advice.command.clone_from(&self.apply_command);
+            } else if let Some(rest) = advice.command.strip_prefix("etcdctl ") {
+                advice.command = format!("{} {rest}", self.program);
+            }
+        }
+
+        let text = match session.output {
+            Output::Json => serde_json::to_string(&view).unwrap_or_default() + "\n",
+            Output::Simple | Output::Extended => format_view(site, &view),
+        };
+        let has_problem = view.services.iter().any(is_faulty);
+        Ok((
+            text,
+            Exit::unless_healthy(!has_problem && !view.services.is_empty()),
+        ))
+    }
+}
+
+fn is_faulty(service: &ListedService) -> bool {
+    service.level == Level::Problem || (service.healthy == 0 && service.expected > 0)
+}
+
+fn format_view(site: &str, view: &ServiceView) -> String {
+    if view.services.is_empty() {
+        return format!("the cluster has no service of the site {site}: see etcdctl plan\n");
+    }
+
+    let rows = Vec::from_iter(view.services.iter().map(to_row));
+    let mut text = table::aligned(["SERVICE", "STATE", "HEALTHY", "APPLIED", "HOSTS"], &rows);
+    let mut printed = BTreeSet::new();
+    for finding in &view.findings {
+        // During a rollback, the failed host and the undone change have the same output.
+        let output = finding.output.as_deref().unwrap_or_default();
+        let is_new = printed.insert((&finding.services, output));
+
+        text.push('\n');
+        for line in list_lines(finding, if is_new { output } else { "" }) {
+            text += &to_line(&line);
+            text.push('\n');
+        }
+    }
+    text
+}
+
+fn to_row(service: &ListedService) -> [String; 5] {
+    let healthy = match service.expected {
+        0 => "-".to_owned(),
+        expected => format!("{}/{expected}", service.healthy),
+    };
+    let applied = service
+        .applied
+        .as_ref()
+        .map_or_else(|| "-".to_owned(), Version::describe);
+
+    let cells = [
+        service.name.clone(),
+        service.state.clone(),
+        healthy,
+        applied,
+        format_hosts(service),
+    ];
+    cells.map(|cell| to_line(&cell))
+}
+
+/// Groups the hosts by state, as in `h2 down; h3, h4 healthy`.
+fn format_hosts(service: &ListedService) -> String {
+    let mut by_state = BTreeMap::<&str, Vec<&str>>::new();
+    for host in &service.hosts {
+        by_state.entry(&host.state).or_default().push(&host.name);
+    }
+
+    let groups = by_state.iter().map(|(state, names)| {
+        if names.len() > NAMED_HOSTS_MAX {
+            format!("{} hosts {state}", names.len())
+        } else {
+            format!("{} {state}", names.join(", "))
+        }
+    });
+    Vec::from_iter(groups).join("; ")
+}
+
+fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
+    let mut lines = vec![format!("{}: {}", finding.services.join(", "), finding.text)];
+
+    let output = fold_repeats(output);
+    let omitted = output.len().saturating_sub(OUTPUT_LINES_MAX);
+    if omitted > 0 {
+        lines.push("  | ...".to_owned());
+    }
+    lines.extend(output[omitted..].iter().map(|line| format!("  | {line}")));
+
+    for advice in &finding.advice {
+        lines.push(format!("  {}: {}", advice.purpose, advice.command));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_output_is_printed_once_for_each_service() {
+        let service = ListedService {
+            name: "shop".to_owned(),
+            site: None,
+            state: "degraded".to_owned(),
+            level: Level::Problem,
+            healthy: 1,
+            expected: 2,
+            applied: None,
+            hosts: Vec::new(),
+        };
+        let findings = ["shop", "shop", "edge"].map(|name| Finding {
+            services: vec![name.to_owned()],
+            level: Level::Problem,
+            text: "h2 has failed".to_owned(),
+            output: Some("disk full".to_owned()),
+            advice: Vec::new(),
+        });
+        let view = ServiceView {
+            services: vec![service],
+            findings: findings.into(),
+        };
+
+        let text = format_view("live", &view);
+        assert_eq!(text.matches("h2 has failed").count(), 3);
+        assert_eq!(text.matches("disk full").count(), 2);
+    }
+}

@@ -1,0 +1,247 @@
+//! `etcdctl site user-data`: prints the cloud-config with which a host joins a site.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{Arg, ArgMatches, Command};
+use serde_json::{Value, json};
+
+use oxetcd_base::access::{Permissions, site_layout as layout};
+use oxetcd_base::cluster::Address;
+use oxetcd_base::cluster::address::PEER_PORT;
+use oxetcd_base::cluster::secret::Secret;
+use oxetcd_base::yaml::report::suggestion;
+use oxetcd_site::{Header, read_header};
+
+use super::credentials::{Credentials, list_members, secret_file_option};
+use super::holder::check_is_current;
+use super::locate::require_site;
+use crate::security::token::make_claims;
+use crate::{Exit, GlobalOptions, args};
+
+/// The start of the user-data. The `coreos` section is inside a file, because cloud-init's schema does not allow it.
+const WRAPPER: &str = r#"#cloud-config
+write_files:
+  - path: /etc/credstore/etcd.cloud-config
+    permissions: "0600"
+    content: |
+      #cloud-config
+      coreos:
+"#;
+
+/// The settings that differ between a member and a worker.
+struct HostConfig {
+    /// The site that the host opts in to, and whose apply role is therefore root on it.
+    site: Option<String>,
+    etcd: Value,
+    roles: BTreeMap<String, Permissions>,
+    units: &'static [&'static str],
+}
+
+pub(crate) fn command() -> Command {
+    Command::new("user-data")
+        .about("Print the cloud-config of a host of the site. Needs no cluster.")
+        .after_help(
+            "Example: etcdctl site user-data h1 | ssh root@h1 etcd-cloudinit --join -\n\n\
+             The output has the fleet's secret for a member, and a join token for a worker. Keep it out of git. \
+             A member opts in to the site only if a group names it.",
+        )
+        .args([
+            Arg::new("host").value_name("HOST").required_unless_present("role").help("Name of a member, or of a host in a group."),
+            args::option("role", "ROLE", "Role of a group, for hosts that the site does not name.").conflicts_with("host"),
+            secret_file_option(),
+        ])
+}
+
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let header = read_header(&require_site(matches)?)?;
+    let credentials = Credentials::locate(&header.name)?;
+    let secret = credentials.require_secret(matches)?;
+
+    let config = match args::text(matches, "role") {
+        Some(role) => configure_role(&header, &secret, role)?,
+        None => configure_host(
+            &header,
+            &secret,
+            args::text(matches, "host").unwrap_or_default(),
+        )?,
+    };
+    check_is_current(global, matches, &header, &secret)?;
+    credentials.keep_secret(&secret)?;
+
+    let text = config.format();
+    Ok(global
+        .output
+        .print_result(&text, &json!({ "userData": text }))?)
+}
+
+/// Returns the roles that a site needs, including those of its groups.
+pub(super) fn list_roles(header: &Header) -> BTreeMap<String, Permissions> {
+    let mut roles = layout::list_roles(&header.name);
+    for role in &header.roles {
+        let read = layout::list_host_patterns(&header.name);
+        roles.entry(role.clone()).or_insert(Permissions {
+            read,
+            write: BTreeSet::new(),
+        });
+    }
+    roles
+}
+
+fn configure_host(header: &Header, secret: &Secret, name: &str) -> Result<HostConfig, Exit> {
+    if let Some(index) = header.members.keys().position(|member| member == name) {
+        return configure_member(header, secret, name, index);
+    }
+
+    if !header.hosts.contains(name) {
+        let known = header.hosts.iter().chain(header.members.keys());
+        let remedy = suggestion(name, known.map(String::as_str));
+        return Err(Exit::usage(format!(
+            "the site {} has no host {name}, so add it to a group first{remedy}",
+            header.name
+        )));
+    }
+    configure_worker(header, secret, name, format!("{}.host", header.name))
+}
+
+/// Returns the settings of the member `name`, which has this `index` in `members`.
+fn configure_member(
+    header: &Header,
+    secret: &Secret,
+    name: &str,
+    index: usize,
+) -> Result<HostConfig, Exit> {
+    let members = list_members(header)?;
+    let to_peer = |address: &Address| address.with_port(PEER_PORT).to_string();
+    let peers: Vec<String> = members.iter().map(to_peer).collect();
+    let mut etcd = json!({
+        "name": name,
+        "addr": members[index].to_string(),
+        "peer-addr": peers[index],
+        "tls": "managed",
+        "secret": secret.to_hex(),
+    });
+
+    // Give a single member no list, because etcd founds a cluster alone only without `peers`.
+    if members.len() > 1 {
+        etcd["peers"] = json!(peers);
+        etcd["cluster-size"] = json!(members.len());
+    }
+
+    // Opt in only a member that a group names, because root on a member controls the whole cluster.
+    let is_in_group = header.hosts.contains(name);
+    Ok(HostConfig {
+        site: is_in_group.then(|| header.name.clone()),
+        etcd,
+        roles: list_roles(header),
+        units: &["etcd.service", "etcd-backup.timer"],
+    })
+}
+
+fn configure_role(header: &Header, secret: &Secret, role: &str) -> Result<HostConfig, Exit> {
+    if !header.roles.contains(role) {
+        let remedy = suggestion(role, header.roles.iter().map(String::as_str));
+        return Err(Exit::usage(format!(
+            "no group of the site {} has `role: {role}`{remedy}",
+            header.name
+        )));
+    }
+    configure_worker(header, secret, "$hostname", role.to_owned())
+}
+
+fn configure_worker(
+    header: &Header,
+    secret: &Secret,
+    name: &str,
+    role: String,
+) -> Result<HostConfig, Exit> {
+    // Give the token no expiry, because the worker enrols with it again after a rebuild of the cluster.
+    let token = make_claims(secret, role, None)?.sign(secret).to_text();
+    let peers = Vec::from_iter(list_members(header)?.iter().map(Address::to_string));
+
+    Ok(HostConfig {
+        site: Some(header.name.clone()),
+        etcd: json!({ "name": name, "proxy": "on", "peers": peers, "join-token": token }),
+        roles: BTreeMap::new(),
+        units: &["etcd.service"],
+    })
+}
+
+impl HostConfig {
+    /// Returns the user-data. Values are written as JSON, so that YAML cannot take a name for a number or a flag.
+    fn format(&self) -> String {
+        let mut lines = Vec::new();
+        if let Some(site) = &self.site {
+            lines.push(format!("site: {}", json!(site)));
+        }
+
+        lines.push(String::from("etcd:"));
+        for (option, value) in self.etcd.as_object().into_iter().flatten() {
+            lines.push(format!("  {option}: {value}"));
+        }
+
+        if !self.roles.is_empty() {
+            lines.push(String::from("etcd-roles:"));
+        }
+        for (role, Permissions { read, write }) in &self.roles {
+            lines.push(format!(
+                "  {}: {{read: {}, write: {}}}",
+                json!(role),
+                json!(read),
+                json!(write)
+            ));
+        }
+
+        lines.push(String::from("units:"));
+        for unit in self.units {
+            lines.push(format!("  - {{name: {unit}, command: start}}"));
+        }
+
+        let indent = " ".repeat(8);
+        format!("{WRAPPER}{indent}{}\n", lines.join(&format!("\n{indent}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use oxetcd_base::yaml::read::read;
+    use oxetcd_base::yaml::report::Report;
+    use oxetcd_cloudinit::document::{self, Sections};
+
+    use super::*;
+    use crate::security::secret::generate;
+
+    #[test]
+    fn documents_are_valid_and_only_members_get_the_secret() {
+        let hex = generate().expect("the system has random numbers");
+        let secret = Secret::parse(&hex).expect("the secret is valid");
+        let header = Header {
+            name: String::from("production"),
+            members: BTreeMap::from([(String::from("h1"), String::from("[fd00::1]:2379"))]),
+            hosts: BTreeSet::from([String::from("no")]),
+            roles: BTreeSet::from([String::from("web")]),
+        };
+
+        for (host, peers) in [("h1", None), ("no", Some("[fd00::1]:2379"))] {
+            let text = configure_host(&header, &secret, host)
+                .expect("the site has the host")
+                .format();
+            assert_eq!(text.contains(&hex), host == "h1");
+
+            let mut report = Report::default();
+            let (_, content) = text
+                .split_once("content: |\n")
+                .expect("the document is embedded");
+            let root = read(content, &mut report).expect("the document is YAML");
+            let options = document::parse(&root, &Sections::default(), &mut report)
+                .etcd
+                .values;
+            assert!(report.is_clean(), "{}", report.to_text(host));
+            assert_eq!(options["ETCD_NAME"].value, host);
+            let listed = options.get("ETCD_PEERS");
+            assert_eq!(listed.map(|option| option.value.as_str()), peers);
+        }
+
+        assert!(configure_host(&header, &secret, "h9").is_err());
+        assert!(configure_role(&header, &secret, "root").is_err());
+    }
+}

@@ -1,0 +1,67 @@
+//! Finds the open changes, pauses and halts that an apply of a site would meet.
+
+use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::api::Api;
+use oxetcd_fleet::rollout::advice::format_unpause;
+use oxetcd_fleet::rollout::{ChangeQueueQuery, OpenChange, OpenState};
+use oxetcd_site::plan::Plan;
+
+use crate::Exit;
+use crate::session::Session;
+
+/// Adds the site's open changes to `plan`, and the pauses and halts of its services.
+pub(super) async fn add_cluster_waits(
+    session: &Session,
+    site: &str,
+    plan: &mut Plan,
+) -> Result<(), Exit> {
+    let query = ChangeQueueQuery {
+        api: Api::V2,
+        keys: layout::list_prefixes(site),
+        job: None,
+    };
+    for change in session.client.fetch_change_queue(&query).await?.ahead {
+        add_open_change(&change, plan);
+    }
+
+    for rollout in session.client.fetch_rollouts().await?.rollouts {
+        if rollout.group.to_site() != Some(site) {
+            continue;
+        }
+        let service = &rollout.group.hook;
+
+        if let Some(halt) = &rollout.halt {
+            plan.notes.push(format!(
+                "{service} is halted after a failure on {}; see etcdctl rollout status",
+                halt.host
+            ));
+        }
+        if rollout.paused_at.is_some() {
+            let unpause = format_unpause(&rollout.group);
+            let line = format!("{service} is paused; to continue: {unpause}");
+            if plan.changes.iter().any(|change| change.service == *service) {
+                plan.waits.push(line);
+            } else {
+                plan.notes.push(line);
+            }
+        }
+    }
+    Ok(())
+}
+
+fn add_open_change(change: &OpenChange, plan: &mut Plan) {
+    let id = change.id;
+    let state = match change.state {
+        OpenState::Running | OpenState::Waiting => {
+            plan.waits
+                .push(format!("change {id} is still in progress, and goes first"));
+            return;
+        }
+        OpenState::Paused => "is paused",
+        OpenState::Stuck => "needs an operator",
+        OpenState::Failed => "has failed, and was not undone",
+    };
+    plan.notes.push(format!(
+        "change {id} {state}; a new change does not wait for it"
+    ));
+}

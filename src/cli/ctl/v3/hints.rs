@@ -1,0 +1,114 @@
+//! Hints for an operator who looks into the wrong keyspace. Those that need a request appear on a terminal only.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use oxetcd_base::proto::RangeRequest;
+use oxetcd_client::error_code::NOT_FOUND;
+use oxetcd_client::v3::prefix_end;
+use oxetcd_client::{Answer, Error, Event, Get};
+use oxetcd_system::host::stderr;
+
+use super::etcd;
+use crate::mode::Mode;
+use crate::session::Session;
+use crate::{Exit, GlobalOptions, Output};
+
+/// The timeout for the look into the other keyspace.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+fn is_wanted(output: Output) -> bool {
+    output != Output::Json && std::io::stderr().is_terminal()
+}
+
+/// Warns, also in scripts, that `ETCDCTL_API=3` alone does not give the command `verb` etcd's meaning.
+pub(crate) fn explain_api_variable(verb: &str, global: &GlobalOptions) {
+    let is_set = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "3");
+    // Only we have `--output json`, with which stderr is JSON.
+    if is_set && global.mode == Mode::Own && etcd::has(verb) && global.output != Output::Json {
+        stderr::line(format_args!(
+            "warning: ETCDCTL_API=3 has no effect: 'etcdctl {verb}' uses the v2 API; for the command of etcd 3, use \
+             'etcdctl v3 {verb}', or {}",
+            global.mode.remedy()
+        ));
+    }
+}
+
+/// Returns the lines to add to an error of `verb`, if that has another meaning with the setting.
+pub(crate) fn suggest_setting(mode: Mode, verb: &str) -> Option<String> {
+    let remedy = mode.remedy();
+    let tip = format!("\n\n  tip: for the command of etcd 3, use 'etcdctl v3 {verb}', or {remedy}");
+    (mode != Mode::Etcd && etcd::has(verb) && !etcd::is_active(mode, verb, "")).then_some(tip)
+}
+
+/// Reads a key of the tree.
+///
+/// # Errors
+///
+/// The errors of [`Session::send`], with a hint if the v3 keyspace has that key or keys below it.
+pub(crate) async fn read_tree(
+    session: &Session,
+    key: &str,
+    get: &Get,
+) -> Result<(Answer, Event), Exit> {
+    match session.send(&get.request(key)).await {
+        Ok(found) => Ok(found),
+        Err(error) => Err(suggest_v3(session, key, error).await),
+    }
+}
+
+async fn suggest_v3(session: &Session, key: &str, error: Error) -> Exit {
+    let is_missing = matches!(&error, Error::Api(error) if error.error_code == NOT_FOUND);
+    let mut exit = Exit::from(error);
+    if !is_missing || !is_wanted(session.output) {
+        return exit;
+    }
+    let below = Bytes::from(format!("{}/", key.trim_end_matches('/')));
+    for (key, range_end, hint) in [
+        (
+            Bytes::from(key.to_owned()),
+            Bytes::new(),
+            "this key; use 'etcdctl v3 get'",
+        ),
+        (
+            below.clone(),
+            prefix_end(&below),
+            "keys below it; use 'etcdctl v3 get --prefix'",
+        ),
+    ] {
+        let request = RangeRequest {
+            key,
+            range_end,
+            count_only: true,
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        if matches!(timeout(TIMEOUT, session.client.call(&request)).await, Ok(Ok(found)) if found.count > 0)
+        {
+            exit.message += &format!("\nhint: the v3 keyspace has {hint}");
+            break;
+        }
+    }
+    exit
+}
+
+/// Prints a hint if the tree has a key that the v3 keyspace lacks.
+pub(super) async fn suggest_tree(session: &Session, key: &[u8]) {
+    let key = str::from_utf8(key).unwrap_or_default();
+    if !is_wanted(session.output) || key.trim_matches(['/', '\0']).is_empty() {
+        return;
+    }
+    if let Ok(Ok(event)) = timeout(TIMEOUT, session.client.get(key, &Get::default())).await {
+        let (kind, verb) = if event.node.dir {
+            ("directory", "ls")
+        } else {
+            ("key", "get")
+        };
+        stderr::line(format_args!(
+            "hint: the v2 tree has this {kind}; use 'etcdctl {verb}'"
+        ));
+    }
+}

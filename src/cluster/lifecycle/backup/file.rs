@@ -1,0 +1,83 @@
+//! Reading the file of a backup as a stream.
+
+use std::fs::File;
+use std::io::{self, Cursor, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use oxetcd_replication::wal::{ReadError, SnapshotMeta, read_snapshot};
+use oxetcd_store::HistoryLimits;
+use oxetcd_store::image::{Decoder, ImageError, Inspector};
+
+use super::{Backup, BackupError, Description};
+
+/// The content of a file.
+pub trait Input: Read + Seek {}
+
+impl<T: Read + Seek> Input for T {}
+
+/// Opens a file. A pipe is read into memory, because the content is checked before it is decoded.
+///
+/// # Errors
+///
+/// [`BackupError::Unreadable`].
+pub fn open(path: &Path) -> Result<Box<dyn Input>, BackupError> {
+    let open = || -> io::Result<Box<dyn Input>> {
+        let mut file = File::open(path)?;
+        if file.metadata()?.is_file() {
+            return Ok(Box::new(file));
+        }
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        Ok(Box::new(Cursor::new(bytes)))
+    };
+    open().map_err(|error| BackupError::Unreadable(path.into(), error))
+}
+
+impl Backup {
+    /// Checks and decodes the content of the file at `path`.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`].
+    pub fn read_from(path: &Path, input: impl Input) -> Result<Self, BackupError> {
+        let mut decoder = Decoder::new(HistoryLimits::default());
+        let (meta, bytes) = read(path, input, |chunk| decoder.feed(chunk))?;
+        let store = decoder.finish();
+        Ok(Self {
+            meta,
+            store: store.map_err(|error| BackupError::Image(path.into(), error))?,
+            bytes,
+            origin: None,
+        })
+    }
+}
+
+impl Description {
+    /// Checks the content of the file at `path`, without holding its keys in memory.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`].
+    pub fn read_from(path: &Path, input: impl Input) -> Result<Self, BackupError> {
+        let mut inspector = Inspector::default();
+        let (meta, bytes) = read(path, input, |chunk| inspector.feed(chunk))?;
+        let outline = inspector.finish();
+        let outline = outline.map_err(|error| BackupError::Image(path.into(), error))?;
+        Ok(Self::new(outline, &meta, bytes))
+    }
+}
+
+/// Passes the image to `feed`. Returns the metadata, and the size of the file in bytes.
+fn read(
+    path: &Path,
+    mut input: impl Input,
+    feed: impl FnMut(&[u8]) -> Result<(), ImageError>,
+) -> Result<(SnapshotMeta, u64), BackupError> {
+    let read = read_snapshot(&mut input, feed);
+    let read = read.and_then(|meta| Ok((meta, input.seek(SeekFrom::End(0))?)));
+    read.map_err(|error| match error {
+        ReadError::Io(error) => BackupError::Unreadable(path.into(), error),
+        ReadError::Invalid(error) => BackupError::Invalid(path.into(), error),
+        ReadError::Image(error) => BackupError::Image(path.into(), error),
+    })
+}

@@ -1,0 +1,66 @@
+//! The v3 keys and leases in a backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oxetcd_base::access::Principal;
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_store::BumpError;
+use oxetcd_store::mvcc::{KeyValue, Op, OpResult, Range};
+
+use super::Backup;
+
+/// The size of the v3 keyspace.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct V3Summary {
+    pub revision: i64,
+    /// The number of keys, which are also among those of [`super::Summary`].
+    pub keys: usize,
+    pub leases: usize,
+}
+
+impl V3Summary {
+    pub(super) fn is_used(self) -> bool {
+        self.revision > 1 || self.leases > 0
+    }
+}
+
+impl Backup {
+    /// Returns the size of the v3 keyspace; none if it was never used, except for a snapshot of etcd.
+    pub fn v3_summary(&self) -> Option<V3Summary> {
+        let summary = V3Summary {
+            revision: self.store.keyspace().revision(),
+            keys: self.store.keyspace().count(),
+            leases: self.store.leases().count(),
+        };
+        (summary.is_used() || self.origin.is_some()).then_some(summary)
+    }
+
+    /// Makes a restore continue more than `count` above the revision of the backup.
+    ///
+    /// # Errors
+    ///
+    /// [`BumpError`]: the backup has no revisions, or the result is too high.
+    pub fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
+        self.store.bump_revision(count)
+    }
+
+    /// Returns the current version of each v3 key, in order.
+    pub fn v3_keys(&self) -> Vec<Arc<KeyValue>> {
+        let all = Op::Range(Range {
+            range: KeyRange::prefix(b""),
+            ..Range::default()
+        });
+        // Root is refused only by a cluster version without v3 keys.
+        let Ok(OpResult::Range(view)) = self.store.read_v3_for(&Principal::Root, &all) else {
+            return Vec::new();
+        };
+        view.read().kvs
+    }
+
+    /// Returns the id, the granted TTL in seconds and the remaining time of each lease.
+    pub fn leases(&self) -> impl Iterator<Item = (i64, u64, Duration)> {
+        let (leases, now) = (self.store.leases().all(), self.store.clock());
+        leases.map(move |(id, lease)| (id, lease.ttl.unsigned_abs(), lease.deadline.since(now)))
+    }
+}

@@ -1,0 +1,5 @@
+pub mod backup;
+pub mod bootstrap;
+mod compat;
+pub mod membership;
+pub mod upstream;

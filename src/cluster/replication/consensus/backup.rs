@@ -1,0 +1,50 @@
+//! Creates point-in-time backups of the store, which clients download as snapshot files.
+
+use bytes::Bytes;
+
+use oxetcd_store::{Store, image};
+
+use super::applied_state::AppliedState;
+use super::response::Position;
+use crate::wal::snapshot::digest::{append_digest, length_with_digest};
+use crate::wal::{SnapshotMeta, encode_snapshot};
+
+/// A copy-on-write clone of the store at one index. It takes little memory until the live store changes.
+pub struct Backup {
+    position: Position,
+    meta: SnapshotMeta,
+    store: Store,
+}
+
+impl Backup {
+    pub(super) fn new(applied: &AppliedState) -> Self {
+        Self {
+            position: applied.position(),
+            meta: SnapshotMeta {
+                index: applied.raft_index,
+                term: applied.raft_status.term,
+                configuration: applied.configuration.clone(),
+            },
+            store: applied.store.clone(),
+        }
+    }
+
+    /// Returns the store index, log index and term at which the backup was taken.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Encodes the snapshot file in chunks. This is CPU-intensive, so call it on a thread that serves no requests.
+    pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
+        encode_snapshot(&self.meta, image::encode(&self.store))
+    }
+
+    /// Returns the total length and the chunks of the snapshot file as the v3 API sends it, with
+    /// padding and a SHA-256 checksum appended.
+    pub fn pieces_with_digest(&self) -> (usize, impl Iterator<Item = Bytes>) {
+        // Encode the store an extra time just to measure it, because each v3 response must state
+        // how many bytes remain.
+        let length = self.pieces().map(|piece| piece.len()).sum();
+        (length_with_digest(length), append_digest(self.pieces()))
+    }
+}

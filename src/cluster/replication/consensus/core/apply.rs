@@ -1,0 +1,427 @@
+//! Applies committed entries to the store, then delivers responses to pending writes and events to watches.
+
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use raft::eraftpb::{self, EntryType};
+use raft::{RawNode, StateRole};
+use tracing::{error, info};
+
+use oxetcd_base::cluster::{Member, MemberId};
+use oxetcd_store::mvcc::{Operation, Reply, WatchIndex};
+use oxetcd_store::{Code, Command, Event, Interest, LogEntry, Stamped, Store, codec};
+
+use crate::consensus::adapter::raft_log::RaftLog;
+use crate::consensus::applied_state::{AppliedState, RaftStatus};
+use crate::consensus::change_logger::ChangeLogger;
+use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
+use crate::consensus::input::{Delivery, StartedWatch, WatcherId};
+use crate::consensus::metrics::Metrics;
+use crate::consensus::operation_counts::ApplyTimer;
+use crate::consensus::pending::member_changes::{self, Changes};
+use crate::consensus::pending::subscriptions::Subscriptions;
+use crate::consensus::pending::writes::PendingWrites;
+use crate::consensus::response::{Position, Refused, Responder, Response, V2Written, V3Written};
+use crate::wal::{Configuration, SnapshotMeta};
+
+/// The component that applies committed entries to the store. Nothing else writes to
+/// `AppliedState`.
+pub(crate) struct Applier {
+    applied: Arc<RwLock<AppliedState>>,
+    subscriptions: Subscriptions,
+    pub(super) watches: Arc<WatchIndex>,
+    configuration: Configuration,
+    applied_index: u64,
+    hash_every: u64,
+    events: Vec<Arc<Event>>,
+    responses: Vec<Response>,
+    /// The commit index at startup. Entries up to this index are replayed from before the restart,
+    /// so `logger` does not print their changes again.
+    replayed_index: u64,
+    logger: ChangeLogger,
+    metrics: Arc<Metrics>,
+    timer: ApplyTimer,
+}
+
+#[derive(Default)]
+pub(crate) struct ApplyOutcome {
+    /// The total payload size of the applied log entries.
+    pub(crate) bytes: u64,
+    /// Whether the member list or the Raft configuration (voters and learners) changed.
+    pub(crate) members_changed: bool,
+    /// The last store hash computed in this batch, as `(log index, hash)`. Members compare these
+    /// hashes to detect divergence.
+    pub(crate) hash: Option<(u64, u64)>,
+}
+
+impl Applier {
+    /// Creates an applier. The store in `applied` must reflect the log up to `applied_index`.
+    pub(crate) fn new(
+        applied: Arc<RwLock<AppliedState>>,
+        subscriptions: Subscriptions,
+        watches: Arc<WatchIndex>,
+        applied_index: u64,
+        configuration: Configuration,
+        hash_every: u64,
+        replayed_index: u64,
+    ) -> Self {
+        let metrics = lock(&applied).metrics.clone();
+        Self {
+            applied,
+            subscriptions,
+            watches,
+            configuration,
+            applied_index,
+            hash_every,
+            events: Vec::new(),
+            responses: Vec::new(),
+            replayed_index,
+            logger: ChangeLogger::default(),
+            metrics,
+            timer: ApplyTimer::default(),
+        }
+    }
+
+    /// Applies `committed` under a single write lock. Responses and events are buffered until [`Applier::deliver`].
+    pub(crate) fn apply(
+        &mut self,
+        committed: Vec<eraftpb::Entry>,
+        raft: &mut RawNode<RaftLog>,
+        writes: &mut PendingWrites,
+        changes: &mut Changes,
+        raft_status: RaftStatus,
+    ) -> ApplyOutcome {
+        let mut outcome = ApplyOutcome::default();
+        let applied = self.applied.clone();
+        let mut applied = lock(&applied);
+        let rules = applied.store.access_hash();
+        let mut logged = applied.store.last_change_id();
+
+        for entry in committed {
+            self.applied_index = entry.index;
+            outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
+            let decoded = match entry.get_entry_type() {
+                EntryType::EntryNormal => self.command(&entry),
+                EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
+                    outcome.members_changed = true;
+                    Some(self.membership(&entry, raft))
+                }
+            };
+            if let Some((_, LogEntry::Command(Stamped { command, .. }))) =
+                decoded.as_ref().map(LogEntry::split_author)
+            {
+                outcome.members_changed |= matches!(
+                    command,
+                    Command::PutMember(_)
+                        | Command::RemoveMember { .. }
+                        | Command::ReplaceMember { .. }
+                );
+            }
+
+            if let Some(decoded) = &decoded {
+                self.apply_command(
+                    &mut applied.store,
+                    decoded,
+                    &entry,
+                    raft_status.term,
+                    writes,
+                );
+            }
+
+            if entry.index <= self.replayed_index {
+                logged = applied.store.last_change_id();
+            }
+            changes.set_applied(entry.index, decoded.as_ref().and_then(LogEntry::id));
+            if entry.index % self.hash_every == 0 {
+                outcome.hash = Some((entry.index, applied.store.hash()));
+            }
+        }
+
+        if applied.store.last_change_id() != logged && raft.raft.state == StateRole::Leader {
+            for change in applied.store.list_changes_after(logged) {
+                self.logger.log(change);
+            }
+        }
+
+        applied.raft_index = self.applied_index;
+        applied.raft_status = raft_status;
+        if outcome.members_changed {
+            applied.configuration.clone_from(&self.configuration);
+        }
+        let rules_changed = applied.store.access_hash() != rules;
+        drop(applied);
+
+        if rules_changed {
+            self.subscriptions.notify_rules_changed();
+        }
+        outcome
+    }
+
+    pub(crate) fn publish(&mut self, raft_status: RaftStatus) {
+        if self.read().raft_status != raft_status {
+            lock(&self.applied).raft_status = raft_status;
+        }
+    }
+
+    /// Replaces the store with the leader's snapshot, and ends all v2 watches.
+    pub(crate) fn install(&mut self, meta: &SnapshotMeta, store: Store) {
+        self.applied_index = meta.index;
+        self.configuration = meta.configuration.clone();
+
+        let mut applied = lock(&self.applied);
+        let mut store = store;
+        store.keep_counting(&applied.store);
+        applied.store = store;
+        applied.raft_index = meta.index;
+        applied.configuration = meta.configuration.clone();
+        drop(applied);
+
+        self.subscriptions.remove_all();
+    }
+
+    /// Starts a v2 watch at index `since`, or at the next event if `since` is `None`.
+    pub(crate) fn watch(
+        &mut self,
+        interest: Interest,
+        stream: bool,
+        since: Option<u64>,
+    ) -> StartedWatch {
+        debug_assert!(self.events.is_empty(), "all applied events are delivered");
+        let applied = self.applied.clone();
+        let applied = applied
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.subscriptions
+            .subscribe(&applied.store, applied.position(), interest, stream, since)
+    }
+
+    pub(crate) fn unwatch(&mut self, id: &WatcherId) {
+        self.subscriptions.remove(id);
+    }
+
+    /// Sends an event to the next batch of long-poll watches. Delivery is split into batches so
+    /// that other requests can run in between.
+    pub(crate) fn continue_delivery(&self, delivery: Delivery) {
+        self.subscriptions.continue_delivery(delivery);
+    }
+
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.applied_index
+    }
+
+    /// Returns the Raft configuration as of the last applied entry.
+    pub(crate) fn configuration(&self) -> &Configuration {
+        &self.configuration
+    }
+
+    /// Returns the members as of the last applied entry.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        self.with_store(|store| store.members().cloned().collect())
+    }
+
+    pub(crate) fn member(&self, id: MemberId) -> Option<Member> {
+        self.with_store(|store| store.members().find(|member| member.id == id).cloned())
+    }
+
+    pub(crate) fn with_store<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
+        read(&self.read().store)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
+        self.applied
+            .read()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    /// Decodes the command of a normal entry. Returns `None` for the empty entry that a new leader appends.
+    fn command(&self, entry: &eraftpb::Entry) -> Option<LogEntry> {
+        if entry.data.is_empty() {
+            return None;
+        }
+        Some(expect_valid(codec::decode_entry(&entry.data), entry.index))
+    }
+
+    /// Applies a membership entry to Raft's configuration, and returns the store command that the entry also carries.
+    fn membership(&mut self, entry: &eraftpb::Entry, raft: &mut RawNode<RaftLog>) -> LogEntry {
+        let Some((steps, stamped)) = member_changes::decode(entry.context.clone()) else {
+            return expect_valid(Err("not a membership entry"), entry.index);
+        };
+
+        // Apply the steps one at a time. At most one of them changes the voters, so Raft needs no joint configuration.
+        for step in steps {
+            match raft.apply_conf_change(&member_changes::to_conf_change(&[step])) {
+                Ok(configuration) => {
+                    self.configuration =
+                        crate::consensus::adapter::convert::from_raft_configuration(&configuration);
+                }
+                // Log the error and continue. Members cannot diverge here, because all have the
+                // same Raft configuration and refuse the same step.
+                Err(error) => {
+                    error!(index = entry.index, %error, "membership change refused by raft")
+                }
+            }
+        }
+
+        info!(
+            voters = self.configuration.voters.len(),
+            learners = self.configuration.learners.len(),
+            "raft configuration changed"
+        );
+        if !self.configuration.contains(raft.raft.id) {
+            step_down(raft);
+        }
+
+        expect_valid(codec::decode_entry(&stamped), entry.index)
+    }
+
+    /// Applies a command to the store. If a client of this member is waiting for the write, keeps
+    /// the response to send to that client.
+    fn apply_command(
+        &mut self,
+        store: &mut Store,
+        entry: &LogEntry,
+        logged: &eraftpb::Entry,
+        term: u64,
+        writes: &mut PendingWrites,
+    ) {
+        let responder = entry.id().and_then(|id| writes.take(id));
+        let (author, inner) = entry.split_author();
+
+        let v3_result = match inner {
+            LogEntry::V3 { stamp, id, command } => {
+                if matches!(command.operation, Operation::Maintain) {
+                    self.watches.retain_before_sweep(store.keyspace());
+                }
+                let started = self.timer.start(&command.operation);
+                let keys = store.keyspace().count();
+                let result = store.apply_v3_entry(*stamp, *id, logged.term, command, author);
+
+                let counts = &self.metrics.operations;
+                if let Some(result) = &result {
+                    let took = self.timer.stop(&command.operation, started);
+                    counts.add_duration(&command.operation, result.is_ok(), took);
+                    if let Ok(Reply::Kv(result)) = result {
+                        counts.count(result);
+                    } else {
+                        let ended_with_lease = keys.saturating_sub(store.keyspace().count());
+                        counts.deletes.add(ended_with_lease as u64);
+                    }
+                }
+                Some(result)
+            }
+            LogEntry::Renewals {
+                stamp,
+                id,
+                renewals,
+            } => Some(store.apply_renewals(*stamp, *id, logged.term, renewals)),
+            LogEntry::Command(_)
+            | LogEntry::Raise { .. }
+            | LogEntry::KeyRenewals { .. }
+            | LogEntry::Permits { .. }
+            | LogEntry::Hosts { .. }
+            | LogEntry::Records { .. }
+            | LogEntry::Decision { .. }
+            | LogEntry::History { .. }
+            | LogEntry::Authored { .. }
+            | LogEntry::ClientUrls { .. } => None,
+        };
+
+        if let Some(result) = v3_result {
+            if let Some(Responder::V3(sender)) = responder {
+                let revision = store.keyspace().revision();
+                let written = result.map(|result| V3Written {
+                    result,
+                    revision,
+                    term,
+                });
+                let written = written.ok_or(Refused::Unanswered);
+                self.responses.push(Response::V3(sender, written));
+            }
+            return;
+        }
+
+        let result = store.apply_entry(entry, logged.term, &mut self.events);
+        let Some(Responder::V2(sender)) = responder else {
+            return;
+        };
+
+        let store_index = match &result {
+            Ok(Some(outcome)) => outcome.index(),
+            Err(error) => error.index,
+            Ok(None) => store.index(),
+        };
+        let position = Position {
+            index: store_index,
+            raft_index: logged.index,
+            raft_term: term,
+        };
+        let is_duplicate = matches!(
+            (&result, inner),
+            (Err(error), LogEntry::Command(stamped))
+                if error.code == Code::InvalidField && store.has_evicted_response(&stamped.command)
+        );
+
+        let written = result.transpose().map(|result| V2Written {
+            result,
+            position,
+            is_duplicate,
+        });
+        // There is no result if the store skipped the command as a duplicate. Report the outcome as
+        // unknown in that case.
+        let written = written.ok_or(Refused::Unanswered);
+        self.responses.push(Response::V2(sender, written));
+    }
+
+    /// Sends the responses and watch events that [`Applier::apply`] has buffered.
+    ///
+    /// Call this before registering a new watch. The buffered events are already in the store's
+    /// history, so a watch that replays the history would otherwise receive them twice.
+    pub(crate) fn deliver(&mut self) {
+        if self.responses.is_empty() && self.events.is_empty() {
+            return;
+        }
+
+        // Send responses first, so that they do not wait behind an event for thousands of watchers.
+        batch_wakeups(Waiter::Request, || {
+            self.responses.drain(..).for_each(Response::send);
+        });
+        // Sending the events last is safe even if a client reacts to its response by starting a
+        // watch. Watches are registered on this thread, so the new watch starts after this call and
+        // cannot receive these events twice.
+        self.subscriptions.deliver(self.events.drain(..));
+    }
+}
+
+/// Gives up leadership after this member's removal, because the raft crate does not support a
+/// leader outside its configuration. Asks a remaining voter to campaign.
+fn step_down(raft: &mut RawNode<RaftLog>) {
+    let raft = &mut raft.raft;
+    if raft.state != StateRole::Leader {
+        return;
+    }
+
+    let voters = raft.prs().iter().filter(|(id, progress)| {
+        progress.recent_active && raft.prs().conf().voters().contains(**id)
+    });
+    let best = voters.max_by_key(|(_, progress)| progress.matched);
+    if let Some(best) = best.map(|(id, _)| *id) {
+        raft.send_timeout_now(best);
+    }
+
+    // Stay on as a follower that still votes. Members that have not applied the removal yet may
+    // need this member's vote to elect a leader.
+    raft.become_follower(raft.term, raft::INVALID_ID);
+}
+
+fn lock(applied: &RwLock<AppliedState>) -> RwLockWriteGuard<'_, AppliedState> {
+    applied
+        .write()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+/// Unwraps a decoded Raft log entry, or panics. Skipping the entry instead would make this store
+/// diverge from the other members' stores.
+///
+/// Decoding fails if this member's release is too old or its memory is faulty.
+fn expect_valid<T, E: std::fmt::Display>(result: Result<T, E>, index: u64) -> T {
+    result.unwrap_or_else(|error| panic!("cannot decode the committed entry {index}: {error}"))
+}

@@ -1,0 +1,131 @@
+//! Compacts the v3 history automatically if no retention is configured.
+//!
+//! The leader proposes each compaction through the Raft log, so all members compact at the same
+//! revision, regardless of their own settings.
+
+use std::time::Duration;
+
+use tracing::info;
+
+use oxetcd_store::mvcc::{Keyspace, Revision};
+use oxetcd_store::{ClusterTime, Store};
+
+use super::Core;
+
+/// The fraction of the quota (1/64) that old v3 key versions must exceed before they are compacted
+/// to free space. Without this threshold, a nearly full store would be compacted after every write.
+///
+/// For large quotas, the threshold is capped at half of `LAG_BYTES`.
+const QUOTA_SHARE_MIN: u64 = 64;
+
+/// The number of bytes of v3 history that are exempt from the quota. The exemption lets a nearly
+/// full store accept writes while it waits for automatic compaction.
+///
+/// The exemption is capped, because the leader could be configured to retain the history instead of
+/// compacting it.
+const LAG_BYTES: usize = 64 << 20;
+
+/// The size of the v3 history above which compaction is urgent, if the store is also near its
+/// quota. The leader then compacts at once, instead of at the next heartbeat.
+const URGENT_BYTES: usize = LAG_BYTES / 4;
+
+impl Core {
+    /// Records whether the operator has configured a retention for the v3 history. A configured
+    /// retention replaces the default compaction policy of `choose_compaction`.
+    pub(crate) fn keep_history(&mut self, is_kept: bool) {
+        self.keeps_history = is_kept;
+    }
+
+    /// Returns the revision for an automatic compaction, if one is due, and logs the reason.
+    pub(super) fn choose_compaction(&self, now: ClusterTime) -> Option<Revision> {
+        if self.keeps_history {
+            return None;
+        }
+
+        self.applier.with_store(|store| {
+            let keyspace = store.keyspace();
+            // Do not compact again until the last compaction has freed the old versions, because
+            // the store's size still includes them.
+            if !keyspace.is_swept_to(keyspace.compacted()) {
+                return None;
+            }
+
+            let (revision, reason) = match self.settings.store_bytes_max {
+                Some(quota) if is_near_quota(store, quota) => (halve(keyspace)?, "quota"),
+                Some(_) | None => (keyspace.aged_compaction(now)?, "age"),
+            };
+            let history_bytes = keyspace.past_bytes();
+            info!(revision, history_bytes, reason, "compacting automatically");
+            Some(revision)
+        })
+    }
+
+    /// Proposes a log entry that frees old v3 key versions, if that is too urgent to leave to the
+    /// next tick. It is urgent in two cases:
+    ///
+    /// - An earlier compaction has not freed all of its versions yet, because each log entry frees
+    ///   only one batch.
+    /// - The store is nearing its quota, old versions take more than `URGENT_BYTES`, and no history
+    ///   retention is configured.
+    pub(super) fn hasten_maintenance(&mut self, now: Duration) {
+        if !self.leads() || self.maintenance_proposed.is_some() {
+            return;
+        }
+
+        let is_urgent = self.applier.with_store(|store| {
+            let keyspace = store.keyspace();
+            let is_near = |quota| is_near_quota(store, quota);
+            !keyspace.is_swept_to(keyspace.compacted())
+                || !self.keeps_history
+                    && keyspace.past_bytes() > URGENT_BYTES
+                    && self.settings.store_bytes_max.is_some_and(is_near)
+        });
+
+        if is_urgent && self.may_expire(now) {
+            self.propose_maintenance(now);
+        }
+    }
+
+    /// Returns how many `Maintain` log entries to propose, normally 1. Each entry frees one batch
+    /// of the key versions that a compaction has made obsolete.
+    pub(super) fn count_steps(&mut self) -> usize {
+        let (behind, revision) = self.applier.with_store(|store| {
+            let keyspace = store.keyspace();
+            let last = self.maintained_revision;
+            let last = last.filter(|_| !keyspace.is_swept_to(keyspace.compacted()));
+            let behind = last.map_or(0, |last| keyspace.count_sweep_steps(last));
+            (behind, keyspace.revision())
+        });
+
+        self.maintained_revision = Some(revision);
+        // While obsolete versions remain, free twice as many as were written since the last call,
+        // so that freeing outpaces any write rate.
+        1 + 2 * behind
+    }
+
+    /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3 key
+    /// versions, if automatic compaction might be about to free them.
+    pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
+        // Count the full size if this member is the leader and the operator has configured how much
+        // v3 history to retain. That setting disables the default compaction by age and quota.
+        let is_kept = self.keeps_history && self.leads();
+        let allowance = if is_kept { 0 } else { LAG_BYTES };
+        (store.size().bytes - store.keyspace().past_bytes().min(allowance)) as u64
+    }
+}
+
+/// Returns whether old key versions use more than half of the space available to them, which is the
+/// quota minus the live data. Returns false if the old versions are too small to be worth
+/// compacting.
+fn is_near_quota(store: &Store, quota: u64) -> bool {
+    let past = store.keyspace().past_bytes() as u64;
+    let free = quota.saturating_sub(store.size().bytes as u64 - past);
+    past > (free / 2).max((quota / QUOTA_SHARE_MIN).min(LAG_BYTES as u64 / 2))
+}
+
+/// Returns the revision halfway between the last compaction and now, or `None` if there is nothing to compact.
+fn halve(keyspace: &Keyspace) -> Option<Revision> {
+    let oldest = keyspace.compacted().max(1);
+    let current = keyspace.revision();
+    (oldest < current).then(|| current - (current - oldest) / 2)
+}

@@ -1,0 +1,52 @@
+//! Runs Raft in a single task, called the driver.
+//!
+//! Other modules send requests through a [`Handle`], and read the store through [`AppliedState`].
+//! The driver receives its work as `DriverInput`s.
+//!
+//! - `core`: the Raft logic, without I/O.
+//! - `pending`: requests and work that have not completed yet.
+//! - `driver`: the task that runs the core, and the WAL thread.
+//! - `adapter`: glue for the raft crate, whose types stay inside this module.
+
+mod adapter;
+mod applied_state;
+pub mod authorship;
+mod backup;
+pub mod change;
+mod change_logger;
+pub mod core;
+pub mod driver;
+mod error;
+pub mod handle;
+pub mod input;
+pub mod message;
+mod metrics;
+mod operation_counts;
+mod pending;
+mod response;
+pub mod settings;
+
+pub use self::core::{clock, snapshot_schedule};
+pub use self::driver::{outbox, start};
+pub use applied_state::{AppliedState, DiskStatus, RaftStatus, Role};
+pub use backup::Backup;
+pub use change::{Change, ClusterChange};
+pub use driver::start::{Running, Start};
+pub use driver::submissions::{run_batcher, run_batcher as submit_together};
+pub use driver::wakes::Wakes;
+pub use driver::wal_thread::{commit, gather};
+pub use driver::{End, wall_clock};
+pub use error::{DriverError, StartError};
+pub use handle::{Handle, StopDelay};
+pub use input::{DriverInput, Input, InputSender, Inputs, LiveWatch, StartedWatch, WatchRest};
+pub use metrics::Metrics;
+pub use pending::member_changes::{command_of, follow_membership};
+#[doc(hidden)]
+pub use response::V3Written;
+pub use response::{Position, Refused, V2Written};
+pub(crate) use response::{Responder, V2Responder};
+pub use settings::Settings;
+
+#[doc(hidden)]
+pub use crate::compat::V3Write;
+pub use crate::compat::Written;

@@ -1,0 +1,53 @@
+//! The write-ahead log, snapshot files and the data directory. They contain bytes whose meaning is known
+//! only to `consensus` and `store`.
+//!
+//! - [`disk`]: file access, real or simulated.
+//! - [`log`]: the write-ahead log, its format and its recovery.
+//! - [`snapshot`]: snapshot files.
+//! - [`identity`]: the member's id and key, and the successor of a damaged member.
+//! - [`data_dir`]: the directory around all of it, with its lock and its checks.
+//!
+//! Everything is synchronous.
+
+mod codec;
+pub mod data_dir;
+pub mod disk;
+pub mod error;
+pub mod identity;
+pub mod log;
+pub mod snapshot;
+
+#[cfg(test)]
+#[path = "../../../../tests/simulation/disk.rs"]
+pub mod simulated;
+#[cfg(test)]
+mod tests;
+
+pub use self::data_dir::notes;
+pub use self::identity::{credentials, successor};
+pub use self::log::{batch, entry, intact, recover};
+pub use data_dir::foreign::find_replaced;
+pub use data_dir::notes::{
+    ENROLMENT_FILE, Note, load_enrolment, load_statuses, save_enrolment, save_statuses,
+};
+pub use data_dir::{DataDir, Destroyed, draw_member, random_bytes, random_number};
+pub(crate) use disk::presence::{Presence, Vanished};
+pub use disk::real_disk::{RealDisk, RealFile};
+pub use disk::{Disk, DiskFile};
+pub use error::StorageError;
+pub use identity::credentials::{Credentials, KEY_VERSION};
+pub use identity::successor::Successor;
+pub use identity::{Founding, Identity, MEMBER_VERSION};
+pub use log::batch::{Batch, ENTRY_BYTES_MAX};
+pub use log::entry::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
+pub use log::intact::{Intact, read_intact, read_intact_log};
+pub use log::preallocated::PREALLOCATED_MAX;
+pub use log::recover::{Dropped, Recovered};
+pub use log::segment::LOG_VERSION;
+pub use log::{LogOptions, SEGMENT_BYTES, Wal};
+pub use snapshot::snapshot_file::{
+    InvalidSnapshot, ReadError, decode_snapshot, encode_snapshot, read_snapshot,
+};
+pub use snapshot::{
+    SNAPSHOT_VERSION, Snapshot, SnapshotWriter, remove_old_snapshots, write_snapshot,
+};

@@ -1,0 +1,54 @@
+//! `/v2/local/`: the status of the processes of this host. Members, standbys and workers serve it themselves.
+
+use hyper::body::Incoming;
+use hyper::{Method, Request};
+
+use oxetcd_fleet::report::own::Reporter;
+use oxetcd_fleet::report::{OWN_REPORT_PATH, STATUS_PATH, WITHOUT_HOOKS, to_json};
+
+use super::Source;
+use super::auth::caller::{is_from_here, is_via_proxy};
+use super::http1::body;
+use super::reply::{self, Reply};
+use super::v2::fleet::LIMITS;
+
+/// Handles a request of root, or of the user of this daemon, who could replace the daemon anyway.
+pub(super) async fn handle(
+    reporter: &Reporter,
+    source: &Source,
+    request: &mut Request<Incoming>,
+) -> Reply {
+    // Only a worker of an earlier release forwards these paths.
+    if is_via_proxy(request.headers()) {
+        return reply::not_found();
+    }
+    let own = nix::unistd::geteuid().as_raw();
+    let is_trusted = matches!(source, Source::Unix { uid } if [0, own].contains(uid));
+    if !is_trusted || !is_from_here(request.headers()) {
+        return reply::forbidden_message("only root may do this, at the unix socket");
+    }
+    match (request.uri().path(), request.method()) {
+        (OWN_REPORT_PATH, &Method::GET) if request.uri().query() == Some(WITHOUT_HOOKS) => {
+            reply::json(to_json(&reporter.report_without_hooks()))
+        }
+        (OWN_REPORT_PATH, &Method::GET) => reply::json(to_json(&reporter.report())),
+        (OWN_REPORT_PATH, _) => reply::not_allowed("GET, OPTIONS"),
+        (STATUS_PATH, &Method::PUT) => push(reporter, request).await,
+        (STATUS_PATH, _) => reply::not_allowed("PUT, OPTIONS"),
+        _ => reply::not_found(),
+    }
+}
+
+async fn push(reporter: &Reporter, request: &mut Request<Incoming>) -> Reply {
+    let json = match body::whole(request, &LIMITS).await {
+        Ok(json) => json,
+        Err(rejection) => return reply::rejected(rejection, 0),
+    };
+    match serde_json::from_slice(&json) {
+        Ok(push) => {
+            reporter.push(push);
+            reply::done()
+        }
+        Err(error) => reply::invalid_message(&format!("not a status: {error}")),
+    }
+}

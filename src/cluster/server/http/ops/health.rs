@@ -1,0 +1,357 @@
+//! `/livez`, `/readyz` and `/health`: whether this member lives, and whether it can serve.
+
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use percent_encoding::percent_decode_str;
+use serde::Serialize;
+
+use oxetcd_base::metrics::rare;
+use oxetcd_store::Alarm;
+
+use crate::http::ApiState;
+use crate::http::reply::{self, Reply};
+use crate::http::v2::json;
+
+/// The version of oxetcd.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// A member whose log has not been synced for this time is not ready.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A check of etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EtcdCheck {
+    DataCorruption,
+    SerializableRead,
+    LinearizableRead,
+    /// A check of etcd 3.6, which is only at its own URL.
+    NonLearner,
+}
+
+impl EtcdCheck {
+    /// The checks of etcd 3.5's `/readyz`.
+    pub(crate) const ALL: [Self; 3] = [
+        Self::DataCorruption,
+        Self::SerializableRead,
+        Self::LinearizableRead,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::DataCorruption => "data_corruption",
+            Self::SerializableRead => "serializable_read",
+            Self::LinearizableRead => "linearizable_read",
+            Self::NonLearner => "non_learner",
+        }
+    }
+
+    /// Returns the names of our checks and alarms that are excluded with it.
+    fn counterparts(self) -> &'static [&'static str] {
+        match self {
+            Self::DataCorruption => &["store", "CORRUPT"],
+            Self::SerializableRead => &["driver"],
+            Self::LinearizableRead => &["leader"],
+            Self::NonLearner => &[],
+        }
+    }
+
+    /// Runs the check at a member.
+    pub(crate) async fn run(self, api: &ApiState) -> Check {
+        let failure = match self {
+            Self::DataCorruption => {
+                let view = api.service.applied();
+                let stop = view
+                    .store
+                    .write_stop_ignoring(|alarm| alarm != Alarm::Corrupt);
+                (view.raft_status.diverged || stop.is_some()).then_some("alarm activated: CORRUPT")
+            }
+            Self::NonLearner => {
+                let is_voter = api.service.applied().is_voter(api.member.id);
+                (!is_voter).then_some("not supported for learner")
+            }
+            Self::SerializableRead => api.service.find_stall().await,
+            Self::LinearizableRead => {
+                // A barrier would wait for a leader, longer than a probe does.
+                if let Some(reason) = explain_no_leader(api) {
+                    return Check::new(self.name(), Some(reason));
+                }
+                let confirmed = api.service.barrier().await;
+                confirmed.is_err().then_some("no quorum confirms a read")
+            }
+        };
+        Check::new(self.name(), failure)
+    }
+}
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Check {
+    /// The name of the check.
+    pub(crate) name: &'static str,
+    /// The reason for its failure; none if it passed.
+    pub(crate) failure: Option<String>,
+}
+
+impl Check {
+    /// Returns a check that failed if there is a reason.
+    pub(crate) fn new(name: &'static str, failure: Option<impl Into<String>>) -> Self {
+        Self {
+            name,
+            failure: failure.map(Into::into),
+        }
+    }
+}
+
+/// Returns the checks of `/livez`: a restart may help if one fails.
+pub(crate) async fn live(api: &ApiState) -> Vec<Check> {
+    vec![if is_from_etcd3(api) {
+        EtcdCheck::SerializableRead.run(api).await
+    } else {
+        check_driver(api).await
+    }]
+}
+
+/// Returns the checks of `/readyz`. A cluster that was formed from etcd 3 keeps etcd's, which pass while space is lacking:
+/// kubeadm restarts a member that does not become ready.
+pub(crate) async fn ready(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+    if !is_from_etcd3(api) {
+        return check_service(api, query).await;
+    }
+    let mut checks = Vec::new();
+    for check in EtcdCheck::ALL {
+        checks.push(if is_excluded(query, check.name()) {
+            Check::new(check.name(), None::<String>)
+        } else {
+            check.run(api).await
+        });
+    }
+    checks
+}
+
+fn is_from_etcd3(api: &ApiState) -> bool {
+    api.service.applied().store.is_etcd3()
+}
+
+/// Returns whether a request for `/health` is etcd's liveness probe, which does not depend on other members.
+pub(crate) fn is_serializable(query: Option<&str>) -> bool {
+    let mut parameters = query.unwrap_or_default().split('&');
+    parameters.any(|parameter| parameter == "serializable=true")
+}
+
+/// Returns whether an `exclude` parameter names this check or alarm, or etcd's check for the same. It may be repeated, or
+/// hold a list.
+fn is_excluded(query: Option<&str>, name: &str) -> bool {
+    let mut checks = EtcdCheck::ALL.into_iter();
+    let alias = checks.find(|check| check.counterparts().contains(&name));
+    let alias = alias.map_or(name, |check| check.name());
+    let parameters = query.unwrap_or_default().split('&');
+    parameters
+        .filter_map(|parameter| parameter.strip_prefix("exclude="))
+        .any(|names| {
+            let names = percent_decode_str(names).decode_utf8_lossy();
+            names
+                .split(',')
+                .any(|excluded| excluded.eq_ignore_ascii_case(name) || excluded == alias)
+        })
+}
+
+/// Returns the reason why the member has no leader that serves; none if it has one.
+fn explain_no_leader(api: &ApiState) -> Option<String> {
+    let view = api.service.applied();
+    if view.raft_status.leader.is_none() {
+        return Some(String::from("there is no leader"));
+    }
+    view.metrics.quorum_lost_since().map(|_| {
+        let names = view.store.name_missing_voters().join(", ");
+        format!("there is no quorum, since initial members that have not joined count too: {names}")
+    })
+}
+
+async fn check_driver(api: &ApiState) -> Check {
+    Check::new("driver", api.service.find_stall().await)
+}
+
+/// Checks whether the member can serve reads and writes, ignoring the alarms that `query` excludes.
+async fn check_service(api: &ApiState, query: Option<&str>) -> Vec<Check> {
+    // Without the lock on the store, for which the driver would wait.
+    let metrics = api.service.applied().metrics.clone();
+    let probed = metrics.clone().probe_log().await;
+    let is_silent = probed.is_none();
+    let vanished = probed.and_then(Result::err).map(|error| error.to_string());
+    let (status, now) = {
+        let view = api.service.applied();
+        (view.raft_status, view.origin.elapsed())
+    };
+    let unsynced = metrics.unsynced(now);
+    let stuck = (unsynced >= SYNC_TIMEOUT).then(|| {
+        let seconds = unsynced.as_secs_f64();
+        format!("a write to the log has not been synced for {seconds:.1} s")
+    });
+    let mut checks = vec![
+        Check::new("leader", explain_no_leader(api)),
+        Check::new(
+            "disk",
+            vanished
+                .or(stuck)
+                .or_else(|| status.disk.problem().map(String::from))
+                .or_else(|| is_silent.then(|| "the file system does not respond".to_owned())),
+        ),
+    ];
+    checks.extend(check_store(api, query));
+    checks
+}
+
+/// Checks the store, and the alarms that `query` does not exclude.
+fn check_store(api: &ApiState, query: Option<&str>) -> [Check; 2] {
+    let view = api.service.applied();
+    [
+        Check::new(
+            "store",
+            view.raft_status
+                .diverged
+                .then_some("the store differs from another member's"),
+        ),
+        Check::new(
+            "alarms",
+            view.store
+                .write_stop_ignoring(|alarm| is_excluded(query, alarm.name()))
+                .map(|alarm| {
+                    let (name, reason) = (alarm.name(), view.store.explain_alarm(alarm));
+                    format!("writes are refused, {name}: {reason}")
+                }),
+        ),
+    ]
+}
+
+/// Adds the checks of a member to the metrics, and returns their response.
+pub(crate) fn record_and_reply(kind: &str, checks: &[Check], query: Option<&str>) -> Reply {
+    for check in checks.iter().filter(|one| !is_excluded(query, one.name)) {
+        let has_passed = check.failure.is_none();
+        let status = if has_passed { "success" } else { "error" };
+        rare::set(
+            "etcd_server_healthcheck",
+            &[check.name, kind],
+            has_passed.into(),
+        );
+        rare::count(
+            "etcd_server_healthchecks_total",
+            &[check.name, status, kind],
+        );
+    }
+    to_reply(kind, checks, query)
+}
+
+/// Returns the response for `checks`: with the query `verbose` all of them, otherwise those that failed.
+pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Reply {
+    let mut queries = query.unwrap_or_default().split('&');
+    let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
+    let mut text = String::new();
+    let mut passed = true;
+    for Check { name, failure } in checks {
+        let is_excluded = is_excluded(query, name);
+        match failure {
+            Some(why) if !is_excluded => {
+                passed = false;
+                text.push_str(&format!("[-]{name} failed: {why}\n"));
+            }
+            _ if !is_verbose => {}
+            _ if is_excluded => text.push_str(&format!("[+]{name} excluded: ok\n")),
+            _ => text.push_str(&format!("[+]{name} ok\n")),
+        }
+    }
+    text.push_str(&if passed {
+        "ok\n".to_owned()
+    } else {
+        format!("{name} check failed\n")
+    });
+    reply::checked(passed, text)
+}
+
+#[derive(Serialize)]
+struct Health<'a> {
+    /// A string, as in 0.4.6.
+    health: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+    name: &'a str,
+    version: &'static str,
+    #[serde(rename = "clusterId")]
+    cluster_id: String,
+    #[serde(rename = "etcdIndex")]
+    etcd_index: u64,
+    /// False for a learner, which is a member and still receives the log.
+    votes: bool,
+}
+
+/// Returns the response of `/health`, with the first reason.
+pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
+    let checks = if is_serializable(query) {
+        // A restart brings no leader, and does not make a disk faster.
+        let mut checks = vec![check_driver(api).await];
+        checks.extend(check_store(api, query));
+        checks
+    } else {
+        check_service(api, query).await
+    };
+    let reason = checks
+        .into_iter()
+        .filter(|check| !is_excluded(query, check.name))
+        .find_map(|check| check.failure);
+    let (etcd_index, votes) = {
+        let view = api.service.applied();
+        (view.store.index(), view.is_voter(api.member.id))
+    };
+    let is_healthy = reason.is_none();
+    rare::count(
+        if is_healthy {
+            "etcd_server_health_success"
+        } else {
+            "etcd_server_health_failures"
+        },
+        &[],
+    );
+    let health = Health {
+        health: if is_healthy { "true" } else { "false" },
+        reason,
+        name: &api.member.name,
+        version: VERSION,
+        cluster_id: api.member.cluster.to_short(),
+        etcd_index,
+        votes,
+    };
+    let mut json = json::encode(&health);
+    json.put_u8(b'\n');
+    reply::health(is_healthy, BytesMut::freeze(json))
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn failed_checks_are_shown_and_all_on_request() {
+        let checks = [
+            Check::new("leader", Some("there is no leader")),
+            Check::new("disk", None::<String>),
+        ];
+        for (checks, query, status, text) in [
+            (
+                &checks[..],
+                None,
+                503,
+                "[-]leader failed: there is no leader\nreadyz check failed\n",
+            ),
+            (&checks[1..], None, 200, "ok\n"),
+            (&checks[1..], Some("a=b&verbose"), 200, "[+]disk ok\nok\n"),
+            (&checks[1..], Some("verbose=true"), 200, "[+]disk ok\nok\n"),
+        ] {
+            let reply = to_reply("readyz", checks, query);
+            assert_eq!(reply.status().as_u16(), status);
+            let body = reply.into_body().collect().await.expect("in memory");
+            assert_eq!(body.to_bytes(), text);
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Metrics of a server as a member, as a standby, and while it starts.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use oxetcd_base::metrics::Sample;
+use oxetcd_base::proto::VERSION;
+use oxetcd_system::config::table::help::COMMIT;
+use oxetcd_system::host::{memory_limit, process};
+use oxetcd_system::limits::{Budget, Resource};
+use oxetcd_system::net::tls::Acceptor;
+
+use super::requests::Requests;
+
+/// Timeout for what may wait for a disk.
+const SYSTEM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The resources of a port, with their names.
+const RESOURCES: [(&str, Resource); 5] = [
+    ("connections", Resource::Connections),
+    ("watches", Resource::Watches),
+    ("long_responses", Resource::LongResponses),
+    ("request_bytes", Resource::RequestBytes),
+    ("unproved_connections", Resource::UnprovedConnections),
+];
+
+/// The metrics of a server that do not belong to its member.
+#[derive(Default)]
+pub struct ServerMetrics {
+    /// The requests to its client port.
+    pub requests: Requests,
+    /// Resource usage of clients, by port.
+    pub budgets: Vec<(&'static str, Arc<Budget>)>,
+    /// The TLS of its ports.
+    pub certificates: Vec<(&'static str, Acceptor)>,
+    /// Time without a heartbeat before an election.
+    pub election_timeout: Duration,
+    /// The length of all keys and values above which writes are refused, in bytes; none for no limit.
+    pub quota_bytes: Option<u64>,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// When the process started.
+    pub started: Timestamp,
+}
+
+impl ServerMetrics {
+    /// Adds the metrics of the process and its ports to a sample.
+    pub(crate) async fn sample(&self, sample: &mut Sample) {
+        sample.set_for("oxetcd_build_info", [env!("CARGO_PKG_VERSION")], 1);
+        sample.set_for("oxetcd_commit_info", [COMMIT.unwrap_or("unknown")], 1);
+        sample.set_for("etcd_server_version", [VERSION], 1);
+        let minor = VERSION.rsplit_once('.').map_or(VERSION, |(minor, _)| minor);
+        sample.set_for("etcd_cluster_version", [minor], 1);
+        let now = Timestamp::now().as_duration().as_secs_f64();
+        sample.set_fraction("oxetcd_clock_timestamp_seconds", now);
+        let started = self.started.as_duration().as_secs_f64();
+        sample.set_fraction("process_start_time_seconds", started);
+        self.requests.sample(sample);
+        for (port, budget) in &self.budgets {
+            for (name, resource) in RESOURCES {
+                let usage = budget.usage(resource);
+                // Only the peer port has connections of members.
+                if usage.limit == 0 {
+                    continue;
+                }
+                let labels = [*port, name];
+                sample.set_for("oxetcd_limit_used", labels, usage.used as u64);
+                sample.set_for("oxetcd_limit", labels, usage.limit as u64);
+                sample.set_for("oxetcd_limit_refused_total", labels, usage.refused);
+            }
+        }
+        for (port, tls) in &self.certificates {
+            let expiry = u64::try_from(tls.expiry()).unwrap_or(0);
+            sample.set_for(
+                "oxetcd_certificate_expiry_timestamp_seconds",
+                [*port],
+                expiry,
+            );
+            if let Some(expiry) = tls.ca_expiry() {
+                let expiry = u64::try_from(expiry).unwrap_or(0);
+                sample.set_for("oxetcd_ca_expiry_timestamp_seconds", [*port], expiry);
+                let effect = if tls.checks_ca_dates() {
+                    "refused"
+                } else {
+                    "accepted"
+                };
+                sample.set_for(
+                    "oxetcd_expired_cas",
+                    [*port, effect],
+                    tls.describe_expired_cas().len() as u64,
+                );
+            }
+        }
+        let mut ports = self.certificates.iter();
+        match ports.find_map(|(_, tls)| tls.managed.as_ref()) {
+            Some(tls) => {
+                for ca in tls.cas() {
+                    sample.set_for("oxetcd_ca_info", [ca.id().to_string().as_str()], 1);
+                }
+            }
+            None => sample.set_for("oxetcd_ca_info", [""], 0),
+        }
+        self.sample_system(sample).await;
+    }
+
+    /// Adds what the system tells, unless it takes too long: the disk may be stuck.
+    async fn sample_system(&self, sample: &mut Sample) {
+        let data_dir = self.data_dir.clone();
+        let measured = tokio::task::spawn_blocking(move || {
+            (
+                process::usage(),
+                process::disk_space(&data_dir),
+                memory_limit::read(),
+                process::read_address_space(),
+            )
+        });
+        let Ok(Ok((usage, space, memory, address_space))) =
+            tokio::time::timeout(SYSTEM_TIMEOUT, measured).await
+        else {
+            return;
+        };
+        sample.set_fraction("process_cpu_seconds_total", usage.cpu.as_secs_f64());
+        sample.set("process_resident_memory_bytes", usage.memory);
+        sample.set("process_open_fds", usage.files);
+        sample.set("process_max_fds", usage.files_max);
+        sample.set("os_fd_used", usage.files);
+        sample.set("os_fd_limit", usage.files_max);
+        if let Some((size, limit)) = address_space {
+            sample.set("process_virtual_memory_bytes", size);
+            sample.set_fraction("process_virtual_memory_max_bytes", limit as f64);
+        }
+        if let Some(memory) = memory {
+            sample.set("oxetcd_memory_limit_bytes", memory);
+        }
+        if let Some(space) = space {
+            sample.set("oxetcd_disk_free_bytes", space.free);
+            sample.set("oxetcd_disk_size_bytes", space.size);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! `/v2/enrolment`, `/v2/hosts`, `/v2/ca` and `/v2/tokens`: the hosts of managed TLS.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::{Method, Request};
+use tracing::info;
+
+use oxetcd_base::access::Author;
+use oxetcd_base::access::hosts::{HostChange, HostRefusal, Hosts, KeyId};
+use oxetcd_base::cluster::join_token::{P256Key, ShortId};
+use oxetcd_base::cluster::secret::SECRETS_MAX;
+use oxetcd_lifecycle::membership::enrolment::{
+    CheckIn, HostList, Issued, ListedHost, ListedToken, NewClient, Verdict, to_timestamp,
+};
+
+use super::secrets;
+use crate::http::auth::caller::is_via_proxy;
+use crate::http::auth::denied::Denied;
+use crate::http::auth::enrolled::EnrolledHost;
+use crate::http::http1::body;
+use crate::http::reply::{self, Reply};
+use crate::http::{ApiState, Limits, Source};
+use crate::service::authorship::AUTHOR;
+use crate::service::hosts::{Application, CATCH_UP_TIMEOUT, HostError};
+use crate::service::unix_time;
+
+/// The limits of a check-in, which needs no rights.
+const CHECK_IN_LIMITS: Limits = Limits {
+    read: Duration::from_secs(10),
+    write: Duration::ZERO,
+    value_bytes: 4096,
+};
+
+/// An endpoint for administrators, or that of the CAs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HostRoute<'a> {
+    List,
+    /// The certificates of the CAs.
+    Ca,
+    /// The host with this name.
+    Host(&'a str),
+    /// The revocation of the host with this name.
+    Revocation(&'a str),
+    /// The revocation of the token with this id.
+    TokenRevocation(ShortId),
+    /// The secrets of the members.
+    Secrets,
+    /// The secret that all members are to accept beside theirs.
+    NextSecret,
+    /// The only secret that members are to accept.
+    CurrentSecret,
+}
+
+impl<'a> HostRoute<'a> {
+    /// Returns the endpoint at a clean path.
+    pub(crate) fn parse(path: &'a str) -> Option<Self> {
+        let parts: Vec<&str> = path.strip_prefix("/v2/")?.splitn(4, '/').collect();
+        match parts[..] {
+            ["hosts"] | ["hosts", ""] => Some(Self::List),
+            ["secrets"] => Some(Self::Secrets),
+            ["secrets", "next"] => Some(Self::NextSecret),
+            ["secrets", "current"] => Some(Self::CurrentSecret),
+            ["ca"] => Some(Self::Ca),
+            ["hosts", name] => Some(Self::Host(name)),
+            ["hosts", name, "revoked"] => Some(Self::Revocation(name)),
+            ["tokens", id, "revoked"] => ShortId::parse(id).map(Self::TokenRevocation),
+            _ => None,
+        }
+    }
+}
+
+/// Handles a request of an administrator.
+pub(crate) async fn handle(
+    api: &ApiState,
+    route: HostRoute<'_>,
+    method: &Method,
+    query: Option<&str>,
+    body: &[u8],
+) -> Reply {
+    let change = match route {
+        HostRoute::List => return list(api).await,
+        HostRoute::Ca => return export_cas(api),
+        HostRoute::Secrets => return secrets::list(api).await,
+        HostRoute::NextSecret => return secrets::add(api, body).await,
+        HostRoute::CurrentSecret => return secrets::make_current(api, body).await,
+        HostRoute::Host(name) if method == Method::PUT => return add_client(api, name, body).await,
+        HostRoute::Host(name) => {
+            let is_forced = query
+                .unwrap_or_default()
+                .split('&')
+                .any(|part| part == "force=true");
+            return match api.service.check_forgettable(name) {
+                Err(error) if !is_forced => reply::refused_host(&error),
+                Ok(()) | Err(_) => forget(api, name).await,
+            };
+        }
+        HostRoute::Revocation(name) => HostChange::Revoke(name.to_owned()),
+        HostRoute::TokenRevocation(id) => HostChange::RevokeToken(id),
+    };
+    if let Err(error) = api.service.change_hosts(&change).await {
+        return reply::refused_host(&error);
+    }
+    match route {
+        HostRoute::Revocation(name) => {
+            info!(name, "host revoked");
+            let view = api.administration.reports.local_view();
+            if let Err(error) = api.service.evict(name, &view).await {
+                return reply::refused_record(&error);
+            }
+        }
+        HostRoute::TokenRevocation(id) => info!(token = %id, "join token revoked"),
+        HostRoute::List
+        | HostRoute::Ca
+        | HostRoute::Host(_)
+        | HostRoute::Secrets
+        | HostRoute::NextSecret
+        | HostRoute::CurrentSecret => {}
+    }
+    reply::done()
+}
+
+/// Removes the records, the enrolment and the report of a host. A member loses only its records.
+async fn forget(api: &ApiState, name: &str) -> Reply {
+    let reports = &api.administration.reports;
+    let view = reports.gather_view().await;
+    let had_records = match api.service.evict(name, &view).await {
+        Ok(had_records) => had_records,
+        Err(error) => return reply::refused_record(&error),
+    };
+    let result = match view.host(name) {
+        Some(host) if host.role.is_member() && !had_records => {
+            return reply::refused_member_change(&format!(
+                "{name} is a member: remove it with etcdctl member remove"
+            ));
+        }
+        _ if api.service.hosts().get(name).is_some() => {
+            let change = HostChange::Forget(name.to_owned());
+            api.service.change_hosts(&change).await
+        }
+        None if !had_records => Err(HostRefusal::UnknownHost(name.to_owned()).into()),
+        Some(_) | None => Ok(()),
+    };
+    if let Err(error) = result {
+        return reply::refused_host(&error);
+    }
+    reports.forget(name);
+    info!(name, "host forgotten");
+    reply::done()
+}
+
+/// Handles a check-in on a connection that has passed the gate.
+pub(crate) async fn check_in_again(
+    api: &ApiState,
+    source: &Source,
+    request: &mut Request<Incoming>,
+) -> Reply {
+    let host = request.extensions().get::<EnrolledHost>();
+    // The callers of a worker must not act with its key.
+    match host.filter(|_| !is_via_proxy(request.headers())) {
+        Some(host) => check_in(api, host.identity.key, source, request).await,
+        None => reply::denied_message(&Denied::Enrolment(
+            "a worker enrols with its own key, at a member with -tls managed".to_owned(),
+        )),
+    }
+}
+
+/// Handles the check-in of a host that has proved `key`.
+pub(crate) async fn check_in(
+    api: &ApiState,
+    key: KeyId,
+    source: &Source,
+    request: &mut Request<Incoming>,
+) -> Reply {
+    let body = body::whole(request, &CHECK_IN_LIMITS).await;
+    let Some(application) = body.ok().and_then(|body| parse_check_in(key, &body)) else {
+        return reply::invalid_message("expected a JSON object with name, token and cas");
+    };
+    let author = Author {
+        by: source.to_string(),
+        ..Author::of_member(unix_time())
+    };
+    let result = AUTHOR
+        .scope(author, api.service.check_in(&application))
+        .await;
+    super::fleet::note_check_in(api, source, &application, result.as_ref().err());
+    match result {
+        Ok(warning) => reply::json_line(&Verdict {
+            cas: api.service.cas().iter().map(P256Key::to_string).collect(),
+            endorsements: api.service.endorse(key),
+            message: warning.as_ref().map(HostError::to_string),
+        }),
+        Err(error) => {
+            Denied::Enrolment(error.to_string()).log(source, request);
+            reply::refused_host(&error)
+        }
+    }
+}
+
+fn parse_check_in(key: KeyId, body: &[u8]) -> Option<Application> {
+    let CheckIn {
+        name,
+        token,
+        cas,
+        endorsements,
+    } = serde_json::from_slice(body).ok()?;
+    if !(1..=SECRETS_MAX).contains(&cas.len()) {
+        return None;
+    }
+    let cas = cas
+        .iter()
+        .map(|id| ShortId::parse(id))
+        .collect::<Option<_>>()?;
+    Some(Application {
+        key,
+        name,
+        token,
+        cas,
+        endorsements,
+    })
+}
+
+async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Reply {
+    let client = serde_json::from_slice(body).ok();
+    let client = client.and_then(|NewClient { role, key, ttl }| match key {
+        Some(key) => Some((role, Some(P256Key::parse(&key)?), ttl)),
+        None => Some((role, None, ttl)),
+    });
+    let Some((role, key, ttl)) = client else {
+        return reply::invalid_message(
+            "expected a JSON object with role, and a P-256 public key in hex as key; ttl is in seconds",
+        );
+    };
+    match api.service.add_client(name, role.clone(), key, ttl).await {
+        Ok(issued) => {
+            info!(name, role, ttl, "client enrolled");
+            reply::json_line(&issued)
+        }
+        Err(error) => reply::refused_host(&error),
+    }
+}
+
+fn export_cas(api: &ApiState) -> Reply {
+    match api.service.export_cas() {
+        Ok(ca) => reply::json_line(&Issued {
+            certificate: None,
+            ca,
+        }),
+        Err(error) => reply::refused_host(&error),
+    }
+}
+
+async fn list(api: &ApiState) -> Reply {
+    // `host add` chooses its key by this list, and `doctor` needs it without a leader too.
+    let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, api.service.try_barrier()).await;
+    let (hosts, now) = (api.service.hosts(), unix_time());
+    let listed = hosts.iter().map(|(name, host)| ListedHost {
+        last_used: api.service.find_last_use(host).and_then(to_timestamp),
+        ..ListedHost::new(name, host, now)
+    });
+    reply::json_line(&HostList {
+        hosts: listed.collect(),
+        tokens: Some(list_tokens(api, hosts.clone())),
+        dropped_cas: hosts.cas.dropped.iter().map(ShortId::to_string).collect(),
+        revoked_tokens: hosts
+            .revoked_tokens
+            .iter()
+            .map(ShortId::to_string)
+            .collect(),
+    })
+}
+
+/// Lists the tokens that were used or revoked.
+fn list_tokens(api: &ApiState, mut hosts: Hosts) -> Vec<ListedToken> {
+    hosts.record_earlier_tokens();
+    let ids = hosts.used_tokens.keys().chain(&hosts.revoked_tokens);
+    let mut names: BTreeMap<_, _> = ids.map(|id| (*id, Vec::new())).collect();
+    for (name, host) in hosts.iter() {
+        if let Some(id) = host.enrolment.token {
+            names.entry(id).or_default().push(name.clone());
+        }
+    }
+    let listed = names.into_iter().map(|(id, names)| {
+        let used = hosts.used_tokens.get(&id);
+        ListedToken {
+            id: id.to_string(),
+            role: used.map(|used| used.role.clone()),
+            state: api.service.rate_token(&hosts, id),
+            expiry: used.and_then(|used| to_timestamp(used.validity?.expiry?)),
+            hosts: names,
+        }
+    });
+    listed.collect()
+}

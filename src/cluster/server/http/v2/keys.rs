@@ -1,0 +1,150 @@
+//! `/v2/keys`: reading, writing and watching.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use hyper::Request;
+use hyper::body::Incoming;
+
+use oxetcd_base::access::{Author, Principal};
+use oxetcd_store::{Command, Path};
+use oxetcd_system::net::watch::EXACT_PARAMETER;
+
+use super::nodes::ValueForm;
+use super::params::{Operation, Rejection};
+use super::{idempotency, watching};
+use crate::http::auth::author;
+use crate::http::http1::body;
+use crate::http::ops::observed;
+use crate::http::reply::{self, Reply};
+use crate::http::route::Route;
+use crate::http::{ApiState, Port, Source};
+use crate::service::{Scope, WatchRequest};
+
+/// Handles a request for `key`. Large futures are boxed, because this one is moved several times for each request.
+pub(crate) async fn handle(
+    api: &Arc<ApiState>,
+    port: &Port,
+    source: &Source,
+    key: &str,
+    request: &mut Request<Incoming>,
+) -> Reply {
+    let mut caller = Principal::Anonymous;
+    let is_identified = api.service.has_access_control();
+    if is_identified {
+        caller = match Box::pin(api.identify(port, source, Route::Keys(key), request)).await {
+            Ok(caller) => caller,
+            Err(reply) => return reply,
+        };
+    }
+
+    let operation = match parse(api, key, request).await {
+        Ok(operation) => operation,
+        Err(rejection) => return reply::rejected(rejection, api.index()),
+    };
+
+    if let Operation::Read { linearizable, .. } | Operation::Watch { linearizable, .. } = operation
+        && linearizable
+    {
+        if let Err(refused) = api.service.barrier().await {
+            return reply::refused(refused, api.index());
+        }
+
+        // Check again, because a lagging member may only have learned during the barrier that access control is on.
+        if !is_identified && api.service.has_access_control() {
+            caller = match Box::pin(api.identify(port, source, Route::Keys(key), request)).await {
+                Ok(caller) => caller,
+                Err(reply) => return reply,
+            };
+        }
+    }
+
+    let scope = if key.ends_with('/') {
+        Scope::Directory
+    } else {
+        Scope::Key
+    };
+    match operation {
+        Operation::Write(ref command) => match idempotency::read_key(request.headers()) {
+            Ok(key) => {
+                let headers = request.headers();
+                let extensions = request.extensions();
+                let author = || author::describe(api, source, &caller, headers, extensions);
+                Box::pin(write(api, &caller, command, scope, key.as_deref(), &author)).await
+            }
+            Err(rejection) => reply::rejected(rejection, api.index()),
+        },
+        Operation::Read {
+            path,
+            recursive,
+            hidden,
+            ..
+        } => match api.service.read(&caller, &path, scope) {
+            Ok(read) => reply::listing(
+                read.value.with_hidden(hidden),
+                recursive,
+                read_value_form(request),
+                read.position,
+                read.clock,
+            ),
+            Err(error) => reply::service_error(&error, api.index()),
+        },
+        Operation::Watch {
+            interest,
+            stream,
+            since,
+            ..
+        } => {
+            let options = watching::Options::from_request(request);
+            let watch = WatchRequest {
+                interest,
+                scope,
+                stream,
+                since,
+            };
+            Box::pin(watching::handle(api, caller, watch, options)).await
+        }
+    }
+}
+
+fn read_value_form(request: &Request<Incoming>) -> ValueForm {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    if parameters.any(|parameter| parameter == EXACT_PARAMETER) {
+        ValueForm::Exact
+    } else {
+        ValueForm::Lossy
+    }
+}
+
+async fn parse(
+    api: &ApiState,
+    key: &str,
+    request: &mut Request<Incoming>,
+) -> Result<Operation, Rejection> {
+    let path = Path::parse(key).map_err(|error| Rejection::Form(error.to_string()))?;
+    let params = body::params(request, &api.policy.limits).await?;
+    params.into_operation(request.method(), path)
+}
+
+/// Commits a write or a transaction, and returns the response.
+pub(super) async fn write(
+    api: &ApiState,
+    caller: &Principal,
+    command: &Command,
+    scope: Scope,
+    idempotency_key: Option<&[u8]>,
+    author: &(dyn Fn() -> Author + Sync),
+) -> Reply {
+    let started = Instant::now();
+    let mut reply = match api
+        .service
+        .write(caller, command, scope, idempotency_key, author)
+        .await
+    {
+        Ok(written) => reply::written(&written.value, written.position, &written.clock),
+        Err(error) => reply::service_error(&error, api.index()),
+    };
+
+    observed::note_cluster_wait(&mut reply, started);
+    reply
+}

@@ -1,0 +1,388 @@
+//! `/v2/rollouts`, `/v2/hosts/NAME/drain` and `/v2/self`: rollouts and drains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream;
+use hyper::body::Incoming;
+use hyper::{Method, Request};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use oxetcd_base::access::{Need, Principal};
+use oxetcd_fleet::rollout::{Change, DrainCommand, Group, OperatorCommand, OwnName, Verdict};
+
+use super::json;
+use crate::http::auth::denied::Denied;
+use crate::http::auth::own_host;
+use crate::http::http1::body::{self, Body};
+use crate::http::reply::{self, Reply};
+use crate::http::{ApiState, Limits, Source};
+use crate::service::drains::DrainMode;
+use crate::service::names::OwnHost;
+use crate::service::records::RecordError;
+
+/// The limits of a request, which may need no rights.
+const LIMITS: Limits = Limits {
+    read: Duration::from_secs(10),
+    write: Duration::ZERO,
+    value_bytes: 64 << 10,
+};
+
+/// The longest wait for a change of the drains, or for a turn.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// An endpoint of the records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordRoute<'a> {
+    List,
+    Resume,
+    Release,
+    Query,
+    /// The hooks and the outcome of a change.
+    Progress,
+    Pause,
+    Unpause,
+    Restart,
+    /// All that the host with this name holds up.
+    ReleaseHost(&'a str),
+    /// The waits of the host with this name.
+    Override(&'a str),
+    /// The drains of the host with this name.
+    Drain(&'a str),
+    /// The records of the caller's host.
+    Own,
+    OwnName,
+    OwnStep,
+    /// The place of a hook of the caller's host in the order of `after`.
+    OwnOrder,
+    OwnDrain,
+}
+
+/// The body of an override. Without a group, it covers all waiting hooks of the host and its queued reboot.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OverrideOrder {
+    group: Option<Group>,
+}
+
+/// The failure of a request.
+enum Failure {
+    Invalid(String),
+    Denied(Denied),
+    Service(RecordError),
+}
+
+impl From<RecordError> for Failure {
+    fn from(error: RecordError) -> Self {
+        Self::Service(error)
+    }
+}
+
+impl<'a> RecordRoute<'a> {
+    /// Returns the endpoint at a clean path.
+    pub(crate) fn parse(path: &'a str) -> Option<Self> {
+        let parts: Vec<&str> = path.strip_prefix("/v2/")?.splitn(4, '/').collect();
+        Some(match parts[..] {
+            ["rollouts"] => Self::List,
+            ["rollouts", "resume"] => Self::Resume,
+            ["rollouts", "release"] => Self::Release,
+            ["hosts", name, "drain"] => Self::Drain(name),
+            ["rollouts", "query"] => Self::Query,
+            ["rollouts", "progress"] => Self::Progress,
+            ["rollouts", "pause"] => Self::Pause,
+            ["rollouts", "unpause"] => Self::Unpause,
+            ["rollouts", "restart"] => Self::Restart,
+            ["hosts", name, "release"] => Self::ReleaseHost(name),
+            ["hosts", name, "override"] => Self::Override(name),
+            ["self"] => Self::Own,
+            ["self", "name"] => Self::OwnName,
+            ["self", "rollout"] => Self::OwnStep,
+            ["self", "order"] => Self::OwnOrder,
+            ["self", "drain"] => Self::OwnDrain,
+            _ => return None,
+        })
+    }
+
+    /// Returns whether it is about the host of the caller.
+    pub(crate) fn is_own(self) -> bool {
+        matches!(
+            self,
+            Self::Own | Self::OwnName | Self::OwnStep | Self::OwnOrder | Self::OwnDrain
+        )
+    }
+
+    /// Returns the permission that it needs; `None` if the service decides.
+    pub(crate) fn need(self, reads: bool) -> Option<Need> {
+        match self {
+            Self::Own | Self::OwnName => Some(Need::Nothing),
+            Self::Drain(_) if reads => None,
+            Self::Resume
+            | Self::Release
+            | Self::ReleaseHost(_)
+            | Self::Override(_)
+            | Self::Drain(_) => Some(Need::ChangeCluster),
+            Self::List
+            | Self::Query
+            | Self::Progress
+            | Self::Pause
+            | Self::Unpause
+            | Self::Restart
+            | Self::OwnStep
+            | Self::OwnOrder
+            | Self::OwnDrain => None,
+        }
+    }
+
+    /// Returns whether it serves a method, and the methods that it does.
+    pub(crate) fn serves(self, method: &Method) -> (bool, &'static str) {
+        match self {
+            Self::List | Self::Own | Self::OwnName => (method == Method::GET, "GET, OPTIONS"),
+            Self::Resume
+            | Self::Release
+            | Self::ReleaseHost(_)
+            | Self::Override(_)
+            | Self::Query
+            | Self::Progress
+            | Self::Pause
+            | Self::Unpause
+            | Self::Restart
+            | Self::OwnOrder
+            | Self::OwnStep => (method == Method::POST, "POST, OPTIONS"),
+            Self::Drain(_) => (
+                matches!(*method, Method::GET | Method::PUT),
+                "GET, PUT, OPTIONS",
+            ),
+            Self::OwnDrain => (method == Method::PUT, "PUT, OPTIONS"),
+        }
+    }
+}
+
+/// Handles a request.
+pub(crate) async fn handle(
+    api: &Arc<ApiState>,
+    route: RecordRoute<'_>,
+    (source, caller): (&Source, &Principal),
+    request: &mut Request<Incoming>,
+) -> Reply {
+    let denied = match respond(api, route, (source, caller), request).await {
+        Ok(reply) => return reply,
+        Err(Failure::Invalid(why)) => return reply::invalid_message(&why),
+        Err(Failure::Denied(denied)) => denied,
+        Err(Failure::Service(RecordError::Denied)) => Denied::Credentials,
+        Err(Failure::Service(error)) => return reply::refused_record(&error),
+    };
+    // Each announcer, hook and lock of a host without a daemon asks once.
+    if !matches!(
+        route,
+        RecordRoute::Own | RecordRoute::OwnName | RecordRoute::OwnOrder
+    ) {
+        denied.log(source, request);
+    }
+    reply::denied_message(&denied)
+}
+
+async fn respond(
+    api: &Arc<ApiState>,
+    route: RecordRoute<'_>,
+    (source, caller): (&Source, &Principal),
+    request: &mut Request<Incoming>,
+) -> Result<Reply, Failure> {
+    let (service, reports) = (&api.service, &api.administration.reports);
+    let own_host = |request: &Request<Incoming>| {
+        own_host::identify(api, source, request).map_err(Failure::Denied)
+    };
+    let response = match route {
+        RecordRoute::List => {
+            let mut overview = service.list_records(caller).await?;
+            service.add_causes(reports, &mut overview);
+            service.add_outputs(caller, reports, &mut overview).await;
+            return Ok(reply::json(encode(&overview)));
+        }
+        RecordRoute::Query => {
+            let mut overview = service
+                .query_records(caller, &parse(request).await?)
+                .await?;
+            service.add_causes(reports, &mut overview);
+            service.add_outputs(caller, reports, &mut overview).await;
+            return Ok(reply::json(encode(&overview)));
+        }
+        RecordRoute::Progress => {
+            let progress = service
+                .read_progress(caller, reports, &parse(request).await?)
+                .await?;
+            return Ok(reply::json(encode(&progress)));
+        }
+        RecordRoute::Pause | RecordRoute::Unpause => {
+            service
+                .set_pause(caller, parse(request).await?, route == RecordRoute::Pause)
+                .await?
+        }
+        RecordRoute::Restart => service.restart(caller, parse(request).await?).await?,
+        RecordRoute::ReleaseHost(host) => {
+            let released = service.release_host(host).await?;
+            if released {
+                info!(host, "host released");
+            }
+            return Ok(reply::json(encode(
+                &serde_json::json!({"released": released}),
+            )));
+        }
+        RecordRoute::Override(host) => {
+            let OverrideOrder { group } = parse(request).await?;
+            let response = service.override_wait(host, group).await?;
+            info!(host, "wait overridden");
+            response
+        }
+        RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
+        RecordRoute::OwnName => {
+            let host = own_host(request)?;
+            let address = is_address_wanted(request.uri().query()).then(|| {
+                service
+                    .find_member_address(&host)
+                    .or_else(|| super::fleet::to_address(source))
+            });
+            return Ok(reply_name(host, address.flatten()));
+        }
+        RecordRoute::OwnStep => {
+            let step = parse(request).await?;
+            let host = OwnHost {
+                name: own_host(request)?,
+                instance: own_host::read_instance(request.headers()),
+            };
+            service.take_step(caller, reports, host, step).await?
+        }
+        RecordRoute::OwnOrder => {
+            let query = parse(request).await?;
+            let host = own_host(request)?;
+            let clearance = service.read_clearance(caller, reports, host, query).await?;
+            return Ok(reply::json(encode(&clearance)));
+        }
+        RecordRoute::OwnDrain => {
+            let command = parse(request).await?;
+            let host = own_host(request)?;
+            let mode = parse_drain_mode(request.uri().query())?;
+            service
+                .drain_own_host(caller, reports, host, command, mode)
+                .await?
+        }
+        RecordRoute::Drain(host) if request.method() != Method::PUT => {
+            return Ok(reply::json(encode(
+                &service.read_drains(caller, host).await?,
+            )));
+        }
+        RecordRoute::Drain(host) => {
+            let command: DrainCommand = parse(request).await?;
+            let mode = parse_drain_mode(request.uri().query())?;
+            let (cause, is_drained) = (command.cause, command.reason.is_some());
+            let response = service
+                .drain(host.to_owned(), command, mode, Some(&**reports))
+                .await?;
+            if response.verdict == Verdict::Accepted {
+                info!(host, ?cause, is_drained, "drain changed");
+            }
+            response
+        }
+        RecordRoute::Resume | RecordRoute::Release => {
+            let OperatorCommand { group, host, seen } = parse(request).await?;
+            let seen = seen.unwrap_or_else(|| service.records_revision());
+            let (key, hook) = (group.label(), group.hook.clone());
+            let (change, event) = match (route == RecordRoute::Resume, host.clone()) {
+                (true, None) => (Change::Resume { group, seen }, "rollout resumed"),
+                (false, Some(host)) => (Change::Release { group, host, seen }, "turn released"),
+                (true, Some(_)) | (false, None) => {
+                    let why = "release needs a host, and resume takes none";
+                    return Err(Failure::Invalid(why.to_owned()));
+                }
+            };
+            let response = service.change_records(&change).await?;
+            info!(key, hook, host, "{event}");
+            response
+        }
+    };
+    Ok(reply::json(encode(&response)))
+}
+
+/// Returns whether a request for the name also asks for the address, for which a worker may need DNS.
+pub(in crate::http) fn is_address_wanted(query: Option<&str>) -> bool {
+    query.is_some_and(|query| query.split('&').any(|pair| pair == "address=true"))
+}
+
+/// Responds with the name of the caller's host.
+pub(in crate::http) fn reply_name(host: String, address: Option<String>) -> Reply {
+    reply::json(encode(&OwnName { host, address }))
+}
+
+/// Responds with the records of a host. With `wait=true` the head is sent at once, as that of a watch is.
+async fn read_own(
+    api: &Arc<ApiState>,
+    host: String,
+    query: Option<&str>,
+) -> Result<Reply, Failure> {
+    let find = |wanted: &str| {
+        let mut all = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
+        all.find_map(|(name, value)| (name == wanted).then_some(value))
+    };
+    if find("wait").is_none_or(|wait| wait == "false") {
+        let own = api.service.read_own_records(&host).await?;
+        return Ok(reply::json(encode(&own)));
+    }
+    let after = find("after").and_then(|after| after.parse().ok());
+    let after = after.ok_or_else(|| Failure::Invalid("wait needs after, a revision".to_owned()))?;
+    let turn = find("turn")
+        .map(|json| serde_json::from_str(&json))
+        .transpose();
+    let turn = turn.map_err(|error| Failure::Invalid(format!("invalid turn: {error}")))?;
+    let is_long = find("long").is_some_and(|long| long == "true");
+    // `long=true` is for a client that has another way to notice a lost request.
+    let limit = if is_long {
+        api.service.find_idle_interval(&host, turn.as_ref())
+    } else {
+        WAIT_MAX
+    };
+
+    api.service.catch_up_with(after).await?;
+    let (service, mut stop) = (Arc::clone(&api.service), api.policy.stop.clone());
+    let records = stream::once(async move {
+        let waiting = async {
+            match turn {
+                Some(watch) => encode(&service.wait_for_turn(host, watch, limit).await),
+                None => encode(&service.wait_for_drains(&host, after, limit).await),
+            }
+        };
+        tokio::select! {
+            json = waiting => json,
+            _ = stop.wait_for(|stop| *stop) => Bytes::from_static(b"\n"),
+        }
+    });
+    let reply = reply::json(Bytes::new()).map(|_| Body::stream(Box::pin(records)));
+    Ok(reply::unbuffered(reply))
+}
+
+fn parse_drain_mode(query: Option<&str>) -> Result<DrainMode, Failure> {
+    let mut pairs = query.unwrap_or_default().split('&');
+    match pairs.find_map(|pair| pair.strip_prefix("mode=")) {
+        None | Some("wait") => Ok(DrainMode::Wait),
+        Some("try") => Ok(DrainMode::Try),
+        Some("force") => Ok(DrainMode::Force),
+        Some(other) => Err(Failure::Invalid(format!(
+            "invalid mode {other:?}: use wait, try or force"
+        ))),
+    }
+}
+
+async fn parse<T: DeserializeOwned>(request: &mut Request<Incoming>) -> Result<T, Failure> {
+    let body = body::whole(request, &LIMITS).await;
+    let body =
+        body.map_err(|_| Failure::Invalid("the body is too long, or incomplete".to_owned()))?;
+    serde_json::from_slice(&body)
+        .map_err(|error| Failure::Invalid(format!("invalid body: {error}")))
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    let mut json = json::encode(value);
+    json.extend_from_slice(b"\n");
+    json.into()
+}

@@ -1,0 +1,7 @@
+mod compat;
+pub mod console;
+pub mod discovery;
+mod grpc;
+pub mod http;
+pub mod server;
+mod service;

@@ -1,0 +1,84 @@
+//! Delivers the messages and connection events from a member's peers to its Raft event loop (the
+//! driver).
+
+use std::sync::Arc;
+use std::thread;
+
+use tracing::error;
+
+use oxetcd_lifecycle::bootstrap::local::load_store;
+use oxetcd_replication::consensus::message::{Body, Message, RaftKind};
+use oxetcd_replication::consensus::{DriverInput, InputSender};
+use oxetcd_replication::transport::{Inbox, Report};
+use oxetcd_replication::wal::{RealDisk, StorageError};
+use oxetcd_store::{HistoryLimits, Store};
+
+/// Returns a callback that passes messages and events from peer connections to the Raft driver. A
+/// received snapshot is first loaded from disk on a separate thread.
+pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
+    Arc::new(move |report| {
+        let input = match report {
+            Report::Received(received) => {
+                let (message, reservation) = received.into_parts();
+                if is_snapshot(&message) {
+                    let inputs = inputs.clone();
+                    let disk = disk.clone();
+                    thread::spawn(move || match read_snapshot(&disk, &message, limits) {
+                        Ok(store) => {
+                            let _ = inputs.send(DriverInput::Snapshot(message, Box::new(store)));
+                            drop(reservation);
+                        }
+                        Err(SnapshotError::Storage(error)) if !error.is_missing() => {
+                            let _ = inputs.send(DriverInput::DiskFailed(error));
+                        }
+                        // Only log the remaining errors. A missing file is not a disk failure,
+                        // because a newer snapshot might have replaced the file.
+                        Err(error) => error!(from = %message.from, %error, "snapshot not usable"),
+                    });
+                    return;
+                }
+                DriverInput::Message(message, Some(reservation))
+            }
+            Report::Unreachable(member) => DriverInput::Unreachable(member),
+            Report::AddressChanged { from, peer_url } => {
+                DriverInput::AddressChanged(from, peer_url)
+            }
+            Report::Removed(by) => DriverInput::Removed(by),
+            Report::IsCopy { by, sentence } => DriverInput::IsCopy(by, sentence),
+            Report::SnapshotDamaged(index) => DriverInput::SnapshotDamaged(index),
+            Report::SnapshotSent {
+                to,
+                delivered,
+                index: _,
+            } => DriverInput::SnapshotSent(to, delivered),
+        };
+
+        // Ignore a send error, which only means that the driver has already stopped.
+        let _ = inputs.send(input);
+    })
+}
+
+fn is_snapshot(message: &Message) -> bool {
+    matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Snapshot)
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SnapshotError {
+    #[error("the message does not describe a snapshot")]
+    NoSnapshot,
+    /// The snapshot file cannot be read or decoded.
+    #[error("{0}")]
+    Storage(StorageError),
+}
+
+fn read_snapshot(
+    disk: &RealDisk,
+    message: &Message,
+    limits: HistoryLimits,
+) -> Result<Store, SnapshotError> {
+    let Body::Raft(raft) = &message.body else {
+        return Err(SnapshotError::NoSnapshot);
+    };
+    let meta = raft.snapshot.as_ref().ok_or(SnapshotError::NoSnapshot)?;
+    load_store(disk, meta, limits).map_err(SnapshotError::Storage)
+}

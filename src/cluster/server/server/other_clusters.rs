@@ -1,0 +1,250 @@
+//! Detects peers that belong to a different cluster, as can happen after a reinstall or restore,
+//! and logs a warning.
+//!
+//! If this member is alone and holds no client data yet, it may also stop, so that it can join the
+//! other cluster at its next start.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use oxetcd_base::cluster::{Address, Member, MemberSpec, peer_address};
+use oxetcd_base::util::backoff::Backoff;
+use oxetcd_lifecycle::bootstrap::{can_authenticate, listen_time};
+use oxetcd_lifecycle::membership::PeerAccess;
+use oxetcd_lifecycle::membership::probe::{DryRun, PeerState, dry_run_join, probe};
+use oxetcd_replication::consensus::Handle;
+use oxetcd_replication::transport::http::Failure::Unreachable;
+use oxetcd_replication::transport::{
+    DialError, KnownMembers, Local, Purpose, dial, redial_interval,
+};
+use oxetcd_replication::wal::{DataDir, Founding};
+use oxetcd_system::config::MemberConfig;
+use oxetcd_system::host::Failure;
+
+/// The interval between probes of a reachable peer, to learn which cluster it belongs to.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The interval at which to repeat the warning that a peer belongs to a different cluster.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The maximum time to wait for a starting peer to report itself as a member.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
+
+/// A member's background checks for peers that belong to a different cluster.
+pub(super) struct OtherClusters {
+    config: MemberConfig,
+    access: PeerAccess,
+    handle: Handle,
+    known: Arc<KnownMembers>,
+    local: Local,
+    spec: MemberSpec,
+    founding: Option<Founding>,
+}
+
+impl OtherClusters {
+    /// Spawns a task that checks whether peers belong to a different cluster. The task ends only if
+    /// this member must stop and join that cluster.
+    pub(super) fn start(
+        config: &MemberConfig,
+        access: &PeerAccess,
+        handle: &Handle,
+        known: &Arc<KnownMembers>,
+        directory: &DataDir,
+        member: &Member,
+    ) -> Result<JoinSet<Failure>, Failure> {
+        let spec = member.clone().into();
+        let checks = Self {
+            config: config.clone(),
+            access: access.clone(),
+            handle: handle.clone(),
+            known: known.clone(),
+            local: access.identify(directory, &spec)?,
+            spec,
+            founding: directory.identity().map(|identity| identity.founding),
+        };
+        Ok(JoinSet::from_iter([checks.run()]))
+    }
+
+    async fn run(self) -> Failure {
+        let dialling = async {
+            let known = [self.config.peers.clone(), self.list_registered().await].concat();
+            let addresses = self.spec.list_others([], &known);
+            join_all(addresses.iter().map(|address| self.watch_address(address))).await;
+            std::future::pending().await
+        };
+
+        tokio::select! {
+            failure = dialling => failure,
+            Some(failure) = self.watch_callers() => failure,
+            Some(failure) = self.watch_rivals() => failure,
+        }
+    }
+
+    /// Detects that this member and a configured peer have each founded a cluster, although they
+    /// should share one.
+    ///
+    /// Returns a failure if this member must stop. It joins the peer's cluster at its next start.
+    async fn watch_rivals(&self) -> Option<Failure> {
+        let others = self.spec.list_others([], &self.config.peers);
+        let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
+        // This cluster can be abandoned without loss only while it is unused and has one member.
+        let is_unused = || {
+            let store = &self.handle.applied().store;
+            store.is_forming() && store.members().count() == 1 && !store.is_used()
+        };
+
+        while self.founding == Some(Founding::Alone) && is_unused() {
+            sleep(RECHECK_INTERVAL).await;
+            let states = join_all(others.iter().map(|address| probe(&self.local, address))).await;
+            for (address, state) in others.iter().zip(&states) {
+                // The cluster with more members survives. In a tie, the lower address wins.
+                let has_lower_address = || address.to_string() < own_address;
+                let has_more_members = || states.iter().filter(|other| *other == state).count() > 1;
+                if let PeerState::Member(cluster) = state
+                    && Some(*cluster) != self.local.cluster
+                    && (has_lower_address() || has_more_members())
+                    && is_unused()
+                {
+                    return Some(Failure::Other(format!(
+                        "{address} has founded the cluster too: stopping this empty one; the next start joins the other"
+                    )));
+                }
+            }
+        }
+        None
+    }
+
+    /// After a restore or recovery, lists the other hosts that are registered for discovery. They
+    /// might have been restored too, into separate clusters.
+    ///
+    /// Returns an empty list if this member was neither restored nor recovered.
+    async fn list_registered(&self) -> Vec<Address> {
+        if self.founding == Some(Founding::Forced)
+            && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
+            && let Ok(others) = tokens.list_others(&self.spec).await
+        {
+            return others.into_iter().map(|other| other.address).collect();
+        }
+        Vec::new()
+    }
+
+    /// Keeps dialing a configured peer address for as long as it belongs to no member.
+    ///
+    /// A former member might have been reinstalled at that address. The connection tells it that
+    /// this cluster exists, so that it joins instead of founding a new one.
+    async fn watch_address(&self, address: &Address) {
+        let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
+        let mut members = self.known.members();
+        while members
+            .wait_for(|members| !members.iter().any(is_there))
+            .await
+            .is_ok()
+        {
+            sleep(self.check_address(address).await).await;
+        }
+    }
+
+    /// Dials `address` once, and warns if it belongs to another cluster. Returns the delay before the next attempt.
+    async fn check_address(&self, address: &Address) -> Duration {
+        match dial(&self.local, None, address, Purpose::AddressCheck).await {
+            Err(DialError::Failed(Unreachable(_)) | DialError::Later(_)) => {
+                return redial_interval(address);
+            }
+            Err(DialError::Refused(_)) => {}
+            Ok(_) | Err(_) => return RECHECK_INTERVAL,
+        }
+
+        if let PeerState::Member(theirs) = probe(&self.local, address).await
+            && let Some(ours) = self.local.cluster
+            && ours != theirs
+        {
+            warn!(
+                "two clusters: this member belongs to {ours}, but its peer {address} belongs to {theirs}; keep one, and \
+                 run etcdctl recover --join on the hosts of the other"
+            );
+        }
+        WARNING_INTERVAL
+    }
+
+    /// Watches for connections from another cluster that expects a member at this address. They
+    /// arrive if a reinstalled member has founded a new cluster while all its peers were down.
+    ///
+    /// Returns a failure if this member should stop and join the other cluster. Acts only while
+    /// this cluster has one member.
+    async fn watch_callers(&self) -> Option<Failure> {
+        let mut callers = self.access.port.foreign_members();
+        loop {
+            callers.changed().await.ok()?;
+            let caller = callers.borrow_and_update().clone()?;
+            let is_alone = self.handle.applied().store.members().count() == 1;
+            if !is_alone || Some(caller.cluster) == self.local.cluster {
+                continue;
+            }
+
+            let address = &caller.address;
+            // Joining the other cluster discards this member's data. Check `may_yield` twice,
+            // because a client might write a key while this member waits for the peer's responses.
+            if self.may_yield()
+                && self
+                    .wait_for_state(address, PeerState::Member(caller.cluster))
+                    .await
+                && let Ok(DryRun::Accepted) =
+                    dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
+                && self.may_yield()
+            {
+                return Some(Failure::Other(format!(
+                    "{caller} expects a member at this address: stopping this empty cluster; the next start joins the other"
+                )));
+            }
+
+            warn!(
+                "two clusters: {caller} expects a member at this address; to give up the data of this host and join it, \
+                 run etcdctl recover --join {address}"
+            );
+            sleep(WARNING_INTERVAL).await;
+        }
+    }
+
+    /// Polls the peer until it reports `state`. Returns false if that takes longer than
+    /// `START_TIMEOUT`.
+    ///
+    /// Called after the peer has connected to this host. One poll is not enough, because the peer
+    /// may still be starting, and not yet report itself as a member.
+    async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
+        let mut backoff = PROBE_BACKOFF;
+        let deadline = Instant::now() + START_TIMEOUT;
+
+        while probe(&self.local, address).await != state {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            sleep(backoff.next_delay()).await;
+        }
+        true
+    }
+
+    /// Returns whether this member is allowed to abandon its cluster and join another.
+    ///
+    /// The member must have founded its cluster alone, and that cluster must still be unused. The
+    /// member must also be able to authenticate the other cluster, or be configured to trust any
+    /// peer.
+    fn may_yield(&self) -> bool {
+        let config = &self.config;
+        let store = &self.handle.applied().store;
+        // Abandoning this cluster loses nothing if it has no other member and no client data.
+        let is_unused = store.members().count() == 1 && !store.is_used();
+        // Stay in this cluster if `listen_time` is `None`, as with `-force`. Such a member is
+        // configured not to look for an existing cluster.
+        is_unused
+            && self.founding == Some(Founding::Alone)
+            && listen_time(config).is_some()
+            && can_authenticate(config, &self.access)
+    }
+}

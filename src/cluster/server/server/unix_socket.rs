@@ -1,0 +1,119 @@
+//! The unix socket for clients on this host (`-unix-socket`).
+
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{Group, chown};
+
+use oxetcd_system::config::UnixSocket;
+use oxetcd_system::host::Failure;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SocketError {
+    #[error("another process listens on {0} (is another etcd running?)")]
+    InUse(PathBuf),
+    #[error("{0} exists and is not a socket")]
+    NotASocket(PathBuf),
+    #[error("group {0} does not exist")]
+    UnknownGroup(String),
+    #[error(
+        "cannot give the socket to the group {0}: {1}; etcd must be in that group. For etcd.service, run \
+         systemctl edit etcd and add the lines [Service], SupplementaryGroups={0}, PrivateUsers=no and \
+         SystemCallFilter=@chown"
+    )]
+    Group(String, nix::Error),
+    #[error("cannot listen on {0}: {1}")]
+    System(PathBuf, io::Error),
+}
+
+impl From<SocketError> for Failure {
+    fn from(error: SocketError) -> Self {
+        let message = format!("-unix-socket: {error}");
+        if matches!(error, SocketError::UnknownGroup(_) | SocketError::Group(..)) {
+            Self::Options(message)
+        } else {
+            Self::Other(message)
+        }
+    }
+}
+
+/// Opens the socket with the configured mode and group, replacing a stale socket file if there is
+/// one.
+///
+/// # Errors
+///
+/// [`SocketError`]: the path is in use, the group cannot be set, or a system call fails.
+pub(super) fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
+    let path = &options.path;
+    let system = |error| SocketError::System(path.clone(), error);
+    remove_abandoned(path)?;
+
+    let group = match &options.group {
+        None => None,
+        Some(name) => {
+            let group = Group::from_name(name).map_err(|error| system(error.into()))?;
+            Some(group.ok_or_else(|| SocketError::UnknownGroup(name.clone()))?)
+        }
+    };
+
+    let listener = UnixListener::bind(path).map_err(system)?;
+    let created_with = fs::metadata(path).map_err(system)?.gid();
+    if let Some(group) = group.filter(|group| group.gid.as_raw() != created_with) {
+        chown(path, None, Some(group.gid))
+            .map_err(|error| SocketError::Group(group.name, error))?;
+    }
+
+    let mode = Permissions::from_mode(options.mode);
+    fs::set_permissions(path, mode).map_err(system)?;
+    listener.set_nonblocking(true).map_err(system)?;
+    Ok(listener)
+}
+
+/// Removes a stale socket file. Fails if a process still listens on it.
+fn remove_abandoned(path: &Path) -> Result<(), SocketError> {
+    let found = match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        found => found.map_err(|error| SocketError::System(path.to_owned(), error))?,
+    };
+    if !found.file_type().is_socket() {
+        return Err(SocketError::NotASocket(path.to_owned()));
+    }
+
+    match UnixStream::connect(path) {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
+        _ => return Err(SocketError::InUse(path.to_owned())),
+    }
+    fs::remove_file(path).map_err(|error| SocketError::System(path.to_owned(), error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_socket_is_replaced_only_if_nobody_listens() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let options = |name: &str| UnixSocket {
+            path: directory.path().join(name),
+            mode: 0o640,
+            group: None,
+        };
+        let first = open(&options("socket")).expect("opened");
+        let mode = fs::metadata(directory.path().join("socket")).expect("it exists");
+        assert_eq!(mode.permissions().mode() & 0o777, 0o640);
+        assert!(matches!(
+            open(&options("socket")),
+            Err(SocketError::InUse(_))
+        ));
+        drop(first);
+        assert!(open(&options("socket")).is_ok());
+        fs::write(directory.path().join("file"), "x").expect("written");
+        assert!(matches!(
+            open(&options("file")),
+            Err(SocketError::NotASocket(_))
+        ));
+    }
+}

@@ -1,0 +1,242 @@
+//! Protocol-independent client operations. Request handlers only authenticate the caller and
+//! translate the wire format.
+//!
+//! - `kv`: authorized reads, writes and transactions.
+//! - `renewals`: renewal of all of a host's announced keys in one log entry.
+//! - `watch`: authorized, resumable watches.
+//! - `admin`: users, roles, alarms and backups.
+//! - `history`: the change history, and atomic updates of all keys below a prefix.
+//! - `waiting_jobs`: the order of the jobs that wait to apply the same prefixes.
+//! - `outcomes`: the rollout progress and outcome of key changes.
+//! - `hook_groups`: the key prefixes from which hosts load hook definitions.
+//! - `sites`: the hooks, the keys and the hosts of a site.
+//! - `templates`: the keys that hold templates, so that `etcdctl apply` can check changes to them.
+//! - `hosts`: enrolment and revocation, with managed TLS.
+//! - `clients`: the certificates of enrolled clients.
+//! - `replacement`: replacing the cluster's secret, and keeping a dropped one out of use.
+//! - `vouchers`: enrolment in a rebuilt cluster, for a worker whose join token is superseded.
+//! - `last_use`: the time at which each enrolled host last used its TLS key.
+//! - `passwords`: hashing, and the cache of verified passwords.
+//! - `records`: the replicated records of rollouts and drains.
+//! - `record_error`: the errors of operations on rollouts and drains.
+//! - `bystanders`: rollout requests from enrolled clients, whose hooks take no turns.
+//! - `reboot_lock`: listing and removal of the reboot lock's holders.
+//! - `drains`: the requests that begin and end drains.
+//! - `coordination`: the leader's rollout and drain decisions, from cluster version 6 on.
+//! - `rollout_rights`: who may see a rollout.
+//! - `turn_watch`: long polls from hosts that wait for their turn.
+//! - `returns`: detection of hosts that are back in service after a drain or reboot.
+//! - `observations`: host reports, converted to input for the coordinator.
+//! - `followers`: waiting until hooks have applied a change to a service's announcement.
+//! - `output`: the command output of failed rollout steps.
+//! - `names`: detection of hosts that share a name.
+//! - `eviction`: cleanup after a host is forgotten or revoked.
+//! - `rights`: the permissions that an operation needs, and the redaction of its result.
+//! - `v3`: the operations of the v3 API.
+
+mod admin;
+mod bystanders;
+mod clients;
+mod coordination;
+pub(crate) mod drains;
+mod eviction;
+mod followers;
+pub(crate) mod history;
+mod hook_groups;
+pub(crate) mod hosts;
+mod kv;
+mod last_use;
+pub(crate) mod names;
+mod observations;
+mod order;
+mod outcomes;
+mod output;
+pub(crate) mod passwords;
+mod reboot_lock;
+mod record_error;
+pub(crate) mod records;
+mod renewals;
+mod replacement;
+mod returns;
+mod rights;
+mod rollout_rights;
+mod secret_marks;
+mod service_view;
+mod sites;
+mod templates;
+mod turn_watch;
+pub(crate) mod v3;
+mod vouchers;
+mod waiting_jobs;
+mod watch;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, RwLockReadGuard};
+use std::time::{Duration, Instant};
+
+pub(crate) use rights::Scope;
+pub(crate) use watch::{Watch, WatchRequest, WatchStart};
+
+use oxetcd_base::access::{self, Rules};
+use oxetcd_lifecycle::membership::Administration;
+use oxetcd_replication::consensus::input::DriverHealth;
+use oxetcd_replication::consensus::{AppliedState, Handle, wall_clock};
+pub(crate) use oxetcd_replication::consensus::{Position, Refused, authorship};
+use oxetcd_store::{ClusterTime, WallTime};
+use oxetcd_system::config::V3Limits;
+use oxetcd_system::net::managed::MemberTls;
+
+/// How long the Raft driver thread may take to respond before the member counts as stalled.
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The operations that a member offers to clients, independent of the protocol that carries them.
+pub(crate) struct Service {
+    handle: Handle,
+    pub(crate) limits: V3Limits,
+    pub(crate) started: Instant,
+    watches: AtomicU64,
+    tokens: v3::Tokens,
+    pub(crate) passwords: passwords::Passwords,
+    /// A lock that lets only one waiting request at a time poll for drain changes.
+    drain_poller: tokio::sync::Mutex<()>,
+    bystanders: bystanders::Bystanders,
+    waiting_jobs: waiting_jobs::WaitingJobs,
+    coordination: OnceLock<coordination::Coordination>,
+    turn_watchers: turn_watch::TurnWatchers,
+    /// The state for enrolling hosts, or `None` without `-tls managed`.
+    registrar: Option<hosts::Registrar>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServiceError {
+    #[error("permission denied")]
+    Denied,
+    #[error(transparent)]
+    Store(#[from] oxetcd_store::Error),
+    /// The request is a retry of a write that was already applied, and the original response is no
+    /// longer cached.
+    #[error(transparent)]
+    Duplicate(oxetcd_store::Error),
+    /// A change of users or roles was refused, for example because the user does not exist.
+    #[error("{0}")]
+    Access(access::Refusal),
+    /// The request got no result, for example because there is no leader or the request timed out.
+    /// Depending on the cause, a write can still take effect.
+    #[error("cluster unavailable: {0:?}")]
+    Unavailable(Refused),
+}
+
+impl From<Refused> for ServiceError {
+    fn from(refused: Refused) -> Self {
+        Self::Unavailable(refused)
+    }
+}
+
+/// A reading of the cluster's clock, for converting deadlines to TTLs and dates.
+#[derive(Clone, Copy)]
+pub(crate) struct Clock {
+    pub(crate) now: ClusterTime,
+    /// The wall-clock time at which the cluster's clock read zero. Adding a cluster time to it
+    /// gives a wall-clock time.
+    pub(crate) zero: WallTime,
+}
+
+impl Clock {
+    fn read(applied: &AppliedState) -> Self {
+        let now = applied.now();
+        let mut zero = applied.store.wall_clock_zero();
+        if zero == WallTime::default() {
+            // Estimate the wall time at which the cluster's clock read zero, so that TTL deadlines
+            // can be shown as dates. If that time was not recorded when the cluster was created, it
+            // stays unset until a TTL or lease exists.
+            let wall = oxetcd_replication::consensus::wall_clock().as_nanos();
+            zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
+        }
+
+        Self { now, zero }
+    }
+}
+
+impl Service {
+    /// Creates the service for a member without managed TLS.
+    pub(crate) fn new(handle: Handle, limits: V3Limits) -> Arc<Self> {
+        Self::with_tls(handle, limits, None)
+    }
+
+    /// Creates the service. If `managed` is set, the member uses managed TLS and can enrol hosts.
+    pub(crate) fn with_tls(
+        handle: Handle,
+        limits: V3Limits,
+        managed: Option<(Arc<MemberTls>, Administration)>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            handle,
+            registrar: managed.map(|(tls, members)| hosts::Registrar::new(tls, members)),
+            limits,
+            watches: AtomicU64::new(0),
+            drain_poller: tokio::sync::Mutex::default(),
+            bystanders: bystanders::Bystanders::default(),
+            waiting_jobs: waiting_jobs::WaitingJobs::default(),
+            coordination: OnceLock::new(),
+            started: Instant::now(),
+            turn_watchers: turn_watch::TurnWatchers::default(),
+            tokens: v3::Tokens::new(limits.token_ttl),
+            passwords: passwords::Passwords::default(),
+        })
+    }
+
+    /// Waits until everything committed so far is applied here, which makes the next read or watch linearizable.
+    pub(crate) fn barrier(&self) -> impl Future<Output = Result<(), Refused>> {
+        self.handle.barrier()
+    }
+
+    pub(crate) fn has_access_control(&self) -> bool {
+        self.applied().store.access().enabled
+    }
+
+    /// Returns whether the cluster issues its own certificates.
+    pub(crate) fn has_managed_tls(&self) -> bool {
+        self.registrar.is_some()
+    }
+
+    /// Returns the current users and roles.
+    pub(crate) fn rules(&self) -> Arc<Rules> {
+        self.applied().store.access().clone()
+    }
+
+    pub(crate) fn clock(&self) -> Clock {
+        Clock::read(&self.applied())
+    }
+
+    /// Read-locks the applied state, for status and metrics. This bypasses access control, so never use it to serve keys.
+    pub(crate) fn applied(&self) -> RwLockReadGuard<'_, AppliedState> {
+        self.handle.applied()
+    }
+
+    /// Sends a health check to the thread that runs Raft, and waits for its response.
+    pub(crate) async fn driver_health(&self) -> Result<DriverHealth, Refused> {
+        self.handle.driver_health().await
+    }
+
+    /// Returns why the member is stalled, or `None` if its driver thread responds in time.
+    pub(crate) async fn find_stall(&self) -> Option<&'static str> {
+        match tokio::time::timeout(DRIVER_TIMEOUT, self.driver_health()).await {
+            Ok(Ok(_)) => None,
+            Ok(Err(Refused::Stopping)) => Some("the member is stopping"),
+            Ok(Err(_)) | Err(_) => Some("the driver thread has not responded for 3 s"),
+        }
+    }
+
+    pub(crate) fn pending_writes(&self) -> usize {
+        self.handle.pending_writes()
+    }
+
+    pub(crate) fn open_watches(&self) -> u64 {
+        self.watches.load(Ordering::Relaxed)
+    }
+}
+
+/// Returns the Unix time in seconds.
+pub(crate) fn unix_time() -> u64 {
+    wall_clock().as_nanos() / 1_000_000_000
+}

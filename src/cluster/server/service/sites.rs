@@ -1,0 +1,142 @@
+//! Serves the hooks, the keys and the hosts of a site. Callers must first await `Service::barrier`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use oxetcd_base::access::{Principal, site_layout as layout};
+use oxetcd_base::cluster::peer_address;
+use oxetcd_fleet::report::Report;
+use oxetcd_fleet::rollout::Cause;
+use oxetcd_fleet::site::{SiteHooks, SiteHost, SiteStatus, StoredSite};
+use oxetcd_lifecycle::membership::reports::Reports;
+use oxetcd_rollout::coordinator::FleetHooks;
+use oxetcd_store::Store;
+
+use super::Service;
+use super::history::HistoryFailure;
+use super::observations::observe_hooks;
+use super::rollout_rights::identify_sender;
+
+impl Service {
+    /// Returns the hooks that `site` assigns to the caller's own `host`.
+    pub(crate) async fn read_site_hooks(
+        &self,
+        caller: Principal,
+        site: String,
+        host: String,
+    ) -> Result<SiteHooks, HistoryFailure> {
+        self.search(move |store| store.read_site_hooks(&caller, &site, &host))
+            .await
+    }
+
+    pub(crate) async fn read_site_keys(
+        &self,
+        caller: Principal,
+        site: String,
+    ) -> Result<StoredSite, HistoryFailure> {
+        self.search(move |store| store.read_site_keys(&caller, &site))
+            .await
+    }
+
+    pub(crate) async fn read_site_status(
+        &self,
+        caller: Principal,
+        reports: Arc<Reports>,
+        site: String,
+    ) -> Result<SiteStatus, HistoryFailure> {
+        self.applied().store.check_site_reader(&caller, &site)?;
+        reports.gather().await;
+        self.search(move |store| Ok(survey(store, &reports, &site)))
+            .await
+    }
+}
+
+fn survey(store: &Store, reports: &Reports, site: &str) -> SiteStatus {
+    let members = store
+        .members()
+        .map(|member| (member.name.clone(), member.client_url.clone()));
+    let mut status = SiteStatus {
+        members: members.collect(),
+        hosts: list_known_hosts(store),
+        has_held_services: false,
+    };
+
+    for heard in reports.list_heard() {
+        if identify_sender(store, &heard).is_some() {
+            let host = status.hosts.entry(heard.report.name.clone()).or_default();
+            host.is_silent = heard.is_silent();
+            add_report(host, &heard.report, site);
+        }
+    }
+
+    let Some(table) = store.records().table() else {
+        return status;
+    };
+    let hook_reports = observe_hooks(store, reports);
+    let fleet = FleetHooks::new(table.state(), &hook_reports);
+    let mut in_force = fleet.list_in_force(store, site);
+
+    for (name, host) in &mut status.hosts {
+        host.is_drained = table.state().has_drain(name, Cause::Operator);
+        host.in_force = in_force.remove(name).unwrap_or_default();
+    }
+    status.has_held_services = fleet.has_held_services(site);
+    status
+}
+
+/// Lists the members and the workers. They count as silent until their reports are added.
+fn list_known_hosts(store: &Store) -> BTreeMap<String, SiteHost> {
+    let mut hosts = BTreeMap::new();
+
+    for (name, host) in store.hosts().iter() {
+        if host.is_valid_worker() {
+            let identity = &host.enrolment.identity;
+            let worker = SiteHost {
+                key: Some(identity.key.to_hex()),
+                role: Some(identity.role.clone()),
+                is_silent: true,
+                ..SiteHost::default()
+            };
+            hosts.insert(name.clone(), worker);
+        }
+    }
+
+    for member in store.members() {
+        let host = SiteHost {
+            address: peer_address(&member.peer_url)
+                .ok()
+                .map(|address| address.host),
+            is_silent: true,
+            ..SiteHost::default()
+        };
+        hosts.insert(member.name.clone(), host);
+    }
+    hosts
+}
+
+/// Adds the facts of `report`, unless its host belongs to no site or to another one.
+fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
+    host.has_opted_in = report
+        .items
+        .find_site()
+        .is_some_and(|source| source.name == site);
+    if !host.has_opted_in {
+        return;
+    }
+
+    if let Some(source) = report.items.find_site() {
+        host.running_units.clone_from(&source.running_units);
+        host.started_by.clone_from(&source.started_by);
+    }
+    if host.address.is_none() {
+        host.address.clone_from(&report.address);
+    }
+    for hook in &report.items.hooks {
+        let is_of_site = hook.source == Some(layout::hook_key(site, &hook.name));
+        if is_of_site {
+            host.kept_modes.extend_from_slice(&hook.notices.kept_modes);
+        } else if hook.hooks_from.is_none() {
+            host.other_hooks.insert(hook.name.clone());
+        }
+    }
+}

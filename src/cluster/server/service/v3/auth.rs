@@ -1,0 +1,353 @@
+//! Authentication, users and roles with the semantics of etcd 3, and the access restrictions on administrative calls.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use oxetcd_base::access::ranges::{KeyRange, Permission};
+use oxetcd_base::access::{Change, GUEST, NO_PASSWORD, Permissions, Principal, ROOT, Refusal};
+use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_store::Store;
+use oxetcd_store::mvcc::{Error, Operation};
+
+use super::{AdminError, Header, TokenUse};
+use crate::service::{Service, ServiceError};
+
+/// The access level that a v3 call requires.
+#[derive(Clone, Copy)]
+pub(crate) enum Restriction {
+    /// Any caller, even without authentication.
+    Anyone,
+    /// Any authenticated user, or anyone if access control is off.
+    User,
+    /// Users with the role `root`, or anyone if access control is off.
+    Root,
+    /// Users with the role `root`, or only trusted callers if access control is off.
+    ///
+    /// `is_trusted` is true for a direct request from this host or from the holder of a trusted
+    /// certificate.
+    Administrator { is_trusted: bool },
+}
+
+impl Restriction {
+    /// Checks that `caller` meets this restriction. Also fails if the cluster does not serve the v3
+    /// API.
+    pub(crate) fn check(self, store: &Store, caller: &Principal) -> Result<(), Error> {
+        let caller = if matches!(self, Self::Anyone) {
+            &Principal::Root
+        } else {
+            caller
+        };
+
+        let is_root = store.rights(caller)?.is_all();
+        let is_admitted = match self {
+            Self::Anyone | Self::User => true,
+            Self::Root => is_root,
+            Self::Administrator { is_trusted } => is_root && (is_trusted || store.access().enabled),
+        };
+        if is_admitted {
+            Ok(())
+        } else {
+            Err(Error::PermissionDenied)
+        }
+    }
+}
+
+/// This block's methods for managing users and roles do not check permissions. Callers must check a
+/// [`Restriction`] first.
+impl Service {
+    /// Verifies a user's password, and returns a token that identifies the user in later calls.
+    /// Fails if access control is off.
+    pub(crate) async fn authenticate(
+        &self,
+        name: &str,
+        password: String,
+        address: Option<IpAddr>,
+    ) -> Result<String, AdminError> {
+        self.barrier().await?;
+        self.applied().store.rights(&Principal::Root)?;
+        let rules = self.rules();
+        if !rules.enabled {
+            return Err(AdminError::AuthNotEnabled);
+        }
+
+        let user = rules
+            .users
+            .get(name)
+            .filter(|user| user.password != NO_PASSWORD);
+        let is_valid = self.passwords.verify(name, user, password, address).await?;
+        if !is_valid {
+            return Err(AdminError::AuthFailed);
+        }
+
+        let token = user.and_then(|user| self.tokens.issue(name, user, now()));
+        token.ok_or(AdminError::AuthFailed)
+    }
+
+    /// Returns the caller that a token identifies. While access control is off, an invalid token counts as anonymous.
+    pub(crate) async fn verify_token(
+        &self,
+        token: &str,
+        usage: TokenUse,
+    ) -> Result<Principal, AdminError> {
+        let verify = || {
+            let rules = self.rules();
+            let caller = self.tokens.verify((token, usage), &rules, now());
+            if caller.is_none() && !rules.enabled {
+                return Some(Principal::Anonymous);
+            }
+            caller
+        };
+        if let Some(caller) = verify() {
+            return Ok(caller);
+        }
+
+        // Catch up with the leader and retry. Another member may have issued the token after a
+        // password change that this member has not applied yet.
+        self.barrier().await?;
+        Ok(verify().ok_or(Error::InvalidToken)?)
+    }
+
+    /// Returns whether a client certificate may identify a caller even if no user of that name
+    /// exists. This needs cluster version 4. See [`Principal::of_certificate`].
+    pub(crate) fn admits_certified_names(&self) -> bool {
+        self.applied().store.version() >= ClusterVersion::V4
+    }
+
+    /// Enables or disables access control. Succeeds if it is already in the requested state.
+    pub(crate) async fn switch_access_control(&self, is_on: bool) -> Result<Header, AdminError> {
+        self.change(if is_on {
+            Change::Enable
+        } else {
+            Change::Disable
+        })
+        .await
+    }
+
+    /// Creates a user. If `password` is empty, the user can authenticate only with a certificate.
+    pub(crate) async fn add_user(
+        &self,
+        name: String,
+        password: String,
+    ) -> Result<Header, AdminError> {
+        if name.is_empty() {
+            return Err(Error::UserEmpty.into());
+        }
+
+        let password = self.hash_password(password).await?;
+        self.change(Change::CreateUser {
+            name,
+            password,
+            roles: BTreeSet::new(),
+        })
+        .await
+    }
+
+    /// Replaces a password, or removes it if the new one is empty.
+    pub(crate) async fn change_password(
+        &self,
+        name: String,
+        password: String,
+    ) -> Result<Header, AdminError> {
+        let password = Some(self.hash_password(password).await?);
+        self.change(Change::UpdateUser {
+            name,
+            password,
+            grant: BTreeSet::new(),
+            revoke: BTreeSet::new(),
+        })
+        .await
+    }
+
+    /// Removes a user, which also invalidates the user's tokens.
+    pub(crate) async fn remove_user(&self, name: String) -> Result<Header, AdminError> {
+        self.change(Change::RemoveUser(name)).await
+    }
+
+    pub(crate) async fn grant_role(
+        &self,
+        name: String,
+        role: String,
+    ) -> Result<Header, AdminError> {
+        let rules = self.rules();
+        if rules.users.contains_key(&name) && rules.role(&role).is_none() {
+            return Err(Error::RoleNotFound.into());
+        }
+
+        self.change(Change::UpdateUser {
+            name,
+            password: None,
+            grant: [role].into(),
+            revoke: BTreeSet::new(),
+        })
+        .await
+    }
+
+    /// Revokes a role from a user. The user `root` cannot lose the role `root`.
+    pub(crate) async fn revoke_role(
+        &self,
+        name: String,
+        role: String,
+    ) -> Result<Header, AdminError> {
+        if name == ROOT && role == ROOT {
+            return Err(AdminError::InvalidAuthManagement);
+        }
+
+        self.change(Change::UpdateUser {
+            name,
+            password: None,
+            grant: BTreeSet::new(),
+            revoke: [role].into(),
+        })
+        .await
+    }
+
+    /// Creates a role. Accepts the name `root` although that role is built in, because setup
+    /// scripts written for etcd create it.
+    pub(crate) async fn add_role(&self, name: String) -> Result<Header, AdminError> {
+        match name.as_str() {
+            "" => Err(AdminError::RoleEmpty),
+            ROOT if !self.records_root_role() => Ok(self.header()),
+            // Report success although oxetcd has already created `guest` for the v2 API. Clients
+            // written for etcd 3 expect to be able to create a role of that name.
+            GUEST if self.has_implicit_guest() => Ok(self.header()),
+            _ => {
+                let permissions = Permissions::default();
+                self.change(Change::CreateRole { name, permissions }).await
+            }
+        }
+    }
+
+    /// Returns whether the role `guest` exists only for the v2 API, without any v3 permissions.
+    /// oxetcd creates this role automatically.
+    fn has_implicit_guest(&self) -> bool {
+        let applied = self.applied();
+        let rules = applied.store.access();
+        let ranges = applied.store.grants();
+        !ranges.0.contains_key(GUEST)
+            && (rules.roles.get(GUEST))
+                .is_some_and(|paths| rules.enabled || *paths == Permissions::all())
+    }
+
+    /// Returns the sorted names of all roles. Below cluster version 4, this includes the implicit
+    /// role `root`.
+    pub(crate) fn list_roles(&self) -> Vec<String> {
+        let mut roles: BTreeSet<String> = self.rules().roles.keys().cloned().collect();
+        if !self.records_root_role() {
+            roles.insert(ROOT.to_owned());
+        }
+        roles.into_iter().collect()
+    }
+
+    /// Returns whether the role `root` is stored like any other role. Below cluster version 4, the
+    /// role exists implicitly, and always appears in the list of roles.
+    fn records_root_role(&self) -> bool {
+        self.applied().store.version() >= ClusterVersion::V4
+    }
+
+    /// Revokes a role from its users and then removes it. This order lets a call that failed halfway be retried.
+    pub(crate) async fn remove_role(&self, role: String) -> Result<Header, AdminError> {
+        let rules = self.rules();
+        if role == ROOT && rules.enabled {
+            return Err(AdminError::InvalidAuthManagement);
+        }
+
+        if rules.roles.contains_key(&role) {
+            // Revoke the role from each user who has it. The exception is the user `root`, which
+            // can never lose the role `root`.
+            let holders = rules.users.iter().filter(|(name, user)| {
+                user.roles.contains(&role) && (role != ROOT || *name != ROOT)
+            });
+            for (name, _) in holders {
+                match self.revoke_role(name.clone(), role.clone()).await {
+                    Ok(_) | Err(AdminError::RoleNotGranted | AdminError::UserNotFound) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+
+        self.change(Change::RemoveRole(role)).await
+    }
+
+    /// Sets a role's permission for a key range. `None` removes the permission.
+    pub(crate) async fn set_permission(
+        &self,
+        role: String,
+        range: KeyRange,
+        permission: Option<Permission>,
+    ) -> Result<Header, AdminError> {
+        if permission.is_some() && (range.key.is_empty() || range.is_empty()) {
+            return Err(AdminError::InvalidAuthManagement);
+        }
+
+        if permission.is_some() {
+            let store = &self.applied().store;
+            // Validate `${host}` placeholders only if the role does not have this key range yet. An
+            // operator must always be able to reduce an existing permission, for example from
+            // read-write to read.
+            let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
+            if is_new && store.hosts().is_managed {
+                (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
+            }
+        }
+
+        let operation = Operation::SetPermission {
+            role,
+            range,
+            permission,
+        };
+        Ok(self.submit(&Principal::Root, &operation).await?.1)
+    }
+
+    async fn hash_password(&self, password: String) -> Result<String, AdminError> {
+        if password.is_empty() {
+            return Ok(NO_PASSWORD.to_owned());
+        }
+        Ok(self.passwords.hash(password).await?)
+    }
+
+    /// Commits an access control change. Repeating a change that is already in effect is not an
+    /// error, as in etcd 3.
+    async fn change(&self, change: Change) -> Result<Header, AdminError> {
+        let mut result = self.change_access(change.clone()).await;
+        if matches!(result, Err(ServiceError::Store(_))) {
+            // A concurrent change of the access rules made the store reject this one, with a
+            // plain-text error. Retry, so that validation against the new rules produces the typed
+            // error that the client needs, such as "user exists".
+            result = self.change_access(change).await;
+        }
+
+        let refusal = match result {
+            Ok(_) => return Ok(self.header()),
+            Err(ServiceError::Access(refusal)) => refusal,
+            Err(ServiceError::Unavailable(refused)) => return Err(refused.into()),
+            Err(ServiceError::Denied) => return Err(Error::PermissionDenied.into()),
+            Err(ServiceError::Store(error) | ServiceError::Duplicate(error)) => {
+                return Err(AdminError::Refused(error.cause));
+            }
+        };
+
+        Err(match refusal {
+            Refusal::AlreadyEnabled | Refusal::AlreadyDisabled | Refusal::Granted(_) => {
+                return Ok(self.header());
+            }
+            Refusal::UnknownUser(_) => AdminError::UserNotFound,
+            Refusal::UnknownRole(_) => Error::RoleNotFound.into(),
+            Refusal::UserExists(_) => AdminError::UserExists,
+            Refusal::RoleExists(_) => AdminError::RoleExists,
+            Refusal::NotGranted(_) => AdminError::RoleNotGranted,
+            Refusal::RootRole | Refusal::RootUser => AdminError::InvalidAuthManagement,
+            Refusal::NoRootUser => AdminError::NoRootUser,
+            Refusal::Invalid(_)
+            | Refusal::NoPassword(_)
+            | Refusal::InvalidName(_)
+            | Refusal::EmptyPattern
+            | Refusal::TooMany
+            | Refusal::Unchanged(_) => AdminError::Refused(refusal.to_string()),
+        })
+    }
+}
+
+/// Returns the Unix time in seconds.
+fn now() -> u64 {
+    oxetcd_replication::consensus::wall_clock().as_nanos() / 1_000_000_000
+}

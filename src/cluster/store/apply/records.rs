@@ -1,0 +1,189 @@
+//! Stores and queries the records of rollouts and drains. The scheduling logic is in the `fleet`
+//! module.
+
+use std::sync::Arc;
+
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_base::api::Api;
+use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_fleet::rollout::legacy::Records;
+use oxetcd_fleet::rollout::presence::Announcement;
+use oxetcd_fleet::rollout::{Change, Refusal, Verdict};
+
+use crate::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
+
+/// Maximum number of keys to examine below a directory when listing the instances of a service.
+const INSTANCES_MAX: usize = 10_000;
+
+impl Store {
+    pub fn records(&self) -> &FleetRecords {
+        &self.records
+    }
+
+    /// Fails unless the cluster version supports rollouts and drains.
+    pub fn check_records(&self) -> Result<(), Refusal> {
+        if self.version < ClusterVersion::V4 {
+            return Err(Refusal::Unsupported);
+        }
+        Ok(())
+    }
+
+    /// Returns whether hosts wait in one shared queue to apply changes and to reboot, as they do
+    /// from cluster version 5 on.
+    pub fn has_shared_queue(&self) -> bool {
+        self.version >= ClusterVersion::V5
+    }
+
+    /// Returns whether the leader alone schedules rollouts, drains and reboots, as it does from
+    /// cluster version 6 on.
+    pub fn has_coordinator(&self) -> bool {
+        self.version >= ClusterVersion::V6
+    }
+
+    /// Applies `change` to a copy of the rollout and drain records. Returns the copy, and whether
+    /// the change was accepted.
+    ///
+    /// Works only below cluster version 6. Later versions leave these decisions to the leader.
+    pub fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
+        self.check_records()?;
+        let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
+
+        let verdict = if self.has_shared_queue() {
+            records.apply_ruled(change, &|directory| self.list_announced(directory))?
+        } else if change.needs_version_5() {
+            return Err(Refusal::OldVersion);
+        } else {
+            records.apply(change)?
+        };
+        Ok((records, verdict))
+    }
+
+    /// Lists the keys below `directory` that have a TTL or a lease, from both keyspaces. The
+    /// returned keys have no leading slash.
+    pub fn list_announced(&self, directory: &str) -> Vec<String> {
+        let announcements = self.list_announcements(directory).into_iter();
+        announcements.map(|announcement| announcement.key).collect()
+    }
+
+    /// Lists the v2 and v3 keys below `directory` that have a TTL or a lease, with their expiry
+    /// deadlines.
+    pub fn list_announcements(&self, directory: &str) -> Vec<Announcement> {
+        let absolute = format!("/{directory}");
+        let mut keys = Vec::new();
+
+        let mut pending = Vec::from_iter(Path::parse(&absolute).ok());
+        let mut left = INSTANCES_MAX;
+        while let Some(parent) = pending.pop() {
+            for (path, node) in self.tree.children(&parent).take(left) {
+                left -= 1;
+                // Skip hidden keys: load balancers do not see them, so they do not count as service instances.
+                if path.is_hidden() {
+                    continue;
+                }
+                if node.is_directory() {
+                    pending.push(path.clone());
+                } else if let Some(deadline) = node.deadline {
+                    keys.push(Announcement {
+                        key: path.text().trim_start_matches('/').to_owned(),
+                        deadline: deadline.as_nanos(),
+                    });
+                }
+            }
+        }
+
+        for prefix in [absolute.as_str(), directory] {
+            let range = KeyRange::prefix(prefix.as_bytes());
+            let leased = self.keyspace().list_leased(&range, INSTANCES_MAX);
+            keys.extend(leased.map(|version| {
+                let key = String::from_utf8_lossy(&version.key);
+                let lease = self.leases().get(version.lease);
+                Announcement {
+                    key: key.trim_start_matches('/').to_owned(),
+                    deadline: lease.map_or(0, |lease| lease.deadline.as_nanos()),
+                }
+            }));
+        }
+        keys
+    }
+
+    /// Returns whether a key, given without its leading slash, has a TTL or a lease in either keyspace.
+    pub fn is_announced(&self, key: &str) -> bool {
+        let absolute = format!("/{key}");
+        [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)]
+            .into_iter()
+            .any(|(api, key)| self.find_announcement_index(api, key).is_some())
+    }
+
+    /// Returns the index or revision at which `key` was created, if it has a TTL or a lease.
+    pub fn find_announcement_index(&self, api: Api, key: &str) -> Option<u64> {
+        match api {
+            Api::V2 => {
+                let path = Path::parse(key).ok()?;
+                let node = self.tree.get(&path)?;
+                let is_announcement = !node.is_directory() && node.deadline.is_some();
+                is_announcement.then_some(node.created)
+            }
+            Api::V3 => {
+                let range = KeyRange::single(key.to_owned().into());
+                let version = self.keyspace().list_leased(&range, 1).next()?;
+                Some(version.create_revision.unsigned_abs())
+            }
+        }
+    }
+
+    /// Stores a decision of the rollout coordinator. `term` is the Raft term of the decision's log
+    /// entry. Refuses an outdated decision, for example if it was made in another term, or if the
+    /// rollout records have changed since.
+    ///
+    /// The store index advances only if the decision undoes a key change.
+    pub(super) fn apply_decision(
+        &mut self,
+        decision: &FleetDecision,
+        term: u64,
+        events: &mut Vec<Arc<Event>>,
+    ) -> Result<Event, Error> {
+        let has_announcements = decision
+            .required_announcements
+            .iter()
+            .all(|key| self.is_announced(key));
+        let is_current = decision.term == term
+            && self.has_coordinator()
+            && decision.update.revision == self.records.revision();
+
+        // Keep `undo_automatically` after the checks, because it changes keys. A refused decision
+        // must leave the keys untouched.
+        if is_current
+            && has_announcements
+            && decision
+                .undo
+                .is_none_or(|id| self.undo_automatically(id, events))
+            && let FleetRecords::Table(table) = &mut self.records
+            && table.apply(&decision.update)
+        {
+            return Ok(self.no_change_response(Action::Update));
+        }
+        Err(self.refuse_record_entry())
+    }
+
+    /// Applies a change to the rollout and drain records, without advancing the store index.
+    ///
+    /// Returns `Ok` if the change was accepted, and `Err` if not. The `Event` or `Error` inside is
+    /// only a placeholder, because no key is written.
+    pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
+        if let Ok((records, verdict)) = self.try_record_change(change) {
+            self.records = FleetRecords::Legacy(records);
+            if verdict == Verdict::Accepted {
+                return Ok(self.no_change_response(Action::Update));
+            }
+        }
+        Err(self.refuse_record_entry())
+    }
+
+    fn refuse_record_entry(&self) -> Error {
+        Error {
+            code: Code::TestFailed,
+            cause: String::new(),
+            index: self.index,
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The audit log (shown to users as the history), and the atomic `apply` and `undo` commands. They
+//! work on both keyspaces from cluster version 5 on. All members must compute the same audit log,
+//! so changing a rule or a limit here needs a new cluster version.
+//!
+//! - `record`, `log`: the audit records and their limits.
+//! - `prefixes`: sets of key prefixes.
+//! - `keys`: a common interface to both keyspaces.
+//! - `writes`, `administration`: recording ordinary writes and administrative actions.
+//! - `command`: the apply and undo commands.
+//! - `plan`: computing and checking a command's diff.
+//! - `order`: executing a command.
+//! - `preview`: the diff as users see it.
+//! - `changes`: the queries and the automatic undo that rollouts use.
+//! - `unrecorded`: finding the changes of keys that the audit log lacks.
+//! - `proofs`: tracking which values have an authenticated author.
+//! - `hook_keys`: reading hook definitions, and whether their author was authenticated.
+//! - `sites`, `site_reads`: deriving rights from the assignments of sites, and reading their keys.
+//! - `query`: reading the records that a caller may see.
+//! - `codec`, `image`: the encodings for the Raft log and for snapshots.
+
+mod administration;
+mod changes;
+pub(super) mod codec;
+mod command;
+mod hook_keys;
+mod image;
+mod keys;
+mod log;
+mod order;
+mod plan;
+mod prefixes;
+mod preview;
+mod proofs;
+mod query;
+mod record;
+mod site_reads;
+mod sites;
+#[cfg(test)]
+mod tests;
+mod unrecorded;
+mod writes;
+
+pub use command::{HistoryCommand, HistoryOperation};
+pub(super) use log::AuditLog;
+pub use query::LoggedChange;

@@ -1,0 +1,437 @@
+//! Executes a [`HistoryCommand`]: applies a keys file, undoes a change, or starts or stops
+//! recording the changes below a prefix.
+
+use std::sync::Arc;
+
+use oxetcd_base::access::ranges::{KeyRange, Permission};
+use oxetcd_base::access::{Author, Principal};
+use oxetcd_base::api::Api;
+use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_fleet::history::{
+    AppliedChange, ApplyRequest, ByteString, ChangeRefusal, FILE_BYTES_MAX, KeyDiff,
+    MESSAGE_BYTES_MAX, SecretKey, TrackedPrefix,
+};
+
+use super::administration::AdminAction;
+use super::command::{HistoryCommand, HistoryOperation};
+use super::keys::to_path;
+use super::log::{PREFIXES_MAX, PrefixOwner};
+use super::plan::{check_prefix, refuse};
+use super::prefixes::to_shown;
+use super::record::AuditRecord;
+use crate::mvcc::{self, Op, Operation};
+use crate::{Alarm, Command, CommandId, Content, Event, Path, Store};
+
+const HOST_BYTES_MAX: usize = 255;
+
+impl Store {
+    /// Fails unless the cluster version supports the audit log.
+    pub fn check_audit_log(&self) -> Result<(), ChangeRefusal> {
+        if self.version < ClusterVersion::V5 {
+            return Err(ChangeRefusal::Unsupported);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a log entry may contain [`ApplyRequest::after`].
+    pub fn has_exclusive_applies(&self) -> bool {
+        self.version >= ClusterVersion::V7
+    }
+
+    /// Returns the result of the command with this idempotency token, if it succeeded recently.
+    pub fn find_order_result(&self, token: [u64; 2]) -> Option<AppliedChange> {
+        let mut results = self.audit.head.results.iter().rev();
+        (results.find(|(known, _)| *known == token)).map(|(_, result)| result.clone())
+    }
+
+    /// Checks whether the store would accept `command` now, without executing it.
+    pub fn check_order(&self, command: &HistoryCommand) -> Result<(), ChangeRefusal> {
+        self.plan_order(command).map(drop)
+    }
+
+    /// Returns the keyspace that a command affects. For an undo, returns `None` if the change to
+    /// undo is unknown or touched no keys.
+    pub fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
+        match order {
+            HistoryOperation::Apply(request) => Some(request.wanted.api),
+            HistoryOperation::Undo(request) => {
+                let undone = self.audit.find(request.id)?;
+                (!undone.keys.is_empty()).then_some(undone.api)
+            }
+            HistoryOperation::Track(tracked) | HistoryOperation::Untrack(tracked) => {
+                Some(tracked.api)
+            }
+            HistoryOperation::MarkSecret(secret) => Some(secret.api),
+        }
+    }
+
+    /// Executes a command that applies a keys file, undoes a change, or starts or stops recording
+    /// the history of a prefix. Does nothing if the command was already executed or is refused.
+    /// After a success, [`Store::find_order_result`] returns the result.
+    pub(crate) fn apply_order(
+        &mut self,
+        command: &HistoryCommand,
+        author: Option<&Author>,
+        id: Option<CommandId>,
+        events: &mut Vec<Arc<Event>>,
+    ) {
+        if self.find_order_result(command.token).is_some() {
+            return;
+        }
+        let Ok(mut record) = self.plan_order(command) else {
+            return;
+        };
+
+        let api = record.api;
+        let describe = |verb, prefix: &str| AdminAction::new(verb, &api.label(to_shown(prefix)));
+        self.write_keys(&mut record, &command.caller, events);
+
+        let mut result = count_keys(&record.keys);
+        result.index = self.position_in(api);
+        match &command.order {
+            HistoryOperation::Apply(request) => {
+                let file = record.file.clone();
+                let index = result.index;
+                let known = self.audit.prefixes_mut(api);
+                known.set_owner(&record.prefixes, &PrefixOwner { file, index });
+                if request.secret {
+                    for prefix in &record.prefixes {
+                        known.secret.insert(prefix);
+                    }
+                }
+
+                let mut added = record.prefixes.clone();
+                added.retain(|prefix| known.tracked.insert(prefix));
+                if !added.is_empty() {
+                    let action = describe("track", &added.join(", ")).into_routine();
+                    self.record_action(action, author, id);
+                }
+            }
+            HistoryOperation::Undo(_) => {}
+            HistoryOperation::MarkSecret(SecretKey { key, .. }) => {
+                self.audit.prefixes_mut(api).secret.insert(key);
+
+                // An audit log without any record is left out of snapshots.
+                if !self.audit.is_used() {
+                    self.record_action(describe("mark secret", key).into_routine(), author, id);
+                }
+            }
+            HistoryOperation::Track(TrackedPrefix { prefix, .. }) => {
+                if self.audit.prefixes_mut(api).tracked.insert(prefix) {
+                    result.id = self.record_action(describe("track", prefix), author, id);
+                }
+            }
+            HistoryOperation::Untrack(TrackedPrefix { prefix, .. }) => {
+                self.drop_stale_proofs(api);
+                self.audit.untrack(api, prefix);
+                result.id = self.record_action(describe("untrack", prefix), author, id);
+            }
+        }
+
+        if !record.keys.is_empty() {
+            record.author = self.resolve_author(author, id);
+            result.id = Some(self.append_record(record));
+        }
+        self.audit.keep_result(command.token, result);
+        self.refresh_sites();
+    }
+
+    /// Applies the key changes that `record` lists. Also fills in `record.since` and
+    /// `record.proven_before`.
+    pub(super) fn write_keys(
+        &mut self,
+        record: &mut AuditRecord,
+        caller: &Principal,
+        events: &mut Vec<Arc<Event>>,
+    ) {
+        // Note the v2 index or v3 revision just before the change.
+        record.since = Some(self.position_in(record.api));
+        // Record which old values were written by an authenticated user, so that they still count
+        // as authenticated if an undo restores them. Hosts accept hook definitions only from
+        // authenticated users.
+        record.proven_before = self.list_proven(record);
+
+        match record.api {
+            Api::V2 => self.change_tree(record, events),
+            Api::V3 => self.change_keyspace(&record.keys),
+        }
+        self.prove_order(record, caller);
+        self.note_applied_assignments(record, caller);
+    }
+
+    /// Authorizes and checks a command, and returns the audit record with the key changes that it would make.
+    fn plan_order(&self, command: &HistoryCommand) -> Result<AuditRecord, ChangeRefusal> {
+        self.check_audit_log()?;
+
+        let caller = &command.caller;
+        let record = match &command.order {
+            HistoryOperation::Apply(request) => self.plan_apply(caller, request)?,
+            HistoryOperation::Undo(request) => self.plan_undo(caller, request)?,
+            HistoryOperation::MarkSecret(secret) => self.plan_secret(caller, secret)?,
+            HistoryOperation::Track(TrackedPrefix { api, prefix })
+            | HistoryOperation::Untrack(TrackedPrefix { api, prefix }) => {
+                if !self.is_administrator(caller) {
+                    return Err(refuse(prefix, "only root can change its tracking"));
+                }
+                check_prefix(*api, prefix)?;
+                if matches!(command.order, HistoryOperation::Track(_)) {
+                    self.check_trackable(*api, prefix)?;
+                } else {
+                    self.check_untrackable(*api, prefix)?;
+                }
+                AuditRecord {
+                    api: *api,
+                    ..AuditRecord::default()
+                }
+            }
+        };
+
+        if record.message.len() > MESSAGE_BYTES_MAX || record.file.len() > FILE_BYTES_MAX {
+            return Err(ChangeRefusal::Invalid(format!(
+                "a message has at most {MESSAGE_BYTES_MAX} bytes, and the name of a file {FILE_BYTES_MAX}"
+            )));
+        }
+        self.check_space_for(&record)?;
+        Ok(record)
+    }
+
+    fn plan_apply(
+        &self,
+        caller: &Principal,
+        request: &ApplyRequest,
+    ) -> Result<AuditRecord, ChangeRefusal> {
+        if request.needs_version_6() && !self.has_coordinator() {
+            return Err(ChangeRefusal::Invalid(String::from(
+                "secret keys and an undo by the cluster need cluster version 6: upgrade all members, then run etcdctl cluster-version raise",
+            )));
+        }
+
+        if let Some(host) = &request.first
+            && (!self.has_sites() || !(1..=HOST_BYTES_MAX).contains(&host.len()))
+        {
+            return Err(ChangeRefusal::Invalid(format!(
+                "choosing the first host needs cluster version 7, and a name of 1 to {HOST_BYTES_MAX} bytes"
+            )));
+        }
+
+        let wanted = &request.wanted;
+        if !wanted.hook_prefixes.is_empty() && !self.has_coordinator() {
+            return Err(ChangeRefusal::NoProofs);
+        }
+
+        let planned = self.compare_prefixes(caller, Permission::ReadWrite, wanted)?;
+        if (request.expect.as_ref()).is_some_and(|state| *state != planned.state) {
+            return Err(ChangeRefusal::Outdated);
+        }
+        if let Some(after) = request.after {
+            // Any apply or undo counts, because the store does not know all hooks. Ordinary writes
+            // do not count, because a busy key would then keep every job from starting.
+            let mut later = self
+                .list_key_records(after)
+                .filter(|record| record.api == wanted.api);
+            if later.any(|record| record.is_apply() || record.undoes.is_some()) {
+                return Err(ChangeRefusal::Contended);
+            }
+        }
+        self.check_tracked_count(wanted.api, &wanted.prefixes)?;
+
+        Ok(AuditRecord {
+            action: "apply".to_owned(),
+            message: request.message.clone(),
+            file: wanted.file.clone(),
+            api: wanted.api,
+            prefixes: wanted.prefixes.clone(),
+            keys: planned.keys,
+            undo_as: request.undo_on_failure.then(|| caller.clone()),
+            first: request.first.clone(),
+            ..AuditRecord::default()
+        })
+    }
+
+    fn plan_secret(
+        &self,
+        caller: &Principal,
+        secret: &SecretKey,
+    ) -> Result<AuditRecord, ChangeRefusal> {
+        let &SecretKey { api, ref key } = secret;
+        if self.version < ClusterVersion::V7 {
+            return Err(ChangeRefusal::Invalid(String::from(
+                "marking a key as secret needs cluster version 7: upgrade all members, then run etcdctl cluster-version raise",
+            )));
+        }
+
+        check_prefix(api, key)?;
+        if !self
+            .rights_in(api, caller)
+            .permits_key(Permission::Write, key.as_bytes())
+        {
+            return Err(ChangeRefusal::Denied(key.clone()));
+        }
+
+        // A mark also covers the keys below, whose diffs the writer of one key must not hide.
+        if key.is_empty() || self.list_owned(api, key, &mut 0).is_none() {
+            return Err(refuse(key, "it has keys below it"));
+        }
+
+        let is_full = self.audit.head.prefixes[api as usize].secret.iter().len() >= PREFIXES_MAX;
+        if is_full && !self.audit.is_secret(api, key.as_bytes()) {
+            return Err(refuse(
+                key,
+                &format!("at most {PREFIXES_MAX} keys and prefixes can be secret"),
+            ));
+        }
+        Ok(AuditRecord {
+            api,
+            ..AuditRecord::default()
+        })
+    }
+
+    fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
+        // Refuse a prefix that is itself a key and has nothing below it. The call to `list_owned`
+        // tests for emptiness: with a limit of 0 keys, it returns `None` as soon as it finds one.
+        if self.find_stored(api, prefix.as_bytes()).is_some()
+            && self.list_owned(api, prefix, &mut 0).is_some()
+        {
+            let reason =
+                "this is a key, and only the keys below a prefix are tracked; track its parent";
+            return Err(refuse(prefix, reason));
+        }
+        self.check_tracked_count(api, &[prefix.to_owned()])
+    }
+
+    fn check_untrackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
+        let tracked = self.audit.tracked(api);
+        let secret = &self.audit.head.prefixes[api as usize].secret;
+        let reason = match tracked.find_enclosing(prefix) {
+            _ if tracked.clone().remove_within(prefix) => return Ok(()),
+            // From cluster version 7 on, a key outside the tracked prefixes can be marked as secret.
+            None if self.version >= ClusterVersion::V7 && secret.clone().remove_within(prefix) => {
+                return Ok(());
+            }
+            Some(outer) => format!(
+                "it is tracked as a part of {}; untrack that",
+                to_shown(outer)
+            ),
+            None => format!(
+                "it is not tracked in {}; see etcdctl history --tracked",
+                api.name()
+            ),
+        };
+        Err(refuse(prefix, &reason))
+    }
+
+    fn check_tracked_count(&self, api: Api, added: &[String]) -> Result<(), ChangeRefusal> {
+        let mut tracked = self.audit.tracked(api).clone();
+        for prefix in added {
+            tracked.insert(prefix);
+        }
+
+        if tracked.iter().len() > PREFIXES_MAX {
+            return Err(ChangeRefusal::Invalid(format!(
+                "at most {PREFIXES_MAX} prefixes can be tracked: let root track a common parent, or untrack some, with etcdctl history"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if an alarm blocks the change. The quota alarm does not block a v2 change that leaves
+    /// the data the same size or smaller.
+    pub(super) fn check_space_for(&self, record: &AuditRecord) -> Result<(), ChangeRefusal> {
+        let mut before = 0;
+        let mut after = 0;
+        for diff in &record.keys {
+            let size = |value: &ByteString| diff.key.len() + value.len();
+            before += diff.before.as_ref().map_or(0, size);
+            after += diff.after.as_ref().map_or(0, size);
+        }
+
+        let fits = record.api == Api::V2 && after <= before;
+        match self.write_stop_ignoring(|alarm| fits && alarm == Alarm::Quota) {
+            Some(alarm) if after > 0 => Err(ChangeRefusal::NoSpace(self.explain_alarm(alarm))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Writes the v2 keys of a change. Also removes any directory below the change's prefixes that
+    /// becomes empty as a result.
+    fn change_tree(&mut self, record: &AuditRecord, events: &mut Vec<Arc<Event>>) {
+        let mut execute = |store: &mut Self, command: Command| {
+            let result = store.execute(&command, events);
+            debug_assert!(result.is_ok(), "the plan has checked {command:?}");
+        };
+        let remove = |path: &Path| Command::Delete {
+            path: path.clone(),
+            directory: true,
+            recursive: true,
+        };
+
+        let mut removed = Vec::new();
+        let mut written = Vec::new();
+        for diff in &record.keys {
+            let path = to_path(&diff.key);
+            match &diff.after {
+                Some(value) => written.extend(path.map(|path| (path, value))),
+                None => removed.extend(path),
+            }
+        }
+
+        // Remove before writing, because a new directory may take the path of a removed key.
+        for path in &removed {
+            execute(self, remove(path));
+        }
+        for (path, value) in written {
+            if self.is_directory(&path) {
+                execute(self, remove(&path));
+            }
+            let content = Content::Value(value.0.clone());
+            let ttl = None;
+            execute(self, Command::Set { path, content, ttl });
+        }
+
+        let prefixes = self.find_prefixes(record);
+        for mut path in removed {
+            while let Some(parent) = path.parent().filter(|parent| {
+                !parent.is_root()
+                    && prefixes.find(parent.text().as_bytes()).is_some()
+                    && self.is_directory(parent)
+                    && self.tree.children(parent).next().is_none()
+            }) {
+                execute(self, remove(&parent));
+                path = parent;
+            }
+        }
+    }
+
+    /// Writes the v3 keys of a change as one revision.
+    fn change_keyspace(&mut self, keys: &[KeyDiff]) {
+        let to_op = |diff: &KeyDiff| match &diff.after {
+            Some(value) => Op::Put(mvcc::Put {
+                key: diff.key.0.clone(),
+                value: value.0.clone(),
+                ..mvcc::Put::default()
+            }),
+            None => Op::Delete(mvcc::Delete {
+                range: KeyRange::single(diff.key.0.clone()),
+                prev_kv: false,
+            }),
+        };
+
+        let result = self.execute_v3(&Operation::Kv(Op::Txn(mvcc::Txn {
+            success: keys.iter().map(to_op).collect(),
+            ..mvcc::Txn::default()
+        })));
+        debug_assert!(result.is_ok(), "the plan has checked the alarms");
+    }
+}
+
+fn count_keys(keys: &[KeyDiff]) -> AppliedChange {
+    let mut counts = AppliedChange::default();
+    for diff in keys {
+        match (&diff.before, &diff.after) {
+            (None, _) => counts.added += 1,
+            (_, None) => counts.removed += 1,
+            (Some(_), Some(_)) => counts.changed += 1,
+        }
+    }
+    counts
+}

@@ -1,0 +1,179 @@
+//! Finds the changes of keys that the audit log lacks: those of keys with a TTL or a lease, of
+//! untracked keys, and of keys that did not fit into their record.
+//!
+//! The search uses the v2 events and the old v3 versions. It affects no replicated state directly,
+//! so members may differ in how far back they can see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_base::api::Api;
+use oxetcd_fleet::rollout::KeyScope;
+
+use super::keys::to_path;
+use crate::encoding::hash;
+use crate::{Interest, NodeView, Path, SCAN_MAX, Store};
+
+/// The digest that stands for a directory with a TTL, and for a value that is no longer known.
+const OPAQUE: u64 = 0;
+
+/// The digests of a key's values at the start and the end of a period. `None` is a missing key.
+#[derive(Clone, Copy)]
+struct NetChange {
+    before: Option<u64>,
+    after: Option<u64>,
+    is_temporary: bool,
+}
+
+type NetChanges = BTreeMap<String, NetChange>;
+
+impl Store {
+    /// Lists the keys in `scope` whose values differ between the indexes `after` and `until`,
+    /// although no audit record accounts for that.
+    pub(super) fn search_unrecorded(
+        &self,
+        scope: &KeyScope,
+        after: u64,
+        until: u64,
+    ) -> Vec<String> {
+        let api = scope.api;
+        let until = until.min(self.position_in(api));
+        if until <= after {
+            return Vec::new();
+        }
+
+        let mut changes = NetChanges::new();
+        for root in &scope.keys {
+            changes.extend(match api {
+                Api::V2 => to_path(root.as_bytes())
+                    .map(|root| self.compare_nodes(&root, after, until))
+                    .unwrap_or_default(),
+                Api::V3 => self.compare_versions(root, after, until),
+            });
+        }
+        changes.retain(|key, change| change.before != change.after && scope.watches(api, key));
+        if changes.is_empty() {
+            return Vec::new();
+        }
+
+        let recorded: BTreeSet<String> = self
+            .list_key_records(0)
+            .filter(|record| record.api == api)
+            .take_while(|record| record.index > after)
+            .flat_map(|record| record.keys)
+            .map(|diff| diff.key.to_text().into_owned())
+            .collect();
+        changes.retain(|key, change| change.is_temporary || !recorded.contains(key));
+        changes.into_keys().collect()
+    }
+
+    fn compare_nodes(&self, root: &Path, after: u64, until: u64) -> NetChanges {
+        let dropped = self.history.dropped();
+        let interest = Interest {
+            path: root.clone(),
+            recursive: true,
+        };
+
+        let mut changes = NetChanges::new();
+        let mut note = |path: &Path, change: NetChange| {
+            let first = changes.entry(path.text().to_owned()).or_insert(change);
+            *first = NetChange {
+                before: first.before,
+                ..change
+            };
+        };
+
+        let mut next = Some(after.max(dropped) + 1);
+        while let Some(start) = next.filter(|start| *start <= until)
+            && let Ok(window) = self.history_since(&interest, start, SCAN_MAX)
+        {
+            next = window.resume_at;
+            for event in window.events.iter().filter(|event| event.index() <= until) {
+                let change = NetChange {
+                    before: event.prev_node.as_deref().and_then(digest_node),
+                    after: digest_node(&event.node),
+                    is_temporary: event.node.deadline.is_some(),
+                };
+                note(&event.node.path, change);
+                for path in &event.removed {
+                    note(
+                        path,
+                        NetChange {
+                            before: Some(OPAQUE),
+                            after: None,
+                            is_temporary: false,
+                        },
+                    );
+                }
+            }
+        }
+
+        // The first events of the period are gone, so go by the indexes of the present keys.
+        let mut pending = Vec::from_iter(self.tree.get(root).map(|node| (root, node)));
+        while after < dropped
+            && let Some((path, node)) = pending.pop()
+        {
+            if node.is_directory() {
+                pending.extend(self.tree.children(path));
+            } else if node.modified > after
+                && self.may_hide_change(Api::V2, path.text(), node.modified > dropped)
+            {
+                let is_temporary = node.deadline.is_some();
+                changes.insert(
+                    path.text().to_owned(),
+                    NetChange {
+                        before: None,
+                        after: Some(OPAQUE),
+                        is_temporary,
+                    },
+                );
+            }
+        }
+        changes
+    }
+
+    fn compare_versions(&self, root: &str, after: u64, until: u64) -> NetChanges {
+        let keyspace = self.keyspace();
+        let after = after.cast_signed();
+        let first = after.max(keyspace.compacted());
+        let last = until.cast_signed().max(first);
+        let range = KeyRange::prefix(root.trim_end_matches('/').as_bytes());
+
+        let mut changes = NetChanges::new();
+        for key in keyspace.list_written(&range, after) {
+            let name = String::from_utf8_lossy(key).into_owned();
+            let old = keyspace.find_at(key, first);
+            let new = keyspace.find_at(key, last);
+            let mut change = NetChange {
+                before: old.map(|version| hash::bytes(&version.value)),
+                after: new.map(|version| hash::bytes(&version.value)),
+                is_temporary: new.is_some_and(|version| version.lease != 0),
+            };
+
+            let is_compacted = old.is_some_and(|version| version.mod_revision > after);
+            let is_rewritten = new.is_some_and(|version| version.mod_revision > first);
+            if is_compacted && self.may_hide_change(Api::V3, &name, is_rewritten) {
+                change.before = Some(OPAQUE);
+            }
+            changes.insert(name, change);
+        }
+        changes
+    }
+
+    /// Returns whether a key must be assumed to have changed, if it was written in the period and
+    /// its first value is no longer known.
+    ///
+    /// An untracked key that was rewritten recently is probably a heartbeat. Only its known writes
+    /// count, because it would otherwise prevent every undo.
+    fn may_hide_change(&self, api: Api, key: &str, is_rewritten: bool) -> bool {
+        !is_rewritten || self.audit.tracked(api).find(key.as_bytes()).is_some()
+    }
+}
+
+fn digest_node(node: &NodeView) -> Option<u64> {
+    match &node.value {
+        Some(value) => Some(hash::bytes(value)),
+        None if node.directory && node.deadline.is_some() => Some(OPAQUE),
+        None => None,
+    }
+}

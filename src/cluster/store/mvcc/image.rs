@@ -1,0 +1,335 @@
+//! Encodes the v3 state for a snapshot, and computes the state's hash.
+//!
+//! The encoding has five parts:
+//!
+//! 1. A header.
+//! 2. The leases.
+//! 3. The key versions that were written before the oldest retained revision.
+//! 4. The key versions of the retained revisions, in revision order.
+//! 5. The hash.
+//!
+//! Inserting the key versions in this order rebuilds the same keyspace.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::codec::{integer, permission, put_integer, put_range, range};
+use super::lease::{Lease, TTL_MAX, TTL_MIN};
+use super::{KeyValue, LeaseId, Revision, State};
+use crate::ClusterTime;
+use crate::encoding::binary::{
+    Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
+};
+use crate::encoding::hash;
+
+/// The highest revision that a snapshot may contain. It is low enough that later writes cannot
+/// overflow the revision.
+const REVISION_MAX: Revision = Revision::MAX / 2;
+
+const OUT_OF_ORDER: Malformed = Malformed("the v3 keyspace is out of order");
+
+/// The first byte of each encoded `Record`, which identifies the record's type.
+mod kind {
+    pub(super) const HEAD: u8 = 1;
+    pub(super) const LEASE: u8 = 2;
+    pub(super) const VERSION: u8 = 3;
+    pub(super) const END: u8 = 4;
+}
+
+/// One record in the v3 part of a snapshot image.
+pub(crate) enum Record<'a> {
+    Head(&'a State),
+    Lease(LeaseId, Lease),
+    Version(&'a KeyValue),
+    /// The final record. It holds the hash of the state, so that the decoder can detect missing records.
+    End(u64),
+}
+
+impl State {
+    /// Returns the snapshot records of the v3 state, in the order in which they are written.
+    pub(crate) fn records(&self) -> impl Iterator<Item = Record<'_>> + Send {
+        let changes = self
+            .keyspace
+            .changes
+            .values()
+            .flat_map(|changes| changes.iter());
+        let versions = self.keyspace.base().chain(changes);
+        std::iter::once(Record::Head(self))
+            .chain(
+                self.leases
+                    .all()
+                    .map(|(id, lease)| Record::Lease(id, lease)),
+            )
+            .chain(versions.map(|version| Record::Version(version)))
+            .chain([Record::End(self.hash().unwrap_or(0))])
+    }
+
+    /// Returns the hash of the v3 state, or `None` before the first v3 command.
+    pub(crate) fn hash(&self) -> Option<u64> {
+        let is_unused = self.leases.term == 0 && self.keyspace.revision == 1;
+        (!is_unused || self.leases.count() > 0).then(|| self.hash_when_used())
+    }
+
+    fn hash_when_used(&self) -> u64 {
+        let mut head = Vec::new();
+        self.put_head(&mut head);
+        hash::numbers([hash::bytes(&head), self.keyspace.hash, self.leases.hash])
+    }
+
+    fn put_head(&self, out: &mut Vec<u8>) {
+        let keyspace = &self.keyspace;
+        for revision in [keyspace.revision, keyspace.compacted, keyspace.swept] {
+            put_integer(out, revision);
+        }
+        put_number(out, self.leases.term);
+
+        put_length(out, keyspace.marks.len());
+        for (end, revision) in &keyspace.marks {
+            put_number(out, end.as_nanos());
+            put_integer(out, *revision);
+        }
+
+        put_length(out, self.urls.len());
+        for (member, url) in &self.urls {
+            put_member_id(out, *member);
+            put_bytes(out, url.as_bytes());
+        }
+
+        self.put_grants(out);
+    }
+
+    /// Returns the hash of all roles' v3 permissions, or `None` if there are none.
+    pub(crate) fn hash_grants(&self) -> Option<u64> {
+        let mut grants = Vec::new();
+        self.put_grants(&mut grants);
+        (!self.grants.0.is_empty()).then(|| hash::bytes(&grants))
+    }
+
+    fn put_grants(&self, out: &mut Vec<u8>) {
+        put_length(out, self.grants.0.len());
+        for (role, ranges) in &self.grants.0 {
+            put_bytes(out, role.as_bytes());
+            put_length(out, ranges.len());
+            for (range, permission) in ranges {
+                put_range(out, range);
+                out.push(*permission as u8);
+            }
+        }
+    }
+
+    fn read_head(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let keyspace = &mut self.keyspace;
+        keyspace.revision = integer(reader)?;
+        keyspace.compacted = integer(reader)?;
+        keyspace.swept = integer(reader)?;
+        let is_valid = (1..=REVISION_MAX).contains(&keyspace.revision)
+            && (-1..=keyspace.revision).contains(&keyspace.compacted)
+            && (0..=keyspace.compacted.max(0)).contains(&keyspace.swept);
+        check(is_valid)?;
+
+        self.leases.term = reader.number()?;
+        for _ in 0..reader.length()? {
+            let end = ClusterTime::from_nanos(reader.number()?);
+            let revision = integer(reader)?;
+            check(revision <= keyspace.revision)?;
+            keyspace.marks.insert(end, revision);
+        }
+
+        for _ in 0..reader.length()? {
+            (self.urls).insert(reader.member_id()?, reader.text()?.to_owned());
+        }
+
+        for _ in 0..reader.length()? {
+            let role = reader.text()?.to_owned();
+            let mut ranges = BTreeMap::new();
+            for _ in 0..reader.length()? {
+                ranges.insert(range(reader)?, permission(reader)?);
+            }
+            Arc::make_mut(&mut self.grants).0.insert(role, ranges);
+        }
+        Ok(())
+    }
+}
+
+impl Record<'_> {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Head(state) => {
+                out.push(kind::HEAD);
+                state.put_head(out);
+            }
+            Self::Lease(id, lease) => {
+                out.push(kind::LEASE);
+                put_integer(out, *id);
+                put_integer(out, lease.ttl);
+                put_number(out, lease.deadline.as_nanos());
+                out.push(lease.is_extended.into());
+            }
+            Self::Version(version) => {
+                out.push(kind::VERSION);
+                put_bytes(out, &version.key);
+                put_bytes(out, &version.value);
+                put_integer(out, version.create_revision);
+                put_integer(out, version.mod_revision);
+                put_integer(out, version.version);
+                put_integer(out, version.lease);
+            }
+            Self::End(hash) => {
+                out.push(kind::END);
+                out.extend_from_slice(&hash.to_le_bytes());
+            }
+        }
+    }
+}
+
+/// An incremental decoder that rebuilds the v3 state from its records.
+#[derive(Default)]
+pub(crate) struct Decoder {
+    state: State,
+    /// The type tag of the previous record, used to check that the records are in the right order.
+    last: u8,
+    /// The changes decoded so far for the most recent revision.
+    changes: Vec<Arc<KeyValue>>,
+    /// If set, the decoder only verifies the snapshot. It then counts the keys and leases here,
+    /// instead of storing them.
+    pub(crate) tally: Option<Tally>,
+}
+
+/// The numbers of live keys and of leases decoded from a snapshot so far.
+#[derive(Default)]
+pub(crate) struct Tally {
+    pub(crate) keys: usize,
+    pub(crate) leases: usize,
+    /// The keys from the oldest retained revision that are already counted in `keys`. This set
+    /// prevents double counting if that revision puts a key several times.
+    put_at_sweep: BTreeSet<Bytes>,
+}
+
+impl Tally {
+    fn add(&mut self, version: &KeyValue, swept: Revision) -> Result<(), Malformed> {
+        let is_put = !version.is_tombstone();
+        let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
+            Ordering::Less => (true, false),
+            // In the oldest retained revision, count an updated key as a new key. Compaction has
+            // removed its earlier versions, so the key has not been counted yet.
+            Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
+            Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
+            Ordering::Greater => (version.version == 1, !is_put),
+        };
+
+        let keys = (self.keys + usize::from(is_added)).checked_sub(is_removed.into());
+        self.keys = keys.ok_or(OUT_OF_ORDER)?;
+        Ok(())
+    }
+}
+
+impl Decoder {
+    /// Decodes the next record. Returns the complete state if this was the final record.
+    pub(crate) fn record(&mut self, reader: &mut Reader<'_>) -> Result<Option<State>, Malformed> {
+        let kind = reader.byte()?;
+        check(kind >= self.last && (kind == kind::HEAD) == (self.last == 0))?;
+        self.last = kind;
+
+        match kind {
+            kind::HEAD => self.state.read_head(reader)?,
+            kind::LEASE => self.lease(reader)?,
+            kind::VERSION => self.version(reader)?,
+            kind::END => return self.end(reader.fixed()?).map(Some),
+            _ => return Err(Malformed("unknown kind of v3 record")),
+        }
+        Ok(None)
+    }
+
+    fn lease(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let id = integer(reader)?;
+        let lease = Lease {
+            ttl: integer(reader)?,
+            deadline: ClusterTime::from_nanos(reader.number()?),
+            is_extended: reader.flag()?,
+        };
+        check(id != 0 && (TTL_MIN..=TTL_MAX).contains(&lease.ttl))?;
+
+        let leases = &mut self.state.leases;
+        match &mut self.tally {
+            Some(tally) => {
+                tally.leases += 1;
+                leases.hash = leases.hash.wrapping_add(lease.hash(id));
+            }
+            None => leases.set(id, Some(lease)),
+        }
+        Ok(())
+    }
+
+    fn version(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        let key = reader.bytes()?;
+        let current = self.state.keyspace.versions.live.get(key);
+        let version = Arc::new(KeyValue {
+            key: current.map_or_else(|| Bytes::copy_from_slice(key), |known| known.key.clone()),
+            value: reader.value()?,
+            create_revision: integer(reader)?,
+            mod_revision: integer(reader)?,
+            version: integer(reader)?,
+            lease: integer(reader)?,
+        });
+
+        let revision = version.mod_revision;
+        let keyspace = &self.state.keyspace;
+        let last = self.changes.last().map_or(0, |last| last.mod_revision);
+        let is_base = revision < keyspace.swept;
+        check((last..=keyspace.revision).contains(&revision))?;
+        check((0..=REVISION_MAX).contains(&version.version))?;
+        check(!is_base || current.is_none() && !version.is_tombstone())?;
+
+        if let Some(tally) = &mut self.tally {
+            tally.add(&version, keyspace.swept)?;
+            self.state.keyspace.hash = keyspace.hash.wrapping_add(version.hash());
+            if !is_base {
+                self.changes = vec![version];
+            }
+            return Ok(());
+        }
+
+        self.state.keyspace.insert(&version);
+        if !is_base {
+            if revision > last {
+                self.end_revision();
+            }
+            self.changes.push(version);
+        }
+        Ok(())
+    }
+
+    fn end_revision(&mut self) {
+        if let Some(revision) = self.changes.last().map(|last| last.mod_revision) {
+            let changes = self.changes.drain(..).collect();
+            self.state.keyspace.record(revision, changes);
+        }
+    }
+
+    fn end(&mut self, hash: u64) -> Result<State, Malformed> {
+        self.end_revision();
+        let mut state = std::mem::take(&mut self.state);
+        for (key, version) in &state.keyspace.versions.live {
+            if version.lease != 0 && state.leases.get(version.lease).is_none() {
+                return Err(Malformed("a v3 key has an unknown lease"));
+            }
+            state.leases.move_key(key, 0, version.lease);
+        }
+
+        let expected = match &self.tally {
+            Some(tally) if tally.leases > 0 => state.hash_when_used(),
+            Some(_) | None => state.hash().unwrap_or(0),
+        };
+        if expected != hash {
+            return Err(Malformed("the v3 keyspace does not have its hash"));
+        }
+        Ok(state)
+    }
+}
+
+fn check(is_valid: bool) -> Result<(), Malformed> {
+    if is_valid { Ok(()) } else { Err(OUT_OF_ORDER) }
+}

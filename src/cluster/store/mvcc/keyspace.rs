@@ -1,0 +1,513 @@
+//! Stores the current and past versions of v3 keys, indexes changes by revision for watches, and
+//! frees old versions after a compaction.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use imbl::{OrdMap, Vector};
+
+use oxetcd_base::access::ranges::KeyRange;
+
+use super::blocks::Blocks;
+use super::{Error, LeaseId};
+use crate::ClusterTime;
+use crate::encoding::hash;
+
+/// The sequence number of a change to the v3 keyspace. It is a signed integer, as in etcd's API.
+pub type Revision = i64;
+
+/// The approximate memory overhead of one key version, in bytes. The quota counts it in addition to
+/// the key and the value.
+const VERSION_BYTES: usize = 256;
+
+/// The number of key changes that one call of [`Keyspace::sweep`] processes when it frees compacted
+/// versions. A call can exceed this number, because it never splits a revision.
+const SWEEP_CHANGES: usize = 4096;
+
+/// The minimum age of the key versions that automatic compaction drops, unless the store is near
+/// its quota.
+const RETENTION: Duration = Duration::from_secs(600);
+
+/// The threshold for automatic compaction. Once superseded key versions take more bytes than this,
+/// the versions older than [`RETENTION`] are dropped.
+const PAST_BYTES_MAX: usize = 64 << 20;
+
+/// The precision with which automatic compaction knows the age of a revision. Revisions within one
+/// such interval share a timestamp.
+const MARK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyValue {
+    pub key: Bytes,
+    pub value: Bytes,
+    pub create_revision: Revision,
+    pub mod_revision: Revision,
+    /// The number of puts since the key was created; 0 in a tombstone.
+    pub version: i64,
+    /// The lease that the key is attached to, or 0 for none.
+    pub lease: LeaseId,
+}
+
+impl KeyValue {
+    pub fn is_tombstone(&self) -> bool {
+        self.version == 0
+    }
+
+    /// Returns the size of this version in bytes, as counted against the storage quota.
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.value.len() + VERSION_BYTES
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        hash::numbers([
+            hash::bytes(&self.key),
+            hash::bytes(&self.value),
+            self.create_revision.cast_unsigned(),
+            self.mod_revision.cast_unsigned(),
+            self.version.cast_unsigned(),
+            self.lease.cast_unsigned(),
+        ])
+    }
+}
+
+/// The versions of all keys. Current versions have their own map, so that a range read does not scan deleted keys.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Versions {
+    pub(super) live: OrdMap<Bytes, Arc<KeyValue>>,
+    /// Superseded versions and tombstones, oldest first.
+    past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
+}
+
+/// The changes of several consecutive revisions, sorted so that a watch can search for its key
+/// range: first the puts by key, then the deletions by key.
+///
+/// Each change is paired with its original position, so that the watch can restore the order.
+pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
+
+/// The v3 keys with their history. A clone is cheap, and does not see later changes.
+#[derive(Clone, Debug)]
+pub struct Keyspace {
+    pub(super) revision: Revision,
+    /// The lowest revision that clients may read. As in etcd, it is -1 before the first compaction.
+    pub(super) compacted: Revision,
+    /// The revision up to which old key versions have been freed. Freeing runs in batches, so this
+    /// can lag behind `compacted`. Running watches can still read the changes from this revision
+    /// on.
+    pub(super) swept: Revision,
+    pub(super) versions: Versions,
+    /// The key changes of each revision, in the order in which they were made. Compaction removes
+    /// old revisions from this map.
+    pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
+    pub(super) blocks: Blocks<SortedChanges>,
+    /// A map from time to revision, which tells automatic compaction how old a revision is. Changes
+    /// are grouped into periods of [`MARK_INTERVAL`], and each entry maps a period's end to the
+    /// last revision in that period.
+    pub(super) marks: OrdMap<ClusterTime, Revision>,
+    live_bytes: usize,
+    past_bytes: usize,
+    /// The sum of the hashes of all key versions. It is part of the store hash that members
+    /// compare.
+    pub(super) hash: u64,
+}
+
+impl Default for Keyspace {
+    fn default() -> Self {
+        Self {
+            revision: 1,
+            compacted: -1,
+            swept: 0,
+            versions: Versions::default(),
+            changes: OrdMap::new(),
+            blocks: Blocks::default(),
+            marks: OrdMap::new(),
+            live_bytes: 0,
+            past_bytes: 0,
+            hash: 0,
+        }
+    }
+}
+
+impl Versions {
+    /// Returns the current version of each key in `range`, in key order.
+    pub(super) fn current<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
+        // Look a single key up directly, which is cheaper than a range iterator.
+        let is_single = range.end.is_empty();
+        let single = is_single.then(|| self.live.get(&*range.key)).flatten();
+        let many = (!is_single).then(|| within(&self.live, range));
+        let many = many.into_iter().flatten().map(|(_, version)| version);
+        single.into_iter().chain(many)
+    }
+
+    /// Returns the keys in `range` as they were at `revision`, in key order.
+    pub(super) fn at<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Revision,
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
+        let unchanged = self.current(range);
+        let mut unchanged = unchanged
+            .filter(move |version| version.mod_revision <= revision)
+            .peekable();
+        let mut changed = within(&self.past, range)
+            .filter_map(move |(key, _)| self.superseded_at(key, revision))
+            .peekable();
+
+        // Merge the two sorted sequences to keep the key order.
+        std::iter::from_fn(move || match (unchanged.peek(), changed.peek()) {
+            (Some(first), Some(second)) if first.key < second.key => unchanged.next(),
+            (_, Some(_)) => changed.next(),
+            (_, None) => unchanged.next(),
+        })
+    }
+
+    /// Returns the version of a key that was current at `revision`.
+    pub(super) fn get_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
+        let live = self.live.get(key);
+        live.filter(|version| version.mod_revision <= revision)
+            .or_else(|| self.superseded_at(key, revision))
+    }
+
+    /// Returns the version of a key that was current at `revision`, but only if it has since been overwritten or deleted.
+    fn superseded_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
+        let live = self.live.get(key);
+        if live.is_some_and(|version| version.mod_revision <= revision) {
+            return None;
+        }
+
+        let past = self.past.get(key)?;
+        // Find the position just after the last version at or before `revision`. A plain binary
+        // search could stop too early, because a key can have several versions in one revision. The
+        // tie-breakers 0 and 1 make the search pass all of them.
+        let (Ok(after) | Err(after)) =
+            past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
+        past.get(after.checked_sub(1)?)
+            .filter(|version| !version.is_tombstone())
+    }
+
+    /// Returns whether `range` has more than `count` current keys. With `with_past`, also returns
+    /// true if more than `count` keys in `range` have old versions.
+    pub(super) fn has_more_than(&self, range: &KeyRange, with_past: bool, count: usize) -> bool {
+        self.current(range).nth(count).is_some()
+            || with_past && within(&self.past, range).nth(count).is_some()
+    }
+}
+
+fn within<'a, V>(
+    map: &'a OrdMap<Bytes, V>,
+    range: &'a KeyRange,
+) -> impl Iterator<Item = (&'a Bytes, &'a V)> {
+    let bounds = (Bound::Included(&*range.key), range.end_bound());
+    let entries = (!range.is_empty()).then(|| map.range::<_, [u8]>(bounds));
+    entries.into_iter().flatten()
+}
+
+impl Keyspace {
+    /// Returns the revision of the last change.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Returns the revision of the last compaction; -1 if there was none.
+    pub fn compacted(&self) -> Revision {
+        self.compacted
+    }
+
+    pub fn has_keys(&self, range: &KeyRange) -> bool {
+        self.versions.current(range).next().is_some()
+    }
+
+    /// Examines the first `limit` keys in `range`, and returns those that have a lease.
+    pub(crate) fn list_leased<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        limit: usize,
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
+        let first = self.versions.current(range).take(limit);
+        first.filter(|version| version.lease != 0)
+    }
+
+    /// Returns the current version of each key in `range`, in key order.
+    pub(crate) fn list_current<'a>(
+        &'a self,
+        range: &'a KeyRange,
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
+        self.versions.current(range)
+    }
+
+    /// Returns the version of a key that was current at `revision`.
+    pub(crate) fn find_at(&self, key: &[u8], revision: Revision) -> Option<&KeyValue> {
+        self.versions.get_at(key, revision).map(Arc::as_ref)
+    }
+
+    /// Returns the revision of the last put or deletion of `key` at or before revision `limit`.
+    /// Returns `None` if there was none, or if compaction has freed it.
+    pub(crate) fn find_last_change(&self, key: &[u8], limit: Revision) -> Option<Revision> {
+        let past = self.versions.past.get(key).into_iter().flatten();
+        past.chain(self.versions.live.get(key))
+            .map(|version| version.mod_revision)
+            .rfind(|revision| *revision <= limit)
+    }
+
+    /// Lists the keys with the prefix `start` that were put or deleted after the revision `after`. Skips keys with a lease.
+    pub(crate) fn list_unleased_changes(&self, start: &[u8], after: Revision) -> Vec<Bytes> {
+        let range = KeyRange::prefix(start);
+        let put = self
+            .list_current(&range)
+            .filter(|version| version.mod_revision > after && version.lease == 0);
+
+        let deleted = within(&self.versions.past, &range).filter_map(|(key, versions)| {
+            let mut newest_first = versions.iter().rev();
+            let last = newest_first.next()?;
+            let was_leased = newest_first
+                .next()
+                .is_some_and(|version| version.lease != 0);
+            let is_deleted_since = last.is_tombstone() && last.mod_revision > after;
+            (is_deleted_since && !was_leased).then_some(key)
+        });
+
+        put.map(|version| &version.key)
+            .chain(deleted)
+            .cloned()
+            .collect()
+    }
+
+    /// Lists the keys in `range` that were put or deleted after the revision `after`. A key can
+    /// appear twice.
+    pub(crate) fn list_written<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        after: Revision,
+    ) -> impl Iterator<Item = &'a Bytes> {
+        let live = within(&self.versions.live, range).map(|(_, version)| version);
+        let past = within(&self.versions.past, range)
+            .filter_map(|(_, versions)| versions.iter().next_back());
+        live.chain(past)
+            .filter(move |version| version.mod_revision > after)
+            .map(|version| &version.key)
+    }
+
+    /// Returns the key versions that were written at `revision`.
+    pub(crate) fn list_changes_at(&self, revision: Revision) -> &[Arc<KeyValue>] {
+        self.changes.get(&revision).map_or(&[], Arc::as_ref)
+    }
+
+    /// Returns whether compaction has finished freeing the old versions before `revision`.
+    pub fn is_swept_to(&self, revision: Revision) -> bool {
+        self.swept >= revision
+    }
+
+    /// Returns the number of key versions written after `revision`, divided by the batch size of
+    /// `sweep`. This estimates how many sweeps are needed to keep up with those writes.
+    pub fn count_sweep_steps(&self, revision: Revision) -> usize {
+        let later = self.changes.range(revision + 1..);
+        later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
+    }
+
+    /// Returns the number of keys that exist at the current revision.
+    pub fn count(&self) -> usize {
+        self.versions.live.len()
+    }
+
+    /// Returns the size in bytes that counts towards the quota. It includes both current and old
+    /// versions.
+    pub fn bytes(&self) -> usize {
+        self.live_bytes + self.past_bytes
+    }
+
+    /// Returns the total size of the keys' old versions, in bytes. A compaction can free this
+    /// space.
+    pub fn past_bytes(&self) -> usize {
+        self.past_bytes
+    }
+
+    pub(super) fn check_readable(&self, revision: Revision) -> Result<(), Error> {
+        if revision > self.revision {
+            Err(Error::FutureRevision)
+        } else if revision < self.compacted {
+            Err(Error::Compacted)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Adds the newest version of a key, and returns the version that it replaces. Call [`Keyspace::commit`] afterwards.
+    pub(super) fn insert(&mut self, version: &Arc<KeyValue>) -> Option<Arc<KeyValue>> {
+        self.hash = self.hash.wrapping_add(version.hash());
+        let live = &mut self.versions.live;
+        let previous = if version.is_tombstone() {
+            live.remove(&*version.key)
+        } else {
+            self.live_bytes += version.bytes();
+            live.insert(version.key.clone(), version.clone())
+        };
+        self.live_bytes -= previous.as_deref().map_or(0, KeyValue::bytes);
+
+        let tombstone = version.is_tombstone().then_some(version);
+        for old in previous.iter().chain(tombstone) {
+            self.past_bytes += old.bytes();
+            match self.versions.past.get_mut(&*old.key) {
+                Some(past) => past.push_back(old.clone()),
+                None => {
+                    drop((self.versions.past).insert(old.key.clone(), Vector::unit(old.clone())))
+                }
+            }
+        }
+
+        previous
+    }
+
+    /// Commits `changes`, the key versions that were just inserted, as the next revision. Also
+    /// records the revision's approximate time, so that automatic compaction can tell its age.
+    pub(super) fn commit(&mut self, changes: Arc<[Arc<KeyValue>]>, now: ClusterTime) {
+        self.revision += 1;
+        self.record(self.revision, changes);
+
+        let end = match self.marks.get_max() {
+            Some(&(end, _)) if now <= end => end,
+            Some(_) | None => {
+                // Drop obsolete entries from `marks`, which maps times to revisions. Of the entries
+                // older than `RETENTION`, automatic compaction needs only the newest.
+                while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
+                    self.marks = self.marks.without_min().1;
+                }
+                now.plus(MARK_INTERVAL)
+            }
+        };
+        self.marks.insert(end, self.revision);
+    }
+
+    /// Appends the changes of `revision` to the history. `revision` must be higher than all
+    /// recorded revisions.
+    pub(super) fn record(&mut self, revision: Revision, changes: Arc<[Arc<KeyValue>]>) {
+        self.blocks.add(revision, changes.len());
+        self.changes.insert(revision, changes);
+    }
+
+    /// Makes the revisions before `revision` unreadable. [`Keyspace::sweep`] frees their memory.
+    pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
+        if revision <= self.compacted {
+            return Err(Error::Compacted);
+        }
+        self.check_readable(revision)?;
+        self.compacted = revision;
+        Ok(())
+    }
+
+    /// Returns the revision for an automatic compaction, or `None` if none is due. One is due if
+    /// superseded key versions take more than [`PAST_BYTES_MAX`], and some are older than
+    /// [`RETENTION`].
+    pub fn aged_compaction(&self, now: ClusterTime) -> Option<Revision> {
+        if self.past_bytes <= PAST_BYTES_MAX {
+            return None;
+        }
+        self.aged_revision(now)
+    }
+
+    /// Returns the newest revision that is older than [`RETENTION`]. Returns `None` if there is
+    /// none, or if that revision is already compacted.
+    pub(super) fn aged_revision(&self, now: ClusterTime) -> Option<Revision> {
+        let aged = self.marks.iter();
+        let (_, revision) = aged.rev().find(|(end, _)| now.since(**end) >= RETENTION)?;
+        (*revision > self.compacted).then_some(*revision)
+    }
+
+    /// Frees the next batch of key versions that a compaction has made unreadable, and advances
+    /// `self.swept`. The state after sweeping up to a given revision does not depend on the batch
+    /// sizes.
+    pub(super) fn sweep(&mut self) {
+        if self.swept >= self.compacted {
+            return;
+        }
+
+        let mut count = 0;
+        let mut later = self.changes.range(self.swept + 1..=self.compacted);
+        let batch_end = later.find(|(_, changes)| {
+            count += changes.len();
+            count >= SWEEP_CHANGES
+        });
+        self.swept = batch_end.map_or(self.compacted, |(at, _)| *at);
+        self.blocks.remove_before(self.swept);
+
+        let reached = self.changes.range(..=self.swept);
+        let reached: Vec<_> = reached
+            .map(|(at, changes)| (*at, changes.clone()))
+            .collect();
+        for (revision, changes) in reached {
+            for change in changes.iter() {
+                self.prune(&change.key);
+            }
+            // Keep the changes at exactly `self.swept`, because a watch may still start at that
+            // revision, and must get the deletions made in it.
+            if revision < self.swept {
+                self.changes.remove(&revision);
+            }
+        }
+    }
+
+    /// Frees the compacted versions of `key`. Keeps the versions that a read or watch at revision
+    /// `self.swept` or later still needs.
+    fn prune(&mut self, key: &[u8]) {
+        let Versions {
+            live,
+            past: past_by_key,
+        } = &mut self.versions;
+        let Some(past) = past_by_key.get_mut(key) else {
+            return;
+        };
+
+        while let Some(oldest) = past.front() {
+            let next = past.get(1).or_else(|| live.get(key));
+            let is_hidden =
+                oldest.is_tombstone() || next.is_some_and(|next| next.mod_revision <= self.swept);
+            if oldest.mod_revision >= self.swept || !is_hidden {
+                return;
+            }
+
+            self.past_bytes -= oldest.bytes();
+            self.hash = self.hash.wrapping_sub(oldest.hash());
+            past.pop_front();
+        }
+
+        past_by_key.remove(key);
+    }
+
+    /// Advances to `revision`, and marks all earlier revisions as compacted.
+    ///
+    /// A restore uses this to make clients list their keys again, because they may have seen
+    /// revisions that the backup lacks.
+    pub(super) fn skip_to(&mut self, revision: Revision) {
+        self.revision = revision;
+        self.compacted = revision;
+    }
+
+    /// Returns the key versions that predate the retained history (`changes`). There is at most one
+    /// per key.
+    pub(super) fn base(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
+        let past = self.versions.past.values().filter_map(Vector::front);
+        past.chain(self.versions.live.values())
+            .filter(|version| version.mod_revision < self.swept)
+    }
+
+    /// Returns a hash of the v3 key versions from the last compaction up to `revision`. The cost is
+    /// proportional to the length of the history.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Compacted`], [`Error::FutureRevision`]: the revision cannot be read.
+    pub fn hash_at(mut self, revision: Revision) -> Result<u64, Error> {
+        self.check_readable(revision)?;
+        while self.swept < self.compacted {
+            self.sweep();
+        }
+
+        let later = self.changes.range(revision + 1..);
+        let later = later.flat_map(|(_, changes)| changes.iter());
+        Ok(later.fold(self.hash, |sum, version| sum.wrapping_sub(version.hash())))
+    }
+}

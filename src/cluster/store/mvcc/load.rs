@@ -1,0 +1,114 @@
+//! Importing a v3 keyspace from etcd's data.
+
+use std::sync::Arc;
+
+use oxetcd_base::access::Rules;
+
+use super::{Error, KeyValue, LeaseId, Operation, Revision};
+use crate::Store;
+use crate::codec::access_codec::hash_rules;
+use crate::encoding::hash;
+
+impl Store {
+    /// Fills an unused keyspace with imported data, and sets its revision to `revision`. The leases
+    /// get their full TTL.
+    ///
+    /// `compacted` is the revision at which the data was last compacted, or -1 if it never was.
+    /// `versions` holds the remaining key versions, in write order.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseNotFound`] if a key names a missing lease, or any error from granting a lease.
+    pub fn load_keyspace(
+        &mut self,
+        compacted: Revision,
+        revision: Revision,
+        leases: impl IntoIterator<Item = (LeaseId, i64)>,
+        versions: impl IntoIterator<Item = KeyValue>,
+    ) -> Result<(), Error> {
+        let state = &mut self.v3;
+        for (id, ttl) in leases {
+            state.leases.grant(id, ttl, self.clock)?;
+        }
+
+        state.skip_to(revision);
+        let keyspace = &mut state.keyspace;
+        keyspace.compacted = compacted;
+        keyspace.swept = compacted.max(0);
+
+        let mut changes = Vec::new();
+        for version in versions.into_iter().map(Arc::new) {
+            keyspace.insert(&version);
+            if version.mod_revision >= compacted {
+                changes.push(version);
+            }
+        }
+        for batch in changes.chunk_by(|left, right| left.mod_revision == right.mod_revision) {
+            keyspace.record(batch[0].mod_revision, batch.into());
+        }
+
+        for (key, version) in &keyspace.versions.live {
+            if version.lease != 0 && state.leases.get(version.lease).is_none() {
+                return Err(Error::LeaseNotFound);
+            }
+            state.leases.move_key(key, 0, version.lease);
+        }
+        Ok(())
+    }
+
+    /// Returns a hash of the current v3 keys, the users and the roles. It is used to check that the
+    /// hosts of an etcd cluster have imported the same data.
+    ///
+    /// The hash omits the history and the password hashes, because both can differ between healthy
+    /// etcd members. Each etcd 3.4 member salts passwords independently.
+    pub fn hash_loaded(&self) -> u64 {
+        let keys = self
+            .v3
+            .keyspace
+            .versions
+            .live
+            .values()
+            .map(|key| key.hash());
+
+        let mut rules = Rules::clone(self.access());
+        for user in rules.users.values_mut() {
+            user.password.clear();
+        }
+
+        let grants = self.v3.hash_grants().unwrap_or(0);
+        hash::numbers([keys.fold(0, u64::wrapping_add), hash_rules(&rules), grants])
+    }
+
+    /// Replays an operation from etcd's log during an import. A failing operation has no effect.
+    ///
+    /// `compacted` is the revision up to which etcd had compacted at that point in its log.
+    /// Replaying a compaction updates it.
+    pub fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
+        // Temporarily use etcd's compaction revision, because this store may have compacted
+        // further. Otherwise a transaction that reads an old revision could fail here, although it
+        // succeeded in etcd.
+        let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
+        // Ignore the result, because no client waits for a replayed operation.
+        let _ = self.execute_v3(operation);
+        *compacted = self.v3.keyspace.compacted;
+        self.v3.keyspace.compacted = store_compacted.max(*compacted);
+    }
+
+    /// Compacts the v3 history until old key versions take at most `bytes`, and frees their memory
+    /// at once. Always keeps the changes of the latest revision.
+    pub fn limit_v3_history(&mut self, bytes: u64) {
+        let keyspace = &mut self.v3.keyspace;
+        loop {
+            while keyspace.swept < keyspace.compacted {
+                keyspace.sweep();
+            }
+
+            match keyspace.changes.get_next(&(keyspace.swept + 1)) {
+                Some((&next, _)) if keyspace.past_bytes() as u64 > bytes => {
+                    keyspace.compacted = next
+                }
+                Some(_) | None => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The coordinator's decisions in the log, and the migration of the records to cluster version 6.
+
+use std::fmt::Write;
+
+use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_fleet::rollout::Change;
+use oxetcd_fleet::rollout::state::{RecordTable, RecordUpdate};
+
+use super::*;
+use oxetcd_testing::REPOSITORY;
+
+const TERM: u64 = 3;
+
+fn start() -> Run {
+    let mut run = Run::new();
+    run.store.upgrade(ClusterVersion::V6);
+    run
+}
+
+/// Returns a decision whose records are of no kind that this release knows.
+fn decision(revision: u64, required: &[&str]) -> FleetDecision {
+    FleetDecision {
+        term: TERM,
+        required_announcements: required.iter().map(|&key| key.to_owned()).collect(),
+        update: RecordUpdate {
+            revision,
+            documents: vec![
+                ("a".to_owned(), Some("{}".to_owned())),
+                ("b".to_owned(), None),
+            ],
+        },
+        action: None,
+        undo: None,
+    }
+}
+
+/// Applies a decision through an entry of `term`. Returns whether it was stored.
+fn apply(store: &mut Store, term: u64, decision: &FleetDecision) -> bool {
+    let bytes = codec::entry(ClusterTime::ZERO, None, &codec::encode_decision(decision));
+    let entry = codec::decode_entry(&bytes).expect("a valid entry");
+    let before = store.clone();
+
+    let is_stored = store.apply_entry(&entry, term, &mut Vec::new()).is_ok();
+    assert_eq!(store.hash() != before.hash(), is_stored);
+    assert_eq!(store.index(), before.index());
+    is_stored
+}
+
+fn check_image(store: &Store) {
+    let image = image::encode(store).collect::<Vec<_>>().concat();
+    let decoded = image::decode(&image, HistoryLimits::default()).expect("a valid image");
+    assert_eq!(decoded.records(), store.records());
+    assert_eq!(decoded.hash(), store.hash());
+}
+
+#[test]
+fn a_decision_of_another_term_or_revision_has_no_effect() {
+    let store = &mut start().store;
+    assert!(!apply(store, TERM + 1, &decision(1, &[])));
+    assert!(!apply(store, TERM, &decision(2, &[])));
+
+    assert!(apply(store, TERM, &decision(1, &[])));
+    assert!(!apply(store, TERM, &decision(1, &[])));
+    assert_eq!(store.records().revision(), 2);
+}
+
+#[test]
+fn a_decision_needs_all_its_announcements() {
+    let mut run = start();
+    let grant = decision(1, &["web/a", "web/b"]);
+    run.done(set_for("/web/a", "up", 60));
+    assert!(!apply(&mut run.store, TERM, &grant));
+
+    run.done(set("/web/b", "without a TTL"));
+    assert!(!apply(&mut run.store, TERM, &grant));
+
+    run.done(set_for("/web/b", "up", 60));
+    assert!(apply(&mut run.store, TERM, &grant));
+}
+
+#[test]
+fn each_cluster_version_ignores_the_entries_of_the_other() {
+    let mut store = Store::new(HistoryLimits::default());
+    store.upgrade(ClusterVersion::V5);
+    assert!(!apply(&mut store, TERM, &decision(1, &[])));
+
+    store.upgrade(ClusterVersion::V6);
+    assert!(!records::apply(&mut store, &records::all_changes()[0]));
+    assert!(!store.records().is_used());
+    check_image(&store);
+}
+
+#[test]
+fn a_decision_and_its_records_have_the_documented_bytes() {
+    let recorded = FleetDecision {
+        action: Some(command::AdminAction {
+            is_routine: false,
+            action: "host drain".to_owned(),
+            subject: "w1".to_owned(),
+            message: "disk".to_owned(),
+        }),
+        ..decision(1, &["web/a"])
+    };
+    let body = codec::encode_decision(&recorded);
+    let expected = concat!(
+        "\x1c\x03\x01",
+        "\x01\x05web/a",
+        "\x02\x01a\x01\x02{}\x01b\x00",
+        "\x01\x00\x0ahost drain\x02w1\x04disk",
+    );
+    assert_eq!(body, expected);
+    assert!(codec::is_forwardable(&body));
+    assert!((1..body.len()).all(|length| !codec::is_forwardable(&body[..length])));
+
+    let store = &mut start().store;
+    assert!(apply(store, TERM, &decision(1, &[])));
+    let mut table = Vec::new();
+    codec::decision_codec::put_table(&mut table, store.records().table().expect("version 6"));
+    assert_eq!(table, b"\x02\x01\x01a\x02{}");
+    check_image(store);
+}
+
+/// Raises a copy of the store after each change, and compares the documents that differ from the last time with a file.
+///
+/// Never update these files: members that migrate differently end up with different stores.
+fn check_migrations(version: ClusterVersion, changes: &[Change]) {
+    let mut store = Store::new(HistoryLimits::default());
+    store.upgrade(version);
+    let mut previous = RecordTable::default();
+    let mut text = String::new();
+
+    for change in changes {
+        records::apply(&mut store, change);
+        let mut raised = store.clone();
+        raised.upgrade(ClusterVersion::V6);
+        check_image(&raised);
+
+        let table = raised.records().table().expect("version 6");
+        assert_eq!(table.find_unreadable(), None);
+        let revision = table.state().revision;
+        writeln!(
+            text,
+            "revision {revision}: {} records",
+            table.documents().len()
+        )
+        .expect("written");
+        for (name, document) in table.documents() {
+            if previous.documents().get(name) != Some(document) {
+                writeln!(text, "{name} {document}").expect("written");
+            }
+        }
+        previous = table.clone();
+    }
+
+    let file = format!("{REPOSITORY}/tests/data/cluster-version-6/migration-{version}.txt");
+    let recorded = std::fs::read_to_string(&file).expect("the fixture");
+    assert!(text == recorded, "the records differ from {file}:\n{text}");
+}
+
+#[test]
+fn the_migration_from_version_4_keeps_its_bytes() {
+    check_migrations(ClusterVersion::V4, &records::all_changes());
+}
+
+#[test]
+fn the_migration_from_version_5_keeps_its_bytes() {
+    check_migrations(ClusterVersion::V5, &codec::rule_tests::list_changes());
+}

@@ -1,0 +1,15 @@
+//! Small utilities for text, time and files, which any other module may use.
+
+pub mod backoff;
+pub mod ciphertext;
+pub mod digest;
+pub mod duration;
+pub mod environment_file;
+pub mod escape;
+pub mod file_lock;
+pub mod lossy;
+pub mod nearest;
+pub mod plural;
+pub mod redact;
+pub mod tick;
+pub mod user_file;

@@ -1,0 +1,288 @@
+//! One exchange with one server: its connection, credentials and timeout.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::{Body as _, Incoming};
+use hyper::client::conn::http2::SendRequest;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use oxetcd_base::cluster::Address;
+use oxetcd_fleet::history::CLAIM_HEADER;
+use oxetcd_system::net::http::{AS_HOST, Connection, OWN_AGENT, SendError};
+use oxetcd_system::net::pool::Pool;
+use oxetcd_system::net::tls::Connector;
+use oxetcd_system::net::{ConnectOptions, ProxyRule};
+
+use super::error::{Cause, Failure};
+use super::response::{BODY_BYTES_MAX, Response};
+use super::sync::lock;
+use super::{Client, Request, v3};
+
+/// The longest request and response of a v3 call, in bytes of protobuf; none for no limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MessageLimits {
+    pub request: Option<usize>,
+    pub response: Option<usize>,
+}
+
+/// How a connection to a member is opened; after the timeout the next member is tried.
+const OPTIONS: ConnectOptions = ConnectOptions {
+    timeout: Duration::from_secs(2),
+    keepalive: Some(Duration::from_secs(3)),
+};
+
+/// The number of idle connections that are kept; one more is closed.
+const IDLE_MAX: usize = 128;
+
+/// The timeout of a request that precedes the real one.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The HTTP/2 connections of a client, one for each member.
+pub(super) type Channels = Mutex<Vec<(Address, SendRequest<Full<Bytes>>)>>;
+
+#[doc(hidden)]
+impl Client {
+    /// Connects through the HTTP proxy that `rule` selects; by default there is none.
+    pub fn with_proxy(mut self, rule: ProxyRule) -> Self {
+        self.transport.proxy = rule;
+        self
+    }
+
+    /// Names the person behind the requests, which the history shows as a claim.
+    pub fn with_claim(mut self, name: &str) -> Self {
+        self.transport.claim = Some(utf8_percent_encode(name, NON_ALPHANUMERIC).to_string());
+        self
+    }
+
+    /// Asks for the rights of the host whose certificate the connector shows. A member's certificate gives root's.
+    pub fn with_host_rights(mut self) -> Self {
+        self.transport.acts_as_host = true;
+        self
+    }
+
+    /// Sets the timeout for opening a connection.
+    pub fn with_connect_timeout(mut self, limit: Duration) -> Self {
+        self.transport.options.timeout = limit;
+        self
+    }
+}
+
+/// The connections of a client, and the credentials that are sent on them.
+pub(super) struct Transport {
+    pub(super) pool: Pool,
+    pub(super) tls: Mutex<Connector>,
+    proxy: ProxyRule,
+    pub(super) options: ConnectOptions,
+    /// The connections for v3 calls; none if those use the gateway.
+    pub(super) channels: Option<Channels>,
+    pub(super) message_limits: MessageLimits,
+    /// The longest body that is read.
+    pub(super) body_bytes_max: usize,
+    /// The header with the credentials of a user.
+    pub(super) authorization: Mutex<Option<HeaderValue>>,
+    /// The same credentials for the v3 API.
+    pub(super) login: v3::Login,
+    /// The value of [`CLAIM_HEADER`].
+    pub(super) claim: Option<String>,
+    /// Whether requests have the header [`AS_HOST`].
+    acts_as_host: bool,
+    /// The servers that are sent the credentials.
+    trusted: Mutex<Vec<Address>>,
+}
+
+impl Transport {
+    /// Creates a transport that sends credentials to the `trusted` servers.
+    pub(super) fn new(trusted: Vec<Address>) -> Self {
+        Self {
+            trusted: Mutex::new(trusted),
+            pool: Pool::new(IDLE_MAX, Duration::MAX),
+            tls: Mutex::default(),
+            proxy: ProxyRule::Direct,
+            options: OPTIONS,
+            channels: None,
+            message_limits: MessageLimits::default(),
+            claim: None,
+            acts_as_host: false,
+            body_bytes_max: BODY_BYTES_MAX,
+            authorization: Mutex::default(),
+            login: v3::Login::default(),
+        }
+    }
+
+    /// Returns whether `server` is sent the credentials.
+    pub(super) fn trusts(&self, server: &Address) -> bool {
+        lock(&self.trusted).contains(server)
+    }
+
+    /// Sends the credentials to `member` from now on.
+    pub(super) fn trust(&self, member: &Address) {
+        if !self.trusts(member) {
+            lock(&self.trusted).push(member.clone());
+        }
+    }
+
+    /// Reads a small endpoint of a server, without following redirects.
+    pub(super) async fn probe(&self, server: &Address, path: &str) -> Result<Response, Cause> {
+        let request = Request {
+            timeout: Some(PROBE_TIMEOUT),
+            ..Request::page(path)
+        };
+        let response = self.exchange(server, path, &request).await;
+        response.map_err(|failure| failure.cause)
+    }
+
+    /// Sends a request to a member and read the whole response.
+    ///
+    /// # Errors
+    ///
+    /// A [`Failure`]: no connection, no response in time, a connection that failed, or an incomplete response.
+    pub(super) async fn exchange(
+        &self,
+        member: &Address,
+        target: &str,
+        request: &Request,
+    ) -> Result<Response, Failure> {
+        let work = self.exchange_without_timeout(member, target, request);
+        match request.timeout {
+            None => work.await,
+            Some(limit) => tokio::time::timeout(limit, work)
+                .await
+                .unwrap_or_else(|_| Err(Failure::sent(Cause::Timeout(limit)))),
+        }
+    }
+
+    async fn exchange_without_timeout(
+        &self,
+        member: &Address,
+        target: &str,
+        request: &Request,
+    ) -> Result<Response, Failure> {
+        let (connection, response) = self.send_pooled(member, target, request).await?;
+        let response = Response::read(response, self.body_bytes_max).await?;
+        self.pool.release(connection);
+        Ok(response)
+    }
+
+    /// Sends a request that may start a stream, and returns the response without the body of that stream.
+    pub(super) async fn peek(
+        &self,
+        member: &Address,
+        request: &Request,
+    ) -> Result<Response, Failure> {
+        let (connection, response) = self.send_pooled(member, &request.target, request).await?;
+        if response.body().size_hint().exact().is_none() {
+            return Ok(Response {
+                status: response.status(),
+                headers: response.headers().clone(),
+                body: Bytes::new(),
+            });
+        }
+
+        let response = Response::read(response, self.body_bytes_max).await?;
+        self.pool.release(connection);
+        Ok(response)
+    }
+
+    /// Sends a request on an idle connection, or on a new one.
+    async fn send_pooled(
+        &self,
+        member: &Address,
+        target: &str,
+        request: &Request,
+    ) -> Result<(Connection, hyper::Response<Incoming>), Failure> {
+        loop {
+            let message = self.message(member, target, request)?;
+            let (mut connection, is_pooled) = match self.pool.take(member) {
+                Some(connection) => (connection, true),
+                None => (self.connect(member).await?, false),
+            };
+            match connection.send(message).await {
+                Ok(response) => return Ok((connection, response)),
+                // The server closed it while it was idle.
+                Err(error) if is_pooled && !error.is_sent => {}
+                Err(error) => return Err(self.to_failure(member, &error)),
+            }
+        }
+    }
+
+    /// Sends a request on a connection that then lives as long as the response's body.
+    ///
+    /// # Errors
+    ///
+    /// A [`Failure`]: no connection, or one that failed before the response's headers.
+    pub(super) async fn open(
+        &self,
+        member: &Address,
+        request: &Request,
+    ) -> Result<hyper::Response<Incoming>, Failure> {
+        let (_, response) = self.send_pooled(member, &request.target, request).await?;
+        Ok(response)
+    }
+
+    async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
+        let tls = lock(&self.tls).clone();
+        let opened = Box::pin(Connection::open(member, &tls, &self.proxy, self.options)).await;
+        opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
+    }
+
+    pub(super) fn to_failure(&self, member: &Address, error: &SendError) -> Failure {
+        // In TLS 1.3 the verdict on the client's certificate follows the handshake.
+        lock(&self.tls).failures.record(member, &error.error);
+        Failure {
+            sent: error.is_sent,
+            ..Failure::unsent(Cause::Connection(error.to_string()))
+        }
+    }
+
+    fn message(
+        &self,
+        member: &Address,
+        target: &str,
+        request: &Request,
+    ) -> Result<hyper::Request<Full<Bytes>>, Failure> {
+        let mut message = hyper::Request::builder()
+            .method(request.method.clone())
+            .uri(target)
+            .header(USER_AGENT, OWN_AGENT);
+        let authorization = match request.target.as_str() {
+            v3::AUTHENTICATE if !self.trusts(member) => {
+                let cause = format!("{member} is not a member, and is not sent the password");
+                return Err(Failure::unsent(Cause::Connection(cause)));
+            }
+            v3::AUTHENTICATE => None,
+            target if target.starts_with(v3::PREFIX) => self.login.token(),
+            _ => lock(&self.authorization).clone(),
+        };
+        if let Some(authorization) = authorization
+            && self.trusts(member)
+        {
+            message = message.header(AUTHORIZATION, authorization);
+        }
+        if let Some(claim) = self.claim.as_ref().filter(|_| !request.method.is_safe()) {
+            message = message.header(CLAIM_HEADER, claim);
+        }
+        if self.acts_as_host {
+            message = message.header(AS_HOST.0, AS_HOST.1);
+        }
+        if request.target == v3::WATCH {
+            // A member that loses its leader ends the stream.
+            message = message.header("Grpc-Metadata-Hasleader", "true");
+        }
+        if let Some(key) = &request.idempotency_key {
+            message = message.header("Idempotency-Key", key);
+        }
+        let mut bytes = Bytes::new();
+        if let Some(body) = &request.body {
+            let (sent, kind) = body.parts();
+            message = message.header(CONTENT_TYPE, kind);
+            bytes = sent.clone();
+        }
+        message
+            .body(Full::new(bytes))
+            .map_err(|_| Failure::unsent(Cause::Target(target.to_owned())))
+    }
+}

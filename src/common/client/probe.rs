@@ -1,0 +1,32 @@
+//! Reads that explain a result: what the caller may not see, and what another key has.
+
+use super::{Answer, Client, Error, Get, Request};
+
+#[doc(hidden)]
+impl Client {
+    /// Returns whether the caller may read every key below a directory. A listing silently omits the others.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Client::send`].
+    pub async fn may_read_below(&self, directory: &str) -> Result<bool, Error> {
+        // Permissions name a key or a prefix, so only one for the whole directory covers a key that nobody would name.
+        let key = format!("{}/\u{10ffff}", directory.trim_end_matches('/'));
+        let response = self.send(&Get::default().request(&key)).await?;
+        Ok(!matches!(response.status, 401 | 403))
+    }
+
+    /// Sends a request to the current member only, without telling the observer.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NoMember`] if that member does not respond.
+    pub async fn peek(&self, request: &Request) -> Result<Answer, Error> {
+        let members = self.members();
+        let Some(member) = members.get(self.preferred() % members.len().max(1)) else {
+            return Err(Error::NoMember(Vec::new()));
+        };
+        let sent = self.send_to(member, request).await;
+        sent.map_err(|failure| Error::NoMember(vec![(member.clone(), failure.cause)]))
+    }
+}

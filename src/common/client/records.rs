@@ -1,0 +1,554 @@
+//! Rollouts and drains.
+
+use futures_util::future::select_ok;
+use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use oxetcd_base::cluster::Address;
+use oxetcd_fleet::report::inputs::{
+    RENDERING_HOOKS_PATH, RenderingHook, UNCHECKED_HOOKS_PATH, UncheckedHook,
+};
+use oxetcd_fleet::report::{TEMPLATES_PATH, TemplateUse};
+use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
+use oxetcd_fleet::rollout::{
+    self, Cause, ChangeProgress, DrainCommand, Group, HostDrains, HostStep, OperatorCommand,
+    Overview, OwnName, OwnRecords, ProgressQuery, QueueStatus, RebootQueueing, Response,
+    RestartRequest, RolloutQuery, RolloutStep, TurnWatch, Verdict,
+};
+
+use super::{Answer, Client, Error, Fault, Request};
+
+/// The number of times that a request is sent while others change the same records.
+const ATTEMPTS_MAX: usize = 20;
+
+/// The failure of a request about rollouts or drains.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum RecordError {
+    #[error(transparent)]
+    Client(#[from] Error),
+    /// The cluster has no records.
+    #[error("{0}")]
+    Unsupported(String),
+    /// The caller has no local daemon, and no enrolled key.
+    #[error("{0}")]
+    Hostless(String),
+    /// A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Refused(String),
+    /// The caller lacks a permission, or gave a wrong password.
+    #[error("{0}")]
+    Unauthorized(String),
+    /// A proxy in front of the member has refused the request, with this status.
+    #[error(
+        "{0} refuses requests about rollouts and drains with status {1}: let that proxy pass all of /v2"
+    )]
+    Blocked(Address, u16),
+}
+
+impl RecordError {
+    pub fn fault(&self) -> Fault {
+        match self {
+            Self::Client(error) => error.fault(),
+            Self::Unavailable(_) => Fault::Unavailable,
+            Self::Refused(_) | Self::Unauthorized(_) => Fault::Refused,
+            Self::Unsupported(_) | Self::Hostless(_) | Self::Blocked(..) => Fault::Unsupported,
+        }
+    }
+
+    /// Returns whether the cluster version is below 4, or the server is of another kind.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Unsupported(_))
+    }
+
+    /// Returns whether the cluster cannot tell which host the caller is on.
+    pub fn is_hostless(&self) -> bool {
+        matches!(self, Self::Hostless(_) | Self::Blocked(..))
+    }
+
+    /// Returns whether the caller cannot have records, so that neither a retry nor another member helps.
+    pub fn is_final(&self) -> bool {
+        self.fault() == Fault::Unsupported
+    }
+}
+
+#[doc(hidden)]
+impl Client {
+    /// Fetches the rollouts whose keys the caller may read, and for root the drains.
+    pub async fn fetch_rollouts(&self) -> Result<Overview, RecordError> {
+        parse(&self.send(&Request::page("/v2/rollouts")).await?)
+    }
+
+    /// Fetches the records of this host. Linearizable.
+    pub async fn fetch_own_records(&self) -> Result<OwnRecords, RecordError> {
+        self.send_as_host(&Request::page("/v2/self")).await
+    }
+
+    /// Fetches the name of this host, which needs no quorum.
+    pub async fn fetch_own_name(&self) -> Result<String, RecordError> {
+        let name: OwnName = self.send_as_host(&Request::page("/v2/self/name")).await?;
+        Ok(name.host)
+    }
+
+    /// Fetches the name of this host and, from a daemon after 0.2.0, its address.
+    pub async fn fetch_own_address(&self) -> Result<OwnName, RecordError> {
+        self.send_as_host(&Request::page("/v2/self/name?address=true"))
+            .await
+    }
+
+    /// Fetches the readable keys that hooks use as templates; none from a server that does not know them.
+    pub async fn fetch_template_uses(&self) -> Result<Vec<TemplateUse>, RecordError> {
+        match parse(&self.send(&Request::page(TEMPLATES_PATH)).await?) {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Fetches the hooks that render readable keys; none from a server that does not know them.
+    pub async fn fetch_rendering_hooks(&self) -> Result<Vec<RenderingHook>, RecordError> {
+        match parse(&self.send(&Request::page(RENDERING_HOOKS_PATH)).await?) {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Fetches the hooks whose settings did not fit into a report; none from a server that does not know them.
+    pub async fn fetch_unchecked_hooks(&self) -> Result<Vec<UncheckedHook>, RecordError> {
+        match parse(&self.send(&Request::page(UNCHECKED_HOOKS_PATH)).await?) {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Fetches the drains of a host. Linearizable. It asks all `members` at once, since one that is cut off responds late.
+    pub async fn fetch_drains(
+        &self,
+        host: &str,
+        members: &[Address],
+    ) -> Result<HostDrains, RecordError> {
+        let request = Request::page(&format_drain_path(host));
+        if members.is_empty() {
+            return Err(Error::NoMember(Vec::new()).into());
+        }
+        let ask = async |member: &Address| {
+            let response = self.send_with_any_rights(member, &request).await;
+            let response = response
+                .map_err(|failure| Error::NoMember(vec![(member.clone(), failure.cause)]))?;
+            match parse(&response) {
+                // The refusal of a load balancer says nothing about the cluster.
+                Err(error) if !response.is_oxetcd || !error.is_final() => {
+                    Err(RecordError::Unavailable(error.to_string()))
+                }
+                result => Ok(result),
+            }
+        };
+        let asked = members.iter().map(|member| Box::pin(ask(member)));
+        select_ok(asked).await?.0
+    }
+
+    /// Waits until a drain may have changed after a revision, and returns the records of this host. The member responds after
+    /// 30 s at the latest; the caller sets the timeout.
+    pub async fn wait_for_own_drains(&self, after: u64) -> Result<OwnRecords, RecordError> {
+        let request = Request {
+            timeout: None,
+            ..Request::page(&format!("/v2/self?wait=true&after={after}"))
+        };
+        self.send_as_host(&request).await
+    }
+
+    /// Begins a drain of a host, or of this one; without a reason, ends it. The drain of the other cause stays.
+    pub async fn set_drain(
+        &self,
+        host: Option<&str>,
+        cause: Cause,
+        reason: Option<&str>,
+    ) -> Result<(), RecordError> {
+        repeat_until_accepted(|seen| async move {
+            let command = DrainCommand {
+                cause,
+                reason: reason.map(str::to_owned),
+                seen: Some(seen),
+                queue: None,
+            };
+            let put = |path: &str| Request::json(Method::PUT, path, &command);
+            match host {
+                Some(host) => parse(&self.send(&put(&format_drain_path(host))).await?),
+                None => self.send_as_host(&put("/v2/self/drain")).await,
+            }
+        })
+        .await
+    }
+
+    /// Asks once for an operator's drain of a host, or of this one. The verdict is `Accepted` or `Wait`, and the blocker is
+    /// a warning or the cause of the wait.
+    pub async fn ask_drain(
+        &self,
+        host: Option<&str>,
+        reason: &str,
+        is_forced: bool,
+    ) -> Result<Response, RecordError> {
+        let mode = if is_forced { "force" } else { "try" };
+        let path = host.map_or_else(|| "/v2/self/drain".to_owned(), format_drain_path);
+        let mut command = DrainCommand {
+            cause: Cause::Operator,
+            reason: Some(reason.to_owned()),
+            queue: None,
+            seen: Some(0),
+        };
+
+        for _ in 0..ATTEMPTS_MAX {
+            let request = Request::json(Method::PUT, &format!("{path}?mode={mode}"), &command);
+            let response: Response = match host {
+                Some(_) => parse(&self.send(&request).await?)?,
+                None => self.send_as_host(&request).await?,
+            };
+            if response.verdict != Verdict::Outdated {
+                return Ok(response);
+            }
+            command.seen = Some(response.revision);
+        }
+        Err(contended())
+    }
+
+    /// Lets a host make the change that it waits for, whatever that takes down. Without a group, this covers all its
+    /// waiting hooks and its queued reboot. Needs root and cluster version 6.
+    pub async fn override_wait(
+        &self,
+        host: &str,
+        group: Option<&Group>,
+    ) -> Result<Response, RecordError> {
+        let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
+        let command = serde_json::json!({"group": group});
+        let request = Request::json(
+            Method::POST,
+            &format!("/v2/hosts/{name}/override"),
+            &command,
+        );
+
+        let response = self.send(&request).await?;
+        if response.status == 404 && response.is_oxetcd {
+            return Err(RecordError::Unsupported(format!(
+                "{} runs a release without overrides: upgrade all members, then see etcdctl cluster-version",
+                response.member
+            )));
+        }
+        parse(&response)
+    }
+
+    /// Asks for room to reboot, which drains this host. Below cluster version 5 there always is room.
+    pub async fn ask_reboot(
+        &self,
+        reason: &str,
+        services: &[String],
+        is_overdue: bool,
+    ) -> Result<Response, RecordError> {
+        let services = services.to_vec();
+        self.queue_reboot(
+            Some(reason),
+            RebootQueueing {
+                services,
+                is_overdue,
+            },
+        )
+        .await
+    }
+
+    /// Gives up the place of this host's reboot in the queue.
+    pub async fn withdraw_reboot(&self) -> Result<(), RecordError> {
+        self.queue_reboot(None, RebootQueueing::default())
+            .await
+            .map(drop)
+    }
+
+    async fn queue_reboot(
+        &self,
+        reason: Option<&str>,
+        queue: RebootQueueing,
+    ) -> Result<Response, RecordError> {
+        let own = self.fetch_own_records().await?;
+        if !own.has_shared_queue && reason.is_none() {
+            return Ok(Response::new(own.revision, Verdict::Accepted));
+        }
+        let mut command = DrainCommand {
+            cause: Cause::Reboot,
+            reason: reason.map(str::to_owned),
+            queue: own.has_shared_queue.then_some(queue),
+            seen: Some(own.revision),
+        };
+        for _ in 0..ATTEMPTS_MAX {
+            let request = Request::json(Method::PUT, "/v2/self/drain", &command);
+            let response: Response = self.send_as_host(&request).await?;
+            if response.verdict != Verdict::Outdated {
+                return Ok(response);
+            }
+            command.seen = Some(response.revision);
+        }
+        Err(contended())
+    }
+
+    /// Waits until the queue status for a hook, or for this host's reboot, differs from `known`. The member responds after 30 s at
+    /// the latest; the caller sets the timeout.
+    pub async fn watch_turn(
+        &self,
+        group: Option<&Group>,
+        known: &QueueStatus,
+    ) -> Result<QueueStatus, RecordError> {
+        self.poll_turn(group, known, "").await
+    }
+
+    /// Does the same as [`Client::watch_turn`], but waits for 10 minutes or more while repeating the last step would be in vain.
+    pub async fn watch_idle_turn(
+        &self,
+        group: &Group,
+        known: &QueueStatus,
+    ) -> Result<QueueStatus, RecordError> {
+        self.poll_turn(Some(group), known, "&long=true").await
+    }
+
+    async fn poll_turn(
+        &self,
+        group: Option<&Group>,
+        known: &QueueStatus,
+        options: &str,
+    ) -> Result<QueueStatus, RecordError> {
+        let (group, after) = (group.cloned(), known.revision);
+        let known = QueueStatus {
+            last_good: None,
+            ..known.clone()
+        };
+        let json = serde_json::json!(TurnWatch { group, known }).to_string();
+        let turn = utf8_percent_encode(&json, NON_ALPHANUMERIC);
+        // A worker of 0.2.0 names its host only at the paths that it knows.
+        let request = Request {
+            timeout: None,
+            ..Request::page(&format!(
+                "/v2/self?wait=true&after={after}&turn={turn}{options}"
+            ))
+        };
+        self.send_as_host(&request).await
+    }
+
+    /// Fetches also the rollouts that overlap some prefixes, and asks hosts to confirm their files. Needs cluster version 5.
+    pub async fn query_rollouts(&self, query: &RolloutQuery) -> Result<Overview, RecordError> {
+        parse(
+            &self
+                .send(&Request::json(Method::POST, "/v2/rollouts/query", query))
+                .await?,
+        )
+    }
+
+    /// Fetches the hooks and the outcome of a change, or the hooks of some prefixes. Needs cluster version 6.
+    pub async fn fetch_progress(
+        &self,
+        query: &ProgressQuery,
+    ) -> Result<ChangeProgress, RecordError> {
+        let request = Request::json(Method::POST, "/v2/rollouts/progress", query);
+        parse(&self.send(&request).await?)
+    }
+
+    /// Begins or ends the pause of a rollout. Needs cluster version 6.
+    pub async fn set_pause(&self, group: &Group, is_paused: bool) -> Result<(), RecordError> {
+        let verb = if is_paused { "pause" } else { "unpause" };
+        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), group);
+
+        let response: Response = parse(&self.send(&request).await?)?;
+        if response.verdict != Verdict::Accepted {
+            return Err(contended());
+        }
+        Ok(())
+    }
+
+    /// Begins a restart. Needs cluster version 7.
+    pub async fn restart(&self, restart: &RestartRequest) -> Result<(), RecordError> {
+        let request = Request::json(Method::POST, "/v2/rollouts/restart", restart);
+        let answer = self.send(&request).await?;
+        if answer.status == 404 {
+            return Err(RecordError::Unsupported(format!(
+                "{} is older than 0.5.0, and {}",
+                answer.member,
+                RestartRequest::OLD_CLUSTER
+            )));
+        }
+
+        let response: Response = parse(&answer)?;
+        if response.verdict != Verdict::Accepted {
+            return Err(contended());
+        }
+        Ok(())
+    }
+
+    /// Ends all that a host holds up, and returns whether there was anything. Needs cluster version 5.
+    pub async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
+        let path = format!(
+            "/v2/hosts/{}/release",
+            utf8_percent_encode(host, NON_ALPHANUMERIC)
+        );
+        let response: Value = parse(&self.send(&Request::json(Method::POST, &path, &())).await?)?;
+        Ok(response["released"] == true)
+    }
+
+    /// Sends a step of this host, once.
+    pub async fn send_step(
+        &self,
+        group: &Group,
+        request: &rollout::Request,
+    ) -> Result<Response, RecordError> {
+        let (group, request) = (group.clone(), request.clone());
+        let step = HostStep { group, request };
+        self.send_as_host(&Request::json(Method::POST, "/v2/self/rollout", &step))
+            .await
+    }
+
+    /// Asks whether `after` lets a hook of this host begin. Members before 0.5.0 refuse this.
+    pub async fn fetch_clearance(&self, query: &OrderQuery) -> Result<Clearance, RecordError> {
+        self.send_as_host(&Request::json(Method::POST, "/v2/self/order", query))
+            .await
+    }
+
+    /// Ends the registration of this host, if it has one.
+    pub async fn leave_rollout(&self, group: &Group) -> Result<(), RecordError> {
+        repeat_until_accepted(|seen| async move {
+            let request = rollout::Request {
+                seen,
+                at_once: 1,
+                recursive: false,
+                step: RolloutStep::Leave,
+                hook: None,
+            };
+            self.send_step(group, &request).await
+        })
+        .await
+    }
+
+    /// Ends the halt of a rollout or, with a host, that host's turn; unless it began after the revision `seen`.
+    pub async fn send_operator_command(
+        &self,
+        command: &OperatorCommand,
+    ) -> Result<(), RecordError> {
+        let verb = command.host.as_ref().map_or("resume", |_| "release");
+        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), command);
+        let response: Response = parse(&self.send(&request).await?)?;
+        (response.verdict == Verdict::Accepted)
+            .then_some(())
+            .ok_or_else(contended)
+    }
+
+    /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that.
+    pub(super) async fn send_as_host<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+    ) -> Result<T, RecordError> {
+        let daemon = self.local_daemon();
+        let endpoints = (self.configured.iter())
+            .filter(|one| !one.is_loopback() || daemon.endpoints().contains(one));
+        let (mut tried, mut hostless) = (Vec::new(), None);
+        for member in endpoints {
+            self.observe(member, request);
+            let mut reloads = self.reloads();
+            let mut response = self.send_to(member, request).await;
+            if response
+                .as_ref()
+                .is_ok_and(|response| response.status == 401)
+                && self.has_new_credentials(&mut reloads)
+            {
+                response = self.send_to(member, request).await;
+            }
+            // A proxy may word its 404 as etcd does, so only another path tells what is behind it.
+            let is_hidden = matches!(&response, Ok(one) if one.status == 404 && !one.is_oxetcd)
+                && (Box::pin(self.send_to(member, &Request::page("/v2/machines"))).await)
+                    .is_ok_and(|other| other.is_oxetcd);
+            match response.map(|response| parse_own(&response, is_hidden)) {
+                Ok(Err(error)) if error.is_hostless() && !member.is_socket() => {
+                    if !member.is_loopback() {
+                        hostless = Some(error);
+                        continue;
+                    }
+                    // The endpoint is a proxy, a tunnel or a container's port, or its daemon has no usable name.
+                    let socket = Box::pin(daemon.find_socket_in(self)).await.ok_or(error)?;
+                    return parse(&Box::pin(self.at_socket(socket).send(request)).await?);
+                }
+                Ok(result) => return result,
+                Err(failure) => tried.push((member.clone(), failure.cause)),
+            }
+        }
+        // An endpoint that is down may be the local daemon.
+        Err((hostless.filter(|_| tried.is_empty())).unwrap_or(Error::NoMember(tried).into()))
+    }
+}
+
+/// Sends a change with the last revision seen, until it is not outdated.
+async fn repeat_until_accepted<F>(send: impl Fn(u64) -> F) -> Result<(), RecordError>
+where
+    F: Future<Output = Result<Response, RecordError>>,
+{
+    let mut seen = 0;
+    for _ in 0..ATTEMPTS_MAX {
+        let response = send(seen).await?;
+        if response.verdict == Verdict::Accepted {
+            return Ok(());
+        }
+        seen = response.revision;
+    }
+    Err(contended())
+}
+
+fn format_drain_path(host: &str) -> String {
+    let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
+    format!("/v2/hosts/{name}/drain")
+}
+
+fn contended() -> RecordError {
+    RecordError::Unavailable(
+        "other hosts have changed the same records meanwhile; try again".to_owned(),
+    )
+}
+
+/// Parses a response about this host. A 404 in HTML is from a proxy that passes only some paths: no etcd sends one.
+fn parse_own<T: DeserializeOwned>(response: &Answer, is_hidden: bool) -> Result<T, RecordError> {
+    if is_hidden || response.status == 404 && response.body.starts_with(b"<") {
+        return Err(RecordError::Blocked(response.member.clone(), 404));
+    }
+    parse(response)
+}
+
+pub(super) fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
+    let member = &response.member;
+    let unsupported = || {
+        RecordError::Unsupported(format!(
+            "{member} is not oxetcd, or runs a release without rollouts and drains: upgrade it"
+        ))
+    };
+    let Some(fault) = response.fault() else {
+        return serde_json::from_slice(&response.body).map_err(|error| {
+            if error.is_eof() {
+                RecordError::Unavailable(format!("{member}: incomplete response ({error})"))
+            } else {
+                unsupported()
+            }
+        });
+    };
+    let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    let message = json["message"]
+        .as_str()
+        .map(|message| match json["cause"].as_str() {
+            Some(cause) if !cause.is_empty() => format!("{message} ({cause})"),
+            Some(_) | None => message.to_owned(),
+        });
+    let status = response.status;
+    let describe = || format!("{member}: response with status {status}");
+    Err(match (fault, status, message) {
+        (Fault::Unavailable, _, message) => {
+            RecordError::Unavailable(message.unwrap_or_else(describe))
+        }
+        (Fault::Unsupported, 501, Some(message)) => RecordError::Unsupported(message),
+        (Fault::Unsupported, ..) | (_, 404, _) => unsupported(),
+        (Fault::Refused, 401, Some(message)) => RecordError::Unauthorized(message),
+        (Fault::Refused, 421, Some(message)) => RecordError::Hostless(message),
+        (Fault::Refused, _, Some(message)) => RecordError::Refused(message),
+        (Fault::Refused, _, None) if response.is_oxetcd => RecordError::Refused(describe()),
+        (Fault::Refused, _, None) => RecordError::Blocked(member.clone(), status),
+    })
+}

@@ -1,0 +1,274 @@
+//! Calls with one request and one response.
+
+use std::any::Any;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use prost::Message;
+use tonic::Code;
+
+use oxetcd_base::cluster::Address;
+use oxetcd_base::proto;
+
+use super::error::{Error, parse, parse_line};
+use super::table::{Call, Failed, to_request, within};
+use crate::connection::MessageLimits;
+use crate::fault::is_proxy_outage;
+use crate::request::RESPONSE_TIMEOUT;
+use crate::{Client, Step};
+
+/// The sender of a response.
+pub(super) struct Responder {
+    pub(super) member: Address,
+    /// Whether it is known to be a member of this project.
+    pub(super) is_oxetcd: bool,
+}
+
+type AnyResponse = Box<dyn Any + Send>;
+
+/// A call without its type, so that retries and logins are compiled once instead of for each call of the API.
+trait AnyCall: Sync {
+    fn is_repeatable(&self) -> bool;
+
+    fn send<'a>(
+        &'a self,
+        client: &'a Client,
+        member: &'a Address,
+        limit: Option<Duration>,
+    ) -> BoxFuture<'a, Result<(Responder, AnyResponse), Failed>>;
+}
+
+impl<C: Call> AnyCall for C {
+    fn is_repeatable(&self) -> bool {
+        C::IS_REPEATABLE
+    }
+
+    fn send<'a>(
+        &'a self,
+        client: &'a Client,
+        member: &'a Address,
+        limit: Option<Duration>,
+    ) -> BoxFuture<'a, Result<(Responder, AnyResponse), Failed>> {
+        client.observe_call(member, self);
+        Box::pin(async move {
+            let sizes = client.transport.message_limits;
+            check_size("trying to send", self, sizes.request)?;
+            let (responder, response) = client.exchange(member, self, limit).await?;
+            check_size("grpc: received", &response, sizes.response)?;
+            Ok((responder, Box::new(response) as AnyResponse))
+        })
+    }
+}
+
+/// Refuses a message above the limit, in the words of gRPC.
+fn check_size(action: &str, message: &dyn Message, limit: Option<usize>) -> Result<(), Error> {
+    match limit.map(|limit| (message.encoded_len(), limit)) {
+        Some((bytes, limit)) if bytes > limit => Err(Error::Status {
+            code: Code::ResourceExhausted,
+            message: format!("{action} message larger than max ({bytes} vs. {limit})"),
+        }),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn downcast<C: Call>(response: AnyResponse) -> C::Response {
+    *response
+        .downcast()
+        .expect("a call has one type of response")
+}
+
+#[doc(hidden)]
+impl Client {
+    /// Limits the sizes of the calls that have one response.
+    pub fn with_message_limits(mut self, limits: MessageLimits) -> Self {
+        self.transport.message_limits = limits;
+        self
+    }
+
+    /// Makes a call at the first member that responds. The next member is tried if one certainly has not executed the
+    /// call, or if the call is repeatable.
+    ///
+    /// # Errors
+    ///
+    /// [`crate::Error::NoMember`] if no member received it; [`crate::Error::NoResponse`] if a write was sent and no
+    /// response came; [`crate::Error::InvalidResponse`]; [`Error::Status`], after which a write may still be executed if
+    /// the error is transient; [`Error::NotServed`].
+    pub async fn call<C: Call>(&self, call: &C) -> Result<C::Response, Error> {
+        Ok(self.call_any(call, None).await?.1)
+    }
+
+    /// Renews a lease, and leaves a member that does not respond within `limit`. The TTL of a lost lease is 0.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Client::call`].
+    pub async fn keep_alive(
+        &self,
+        id: i64,
+        limit: Duration,
+    ) -> Result<proto::LeaseKeepAliveResponse, Error> {
+        let call = proto::LeaseKeepAliveRequest { id };
+        Ok(self.call_any(&call, Some(limit)).await?.1)
+    }
+
+    /// Gives a snapshot to `take` piece by piece, until it returns false.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Client::call`].
+    pub async fn read_snapshot(&self, mut take: impl FnMut(Bytes) -> bool) -> Result<(), Error> {
+        // It logs in, and finds a member.
+        let (member, _) = self.call_any(&proto::StatusRequest {}, None).await?;
+        let limit = self.timeout.unwrap_or(RESPONSE_TIMEOUT);
+        let reading = async {
+            let opening = self.open_call(&member, &proto::SnapshotRequest {});
+            let mut responses = within(limit, opening).await?;
+            while let Some(response) = within(limit, responses.next()).await?
+                && take(response.blob)
+            {}
+            Ok::<(), Failed>(())
+        };
+        reading.await.map_err(|failed| failed.at(&member))
+    }
+
+    /// Makes a call with a timeout for each member, and also returns the member that responded.
+    pub(super) async fn call_any<C: Call>(
+        &self,
+        call: &C,
+        limit: Option<Duration>,
+    ) -> Result<(Address, C::Response), Error> {
+        let (member, response) = self.call_patiently(call, limit).await?;
+        Ok((member, downcast::<C>(response)))
+    }
+
+    async fn call_patiently(
+        &self,
+        call: &dyn AnyCall,
+        limit: Option<Duration>,
+    ) -> Result<(Address, AnyResponse), Error> {
+        let is_outage = |called: &Result<_, Error>| matches!(called, Err(Error::Client(crate::Error::InvalidResponse { status, .. })) if is_proxy_outage(*status));
+        self.outlast_proxy(|| self.call_in_turn(call, limit), is_outage)
+            .await
+    }
+
+    async fn call_in_turn(
+        &self,
+        call: &dyn AnyCall,
+        limit: Option<Duration>,
+    ) -> Result<(Address, AnyResponse), Error> {
+        let (first, members) = (self.preferred(), self.members());
+        let (mut tried, mut refusal) = (Vec::new(), None);
+        let in_turn = members.iter().enumerate().cycle();
+        for (index, member) in in_turn
+            .skip(first % members.len().max(1))
+            .take(members.len())
+        {
+            let failed = match self.call_logged_in(member, call, limit).await {
+                Ok((responder, response)) => {
+                    self.preferred.store(index, Ordering::Relaxed);
+                    return Ok((responder.member, response));
+                }
+                Err(Failed::Refused(error)) if !error.is_transient() => return Err(error),
+                Err(failed) => failed,
+            };
+            self.preferred.store(index + 1, Ordering::Relaxed);
+            match failed {
+                Failed::Refused(error) if call.is_repeatable() || error.is_without_leader() => {
+                    refusal = Some(error);
+                }
+                Failed::Refused(error) => return Err(error),
+                Failed::Lost(failure) if call.is_repeatable() || !failure.sent => {
+                    tried.push((member.clone(), failure.cause));
+                }
+                Failed::Lost(failure) => {
+                    return Err(Error::Client(crate::Error::NoResponse {
+                        member: member.clone(),
+                        cause: Box::new(failure.cause),
+                        index: None,
+                    }));
+                }
+            }
+        }
+        Err(refusal.unwrap_or(Error::Client(crate::Error::NoMember(tried))))
+    }
+
+    /// Makes a call at one member, with a new token or new credentials if that is needed.
+    pub(super) async fn call_at<C: Call>(
+        &self,
+        member: &Address,
+        call: &C,
+        limit: Option<Duration>,
+    ) -> Result<(Responder, C::Response), Failed> {
+        let (responder, response) = self.call_logged_in(member, call, limit).await?;
+        Ok((responder, downcast::<C>(response)))
+    }
+
+    async fn call_logged_in(
+        &self,
+        member: &Address,
+        call: &dyn AnyCall,
+        limit: Option<Duration>,
+    ) -> Result<(Responder, AnyResponse), Failed> {
+        self.replace_expired_certificate();
+        let login = &self.transport.login;
+        let (mut needs_login, mut reloads) = (login.is_due(), self.reloads());
+        loop {
+            if needs_login {
+                self.log_in(member, limit).await?;
+            }
+            match call.send(self, member, limit).await {
+                // The call was refused as a whole, so a write may be sent again.
+                Err(Failed::Refused(error)) if !needs_login && login.may_resolve(&error) => {
+                    needs_login = true;
+                }
+                Err(Failed::Refused(error))
+                    if error.is_unauthorized() && self.has_new_credentials(&mut reloads) =>
+                {
+                    needs_login = login.is_due();
+                }
+                called => return called,
+            }
+        }
+    }
+
+    /// Reports a call to the observer, in the form of the gateway.
+    pub(super) fn observe_call(&self, member: &Address, call: &impl Call) {
+        self.observe(member, &to_request(call));
+    }
+
+    /// Sends a call to one member, and returns its first response.
+    pub(super) async fn exchange<C: Call>(
+        &self,
+        member: &Address,
+        call: &C,
+        limit: Option<Duration>,
+    ) -> Result<(Responder, C::Response), Failed> {
+        let is_grpc = self.transport.channels.is_some();
+        let sending = Box::pin(async {
+            if is_grpc {
+                let response = self.open_call(member, call).await?.expect().await?;
+                return Ok((member.clone(), false, response));
+            }
+            let answer = self.send_to(member, &to_request(call)).await;
+            let answer = answer.map_err(Failed::Lost)?;
+            if !answer.is_success() {
+                return Err(Error::from_answer(&answer).into());
+            }
+            let read = if C::IS_STREAM { parse_line } else { parse };
+            let response = read(&answer.member, &answer.body)?;
+            Ok((answer.member, answer.is_oxetcd, response))
+        });
+        // A request of the gateway has a timeout of its own.
+        let default = is_grpc.then(|| self.timeout.unwrap_or(RESPONSE_TIMEOUT));
+        let sent = match limit.or(default) {
+            Some(limit) => within(limit, sending).await,
+            None => sending.await,
+        };
+        if let Err(Failed::Lost(failure)) = &sent {
+            (self.observer)(Step::Failure(member, &failure.cause));
+        }
+        sent.map(|(member, is_oxetcd, response)| (Responder { member, is_oxetcd }, response))
+    }
+}

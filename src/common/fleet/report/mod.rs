@@ -1,0 +1,596 @@
+//! Status reports from hosts. Members hold them in memory, and never write them to the Raft log.
+//!
+//! - `local` collects the [`Items`] that hooks, announcers, locks and backups push to their daemon.
+//! - `own` builds the host's [`Report`] from those items.
+//! - `table` stores the reports that a member has received.
+//! - [`view`] combines the reports into the list of hosts that the API serves.
+
+mod facts;
+mod failure;
+mod hook_source;
+pub mod inputs;
+pub mod instance;
+mod limits;
+mod local;
+mod notices;
+pub mod own;
+pub mod table;
+pub mod view;
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use oxetcd_base::api::Api;
+
+pub use self::facts::{
+    AnnouncerFacts, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, StopCause,
+};
+pub use self::failure::{
+    JOURNAL_BYTES_MAX, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure, bound_output,
+};
+pub use self::notices::{Drift, KeptMode, Leftover, Notices};
+pub use crate::hook_keys::HookSource;
+use crate::hook_source::SiteSource;
+pub use crate::rollout::StepOutput;
+use crate::rollout::progress::HookProgress;
+
+/// The words with which a hook reports that it lacks the rights to its keys. Clients search for
+/// them in the reports of agents of any release, so they must not change.
+pub const READ_DENIED: &str = "may not read the keys";
+
+/// The endpoint that lists the status of all hosts. Workers and standbys also send their reports to
+/// it.
+pub const FLEET_PATH: &str = "/v2/fleet";
+
+/// The endpoint that lists the keys that hooks use as templates.
+pub const TEMPLATES_PATH: &str = "/v2/fleet/templates";
+
+/// The endpoint at which an announcer waits until hooks, such as a load balancer's, have applied
+/// the write or removal of its key.
+pub const FOLLOWERS_PATH: &str = "/v2/fleet/followers";
+
+/// The endpoint that lists the last failure of each hook of a host.
+pub const FAILURES_PATH: &str = "/v2/fleet/failures";
+
+/// The prefix of the API paths that a daemon serves only to the local root user.
+pub const LOCAL_PREFIX: &str = "/v2/local/";
+pub const STATUS_PATH: &str = "/v2/local/status";
+pub const OWN_REPORT_PATH: &str = "/v2/local/report";
+
+/// The header that carries a worker's [`Heartbeat`] when it polls a member. The member replies in the same header.
+pub const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
+
+/// The header in which a member states its [`ITEMS_BYTES_MAX`] when it replies to a heartbeat.
+pub const LIMIT_HEADER: &str = "x-oxetcd-report-limit";
+
+/// The query that leaves the hooks out of the response at [`OWN_REPORT_PATH`].
+pub const WITHOUT_HOOKS: &str = "hooks=false";
+
+/// A member's replies to a worker's heartbeat. `KNOWN` means that the member has the worker's
+/// current status report, and `WANTED` asks the worker to send it. Any other reply is an error
+/// message.
+pub const KNOWN: &str = "known";
+pub const WANTED: &str = "wanted";
+
+/// The values of `Item::state` for services and locks. Drains, reboots and rollouts depend on these
+/// exact strings.
+pub const ANNOUNCED: &str = "announced";
+pub const CUT_OFF: &str = "waiting for the cluster";
+pub const DRAINED: &str = "drained";
+pub const WITHDRAWN: &str = "withdrawn for a turn";
+pub const STOPPING: &str = "stopping";
+pub const HOLDING: &str = "holding";
+
+/// The reported state of a hook, service or other item whose process was stopped.
+pub const NOT_RUNNING: &str = "not running";
+
+/// The state of a hook whose process has ended without a clean stop.
+pub const DEAD: &str = "dead";
+
+pub const UP_TO_DATE: &str = "up to date";
+
+/// The state shown for a hook, service or other report entry if its process or host has not
+/// reported recently.
+pub const UNKNOWN: &str = "unknown";
+
+/// The maximum total size of one host's status items, encoded as JSON. A report must fit into one
+/// response between members.
+pub const ITEMS_BYTES_MAX: usize = 512 << 10;
+
+/// The same limit in daemons before 0.5.0, which refuse a much larger report or status.
+pub const LEGACY_ITEMS_BYTES_MAX: usize = 32 << 10;
+
+/// The maximum length of a name or key in a report.
+const NAME_BYTES_MAX: usize = 253;
+
+/// The maximum length of a free-form text in a host report, such as a warning or a failure reason.
+const DETAIL_BYTES_MAX: usize = 400;
+
+/// The maximum number of hosts that a member lists in its status report as having been refused
+/// admission. At the limit, the oldest refusal is evicted.
+const REFUSED_MAX: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    Ok,
+    Warning,
+    Problem,
+}
+
+/// The status of a hook, a service, a lock or the backups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    pub name: String,
+    /// The state in a few words, such as `up to date`.
+    pub state: String,
+    pub level: Level,
+    #[serde(default)]
+    pub detail: String,
+    /// The key that a hook watches, or that a service is announced at.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The index up to which a hook has handled changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index: Option<u64>,
+    /// The key that stores this hook's definition, with the prefix `v3:` for a v3 key. `None` for a
+    /// hook in a local file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    /// The status of loading hook definitions from keys. Set only on the special item named
+    /// `hooks-from`.
+    #[serde(default, rename = "hooksFrom", skip_serializing_if = "Option::is_none")]
+    pub hooks_from: Option<HookSource>,
+    /// The keys that store a hook's templates. A v3 key is prefixed with `v3:`.
+    #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
+    pub source_keys: Vec<String>,
+    /// The settings that determine how a hook renders its templates. Releases older than 0.4.0 omit
+    /// them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inputs: Option<inputs::TemplateInputs>,
+    /// Whether `inputs` did not fit into the report. Releases older than 0.5.0 do not say so.
+    #[serde(
+        default,
+        rename = "lacksInputs",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub lacks_inputs: bool,
+    /// Whether the service's health check is failing. Set only while the service is drained or
+    /// withdrawn.
+    #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
+    pub is_failing: Option<bool>,
+    /// The keyspace (v2 or v3) of a service's key. `None` if the announcer or the daemon runs
+    /// release 0.2.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<Api>,
+    /// The minimum time that load balancers get to apply a change of the service's key
+    /// (`--stop-delay`), in seconds.
+    #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
+    pub stop_delay: Option<u64>,
+    /// Whether load balancers could still be unaware that the service's key was written or removed.
+    /// True during `stop_delay`, and while the announcer waits for their hooks.
+    #[serde(
+        default,
+        rename = "isSettling",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub is_settling: bool,
+    /// The details that a service's announcer reports. Announcers and daemons older than 0.4.0 omit
+    /// them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub announcer: Option<AnnouncerFacts>,
+    /// The hook's watched keys and last applied index. Set only for a hook that announcers wait
+    /// for, such as a load balancer's hook.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follower: Option<FollowerFacts>,
+    /// The watched keys and the progress of a state hook. `None` if the hook's process or the
+    /// daemon runs a release older than 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<HookProgress>,
+    /// The last failure of a state hook.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<StepFailure>,
+    /// In the item of `hooks-from`, the hooks that were removed after a failure, latest first.
+    #[serde(
+        default,
+        rename = "removedHooks",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub removed_hooks: Vec<RemovedHook>,
+    #[serde(flatten)]
+    pub notices: Notices,
+}
+
+/// A key that a host's hook uses as a template.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TemplateUse {
+    pub api: Api,
+    pub key: String,
+    pub hook: String,
+    pub host: String,
+}
+
+/// The statuses of the hooks, services, locks and backups of one process or one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Items {
+    pub hooks: Vec<Item>,
+    pub services: Vec<Item>,
+    pub locks: Vec<Item>,
+    pub backups: Vec<Item>,
+    /// The number of items that were dropped to keep the report within its size limit.
+    pub omitted: usize,
+}
+
+/// A status update from a local process to its daemon. It replaces all items that the process pushed earlier.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Push {
+    /// The ID of the sending process, unique on this host.
+    pub source: String,
+    /// The lifetime of this status, in seconds. If no update arrives within it, the daemon assumes
+    /// that the process has exited.
+    pub ttl: u16,
+    /// The names of the services whose announcers the sender has stopped for good.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired: Vec<String>,
+    #[serde(flatten)]
+    pub items: Items,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    Member,
+    Standby,
+    Worker,
+}
+
+/// The status that one host sends to the cluster: its identity, and the state of its hooks,
+/// services and locks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    pub name: String,
+    pub role: Role,
+    pub hostname: Option<String>,
+    /// The reporting host's IP address, as seen by the member that received the report. If the host
+    /// is itself a member and this is `None`, listings show its peer address.
+    pub address: Option<String>,
+    pub version: String,
+    /// The time at which the daemon started, in milliseconds since 1970. It distinguishes two
+    /// daemons with the same name.
+    pub started: i64,
+    /// The daemon's [`instance::Instance`] id, which distinguishes daemons that started in the same millisecond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<u64>,
+    /// The digest of the host's machine id, used to find out which host holds the reboot lock.
+    /// locksmith (CoreOS's reboot manager) identifies a holder only by machine id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<u64>,
+    /// Whether the daemon started so recently that some local hooks and announcers may not have
+    /// sent it their status yet.
+    #[serde(default)]
+    pub is_starting: bool,
+    /// The earliest expiry among the host's certificates, in seconds since 1970.
+    pub certificate_expiry: Option<i64>,
+    /// The reason why this member last refused the report of another host. Omitted if that refusal
+    /// is older than `SILENCE`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// The workers and standbys that this member has recently refused to admit. Refusals older than
+    /// `SILENCE` are omitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<RefusedHost>,
+    #[serde(flatten)]
+    pub items: Items,
+}
+
+/// A host that a member has refused: either a worker that tried to enrol, or a standby whose name
+/// was not accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedHost {
+    pub name: String,
+    pub role: Role,
+    pub address: Option<String>,
+    pub reason: String,
+}
+
+/// A worker's liveness message, with the digest of its current report.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Heartbeat {
+    pub name: String,
+    pub digest: u64,
+}
+
+impl Item {
+    pub fn new(name: impl Into<String>, state: impl Into<String>, level: Level) -> Self {
+        Self {
+            name: name.into(),
+            state: state.into(),
+            level,
+            detail: String::new(),
+            key: None,
+            index: None,
+            source: None,
+            hooks_from: None,
+            source_keys: Vec::new(),
+            inputs: None,
+            lacks_inputs: false,
+            is_failing: None,
+            api: None,
+            stop_delay: None,
+            is_settling: false,
+            announcer: None,
+            follower: None,
+            progress: None,
+            failure: None,
+            removed_hooks: Vec::new(),
+            notices: Notices::default(),
+        }
+    }
+
+    pub fn with_detail(mut self, detail: impl Into<String>) -> Self {
+        self.detail = detail.into();
+        self
+    }
+
+    pub fn with_key(mut self, key: impl Into<String>) -> Self {
+        self.key = Some(key.into());
+        self
+    }
+
+    pub fn key_or_name(&self) -> &str {
+        self.key.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Returns the service's key for display. A v3 key gets the prefix `v3:`.
+    pub fn label(&self) -> String {
+        self.api.unwrap_or_default().label(self.key_or_name())
+    }
+
+    pub fn describe(&self) -> String {
+        if self.detail.is_empty() {
+            self.state.clone()
+        } else {
+            format!("{} ({})", self.state, self.detail)
+        }
+    }
+
+    /// Replaces this item's stale state with `state`. The last reported state moves into the detail
+    /// text.
+    fn outdate(&mut self, state: &str, level: Level) {
+        if self.state != state {
+            self.detail = format!("last reported: {}", self.describe());
+            self.state = state.to_owned();
+        }
+        self.level = level;
+        self.is_settling = false;
+
+        if let Some(announcer) = &mut self.announcer {
+            announcer.waits_for = None;
+        }
+        if let Some(follower) = &mut self.follower {
+            follower.is_failing |= state == DEAD;
+        }
+        if let Some(progress) = &mut self.progress
+            && state == DEAD
+        {
+            progress.attempt = None;
+            progress.inability = Some(DEAD.to_owned());
+        }
+    }
+
+    /// Truncates the item's text fields to their size limits.
+    fn bound(&mut self, detail_bytes_max: usize) {
+        let names = [&mut self.name, &mut self.state].into_iter();
+        for name in names.chain(&mut self.key) {
+            clean(name, NAME_BYTES_MAX);
+        }
+        clean(&mut self.detail, detail_bytes_max);
+
+        if let Some(source) = &mut self.source {
+            clean(source, hook_source::KEY_BYTES_MAX);
+        }
+        self.hooks_from.iter_mut().for_each(HookSource::bound);
+        self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
+        self.progress.iter_mut().for_each(facts::bound_progress);
+        self.failure.iter_mut().for_each(StepFailure::bound);
+        self.removed_hooks.truncate(REMOVED_HOOKS_MAX);
+        self.removed_hooks.iter_mut().for_each(RemovedHook::bound);
+        self.notices.bound();
+    }
+
+    /// Marks the item's state as unknown, and raises its severity to at least `Level::Warning`.
+    fn doubt(&mut self) {
+        self.outdate(UNKNOWN, self.level.max(Level::Warning));
+    }
+}
+
+impl Items {
+    /// Returns the host's status in loading hook definitions from keys (`hooks-from`). Sets `fault`
+    /// in the result if the process that loads them is not running.
+    pub fn find_hook_source(&self) -> Option<HookSource> {
+        self.hooks.iter().find_map(|item| {
+            let mut source = item.hooks_from.clone()?;
+            if matches!(item.state.as_str(), DEAD | NOT_RUNNING) {
+                source.fault = Some("its hook service is not running".to_owned());
+                if let Some(site) = &mut source.site {
+                    site.fault.clone_from(&source.fault);
+                }
+            }
+            Some(source)
+        })
+    }
+
+    /// Returns the status of the site that the host has opted in to.
+    pub fn find_site(&self) -> Option<&SiteSource> {
+        self.hooks
+            .iter()
+            .find_map(|item| item.hooks_from.as_ref()?.site.as_ref())
+    }
+
+    fn without_hooks(&self) -> Self {
+        Self {
+            hooks: Vec::new(),
+            services: self.services.clone(),
+            locks: self.locks.clone(),
+            backups: self.backups.clone(),
+            omitted: self.omitted,
+        }
+    }
+
+    fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {
+        [
+            &mut self.backups,
+            &mut self.hooks,
+            &mut self.services,
+            &mut self.locks,
+        ]
+    }
+
+    /// Copies from `earlier` the hooks, services and backups that have not reported since the
+    /// daemon restarted, and marks their state as unknown.
+    ///
+    /// Once an item has reported, it is removed from `earlier`, so that a later call cannot bring
+    /// back its old entry.
+    fn inherit(&mut self, earlier: &mut Self) {
+        // Do not copy locks from the earlier report, because they may have been released since.
+        earlier.locks.clear();
+
+        // A host has one source of hooks, although the key of that item varies.
+        let replaces = |new: &Item, old: &Item| {
+            new.name == old.name && (new.key == old.key || new.hooks_from.is_some())
+        };
+        for (list, missing) in self.lists_mut().into_iter().zip(earlier.lists_mut()) {
+            missing.retain(|old| !list.iter().any(|new| replaces(new, old)));
+            missing.iter_mut().for_each(Item::doubt);
+            list.extend_from_slice(missing);
+        }
+    }
+
+    /// Removes the failure details from every item, because their command output may contain
+    /// secrets.
+    pub(crate) fn remove_failures(&mut self) {
+        for item in self.lists_mut().into_iter().flatten() {
+            item.failure = None;
+            item.removed_hooks.clear();
+            if let Some(site) = item.site_mut() {
+                site.refused_diff = None;
+            }
+        }
+    }
+}
+
+impl Report {
+    /// Sanitizes the report's strings, and truncates its strings and lists to their size limits.
+    /// Leaves the report's `name` unchanged.
+    fn bound(&mut self) {
+        let optional = self.hostname.iter_mut().chain(&mut self.address);
+        for text in optional.chain(&mut self.refusal).chain([&mut self.version]) {
+            clean(text, NAME_BYTES_MAX);
+        }
+
+        self.refused.truncate(if self.role == Role::Member {
+            REFUSED_MAX
+        } else {
+            0
+        });
+        for host in &mut self.refused {
+            clean(&mut host.name, NAME_BYTES_MAX);
+            clean(&mut host.reason, DETAIL_BYTES_MAX);
+        }
+
+        self.items.bound();
+    }
+
+    /// Copies missing hooks, services and other items from the host's `earlier` report, and marks
+    /// their state as unknown. Does so only while the host's daemon is starting.
+    ///
+    /// A restarted daemon learns of a hook or service only from that item's next status update.
+    /// Without the copy, a failing item would vanish from the report until then.
+    fn inherit(&mut self, earlier: &Self) {
+        if !self.is_starting || earlier.started > self.started {
+            return;
+        }
+
+        let mut missing = earlier.items.clone();
+        if earlier.started == self.started {
+            for list in missing.lists_mut() {
+                list.retain(|item| item.state == UNKNOWN);
+            }
+        }
+        self.items.inherit(&mut missing);
+    }
+}
+
+impl Heartbeat {
+    /// Parses the value of [`HEARTBEAT_HEADER`].
+    pub fn parse(value: &[u8]) -> Option<Self> {
+        let (name, digest) = form_urlencoded::parse(value).next()?;
+        Some(Self {
+            name: name.into_owned(),
+            digest: u64::from_str_radix(&digest, 16).ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Heartbeat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name: String = form_urlencoded::byte_serialize(self.name.as_bytes()).collect();
+        write!(f, "{name}={:x}", self.digest)
+    }
+}
+
+/// Returns the first 8 bytes of the SHA-256 of `json`, as a big-endian number.
+pub fn digest(json: &[u8]) -> u64 {
+    let hash = ring::digest::digest(&ring::digest::SHA256, json);
+    let start = hash.as_ref().first_chunk();
+    start.map_or(0, |start| u64::from_be_bytes(*start))
+}
+
+/// Hashes a machine id, because the raw id is confidential and must not appear in reports.
+pub fn digest_machine_id(id: &str) -> u64 {
+    digest(format!("oxetcd machine {}", id.trim()).as_bytes())
+}
+
+/// Serializes a value as JSON. Serialization cannot fail for the types of this module.
+pub fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+/// Returns whether `name` is a valid host name: safe to display, and usable as one segment of a URL path.
+pub fn is_valid_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..")
+        && name.len() <= NAME_BYTES_MAX
+        && !name.contains(|c| c == '/' || is_control(c))
+}
+
+/// Returns whether a character breaks a line, controls a terminal, or changes the direction of text.
+pub fn is_control(c: char) -> bool {
+    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Formats seconds since 1970 as a time in UTC.
+fn format_time(seconds: u64) -> String {
+    let seconds = i64::try_from(seconds).unwrap_or_default();
+    let time = Timestamp::from_second(seconds).unwrap_or_default();
+    time.strftime("%F %TZ").to_string()
+}
+
+fn clean(text: &mut String, bytes_max: usize) {
+    const ELLIPSIS: &str = "...";
+    if text.len() > bytes_max {
+        *text = format!(
+            "{}{ELLIPSIS}",
+            &text[..text.floor_char_boundary(bytes_max - ELLIPSIS.len())]
+        );
+    }
+    if text.contains(is_control) {
+        *text = text.replace(is_control, " ");
+    }
+}

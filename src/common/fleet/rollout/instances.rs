@@ -1,0 +1,130 @@
+//! Grouping of announced keys into services. Keys here may be v2 or v3, and have no leading slash.
+
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of announced keys tracked per host, and of watched keys per hook.
+pub const KEYS_MAX: usize = 64;
+
+/// A function that takes a directory, and lists the keys below it that have a TTL or a lease. The
+/// directory must end with a slash.
+pub type ListAnnounced<'a> = &'a dyn Fn(&str) -> Vec<String>;
+
+/// A hook's `min-healthy`: the instances of each affected service that must stay healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MinHealthy {
+    Count(u32),
+    Majority,
+}
+
+impl MinHealthy {
+    /// Returns the minimum for a service that has `expected` instances, healthy or not.
+    pub fn to_count(self, expected: usize) -> usize {
+        match self {
+            Self::Count(count) => usize::try_from(count).unwrap_or(usize::MAX),
+            Self::Majority => expected / 2 + 1,
+        }
+    }
+}
+
+/// A key pattern that matches all instances of one service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ServicePattern<'a> {
+    pub directory: &'a str,
+    /// The part of the key after the instance's name, such as `/url` in `web/host1/url`. `None`
+    /// matches any suffix.
+    suffix: Option<&'a str>,
+}
+
+impl<'a> ServicePattern<'a> {
+    /// Derives the pattern for all instances of a service from `key`, which `host` announces. For
+    /// example, `services/web/host1` gives `services/web/*`.
+    pub fn of(key: &'a str, host: &str) -> Option<Self> {
+        let segments = Vec::from_iter(key.split('/'));
+        let is_host = |segment: &str| {
+            let segment = segment.to_ascii_lowercase();
+            let host = host.to_ascii_lowercase();
+            let has_same_short_name = segment.split('.').next() == host.split('.').next();
+            has_same_short_name || segment == host.replace('.', "-")
+        };
+        let is_instance = |at: &usize| {
+            // Traefik's keys name the instance right after `loadbalancer/servers`.
+            is_host(segments[*at]) || segments[..*at].ends_with(&["loadbalancer", "servers"])
+        };
+
+        let is_standard = key.starts_with("services/");
+        let at = if is_standard {
+            // The pattern is `services/<name>/*`, where the wildcard matches the rest of the key.
+            2
+        } else {
+            // Find the segment that names the instance, such as `host1` in `web/host1/url`. Fall
+            // back to the last segment.
+            let mut inner = 1..segments.len();
+            inner.clone().rfind(is_instance).or(inner.next_back())?
+        };
+
+        let length = segments.get(at)?.len();
+        let start: usize = segments[..at].iter().map(|one| one.len() + 1).sum();
+        Some(Self {
+            directory: &key[..start],
+            suffix: (!is_standard).then(|| &key[start + length..]),
+        })
+    }
+
+    pub fn has_instance(&self, key: &str) -> bool {
+        key.strip_prefix(self.directory).is_some_and(|rest| {
+            let after = rest.find('/').map_or("", |at| &rest[at..]);
+            self.suffix.is_none_or(|suffix| suffix == after)
+        })
+    }
+
+    pub fn name(&self) -> String {
+        match self.suffix {
+            None | Some("") => format!("/{}", self.directory.trim_end_matches('/')),
+            Some(suffix) => format!("/{}*{suffix}", self.directory),
+        }
+    }
+}
+
+/// Returns the name of the service that `host` announces at `key`: `web` for `services/web/host1`,
+/// and the pattern of its keys if they are not below `services/`.
+pub fn name_service(key: &str, host: &str) -> String {
+    let name =
+        ServicePattern::of(key, host).map_or_else(|| format!("/{key}"), |service| service.name());
+    name.strip_prefix("/services/").unwrap_or(&name).to_owned()
+}
+
+/// Returns whether `other_key` belongs to the same service as `key`, which `host` announces.
+pub fn is_same_service(key: &str, host: &str, other_key: &str) -> bool {
+    ServicePattern::of(key, host).is_some_and(|service| service.has_instance(other_key))
+}
+
+/// Returns whether `name`, an entry of a hook's `services` setting, refers to an announced service.
+/// It does if it names the systemd `unit`, or if `key` is at or below `/services/<name>`.
+pub fn matches_service_name(name: &str, key: &str, unit: Option<&str>) -> bool {
+    fn without_suffix(name: &str) -> &str {
+        name.strip_suffix(".service").unwrap_or(name)
+    }
+    let name = without_suffix(name);
+
+    let mut segments = key.split('/').filter(|segment| !segment.is_empty());
+    let is_below_name = segments.next() == Some("services") && segments.next() == Some(name);
+    is_below_name || unit.map(without_suffix) == Some(name)
+}
+
+/// Normalizes announced keys for storage, by stripping `v3:` and empty path segments. Returns at
+/// most `KEYS_MAX` keys, sorted and without duplicates. Drops keys that are too long or contain
+/// control characters.
+pub fn to_service_keys(keys: &[&[String]]) -> Vec<String> {
+    let is_valid = |key: &&String| key.len() <= 255 && !key.contains(char::is_control);
+    let valid = keys.iter().copied().flatten().filter(is_valid);
+    let mut keys = Vec::from_iter(valid.map(|key| {
+        let segments = key.strip_prefix("v3:").unwrap_or(key).split('/');
+        Vec::from_iter(segments.filter(|one| !one.is_empty())).join("/")
+    }));
+
+    keys.sort();
+    keys.dedup();
+    keys.truncate(KEYS_MAX);
+    keys
+}

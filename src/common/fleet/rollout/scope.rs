@@ -1,0 +1,39 @@
+//! Decides which key changes concern a hook.
+
+use serde::{Deserialize, Serialize};
+
+use oxetcd_base::api::Api;
+
+/// The keys that a hook watches.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyScope {
+    pub api: Api,
+    /// The watched keys. If the hook uses a rollout, the first key identifies that rollout.
+    pub keys: Vec<String>,
+    pub recursive: bool,
+}
+
+impl KeyScope {
+    /// Returns whether a change to `key` in the keyspace `api` triggers the hook.
+    pub fn watches(&self, api: Api, key: &str) -> bool {
+        let covers = |watched: &String| {
+            let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
+                return false;
+            };
+            let is_hidden = api == Api::V2 && rest.contains("/_");
+            let is_below = rest.starts_with('/') && !is_hidden;
+            key == watched || (self.recursive && is_below)
+        };
+
+        self.api == api && self.keys.iter().any(covers)
+    }
+
+    /// Returns whether the hook watches any key at or below `prefix`.
+    pub fn overlaps(&self, api: Api, prefix: &str) -> bool {
+        let directory = format!("{}/", prefix.trim_end_matches('/'));
+        let has_key_below =
+            self.api == api && self.keys.iter().any(|key| key.starts_with(&directory));
+        has_key_below || self.watches(api, prefix)
+    }
+}

@@ -1,0 +1,196 @@
+//! Reads new key changes from the change history, and creates `ChangeRecord`s for them. Each record
+//! tracks whether the hosts apply one change successfully.
+
+use std::collections::BTreeMap;
+
+use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
+use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, ParticipantState, Replacement};
+
+use super::hooks::FleetHooks;
+use super::sources::may_lack_loads;
+use super::trials;
+use super::unreported::covers_unreported;
+use crate::coordinator::observations::Observations;
+use crate::coordinator::pauses;
+
+/// The maximum number of `apply` and `undo` operations whose rollout outcomes are kept.
+const APPLIES_MAX: usize = 256;
+
+/// The maximum number of ordinary writes whose rollout outcomes are kept. The limit is separate
+/// from `APPLIES_MAX`, so that a burst of writes cannot evict the outcomes of `apply` and `undo`.
+const WRITES_MAX: usize = 64;
+
+/// The time span, in seconds, that the coordinator looks back when it reads the change history for
+/// the first time. The outcome of older changes is not tracked.
+const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
+
+/// Creates a record for each new change to keys that a hook watches. If a new change overwrites a
+/// change in progress, marks the earlier change as replaced.
+///
+/// Call this before processing a host's request. Each record notes which hooks were already failing
+/// before the change, and the request could overwrite that information.
+pub(in crate::coordinator) fn take_new_changes(
+    state: &mut FleetState,
+    observed: &Observations<'_>,
+) {
+    let before = state.clone();
+    let fleet = FleetHooks::new(&before, observed.hook_reports);
+    complete_coverage(state, fleet, observed);
+
+    let new = Vec::from_iter(observed.history.list_changes(before.last_change));
+    let Some(newest) = new.first() else {
+        return;
+    };
+    state.last_change = newest.id;
+
+    let oldest_kept_write = new
+        .iter()
+        .filter(|change| change.is_write)
+        .nth(WRITES_MAX - 1)
+        .map_or(0, |change| change.id);
+    let mut in_progress: BTreeMap<u64, KeyChange> = before
+        .list_changes_in_progress()
+        .filter_map(|(&id, _)| Some((id, observed.history.find_change(id)?)))
+        .collect();
+
+    for change in new.into_iter().rev() {
+        for earlier in in_progress.values() {
+            note_replacement(state, earlier, &change);
+        }
+        if let Some(undone) = change.undoes.and_then(|id| state.changes.get_mut(&id)) {
+            undone.undone_by = Some(change.id);
+        }
+        pauses::note_change(state, observed.history, &change);
+
+        let is_displaced = change.is_write && change.id < oldest_kept_write;
+        let predates_fleet =
+            before.last_change == 0 && change.time + FIRST_CHANGE_AGE_MAX < observed.unix_time;
+        if change.is_legacy || is_displaced || predates_fleet {
+            continue;
+        }
+
+        let record = ChangeRecord {
+            since: change.since,
+            is_write: change.is_write,
+            undo_on_failure: change.undo_on_failure,
+            undoes: change.undoes,
+            first: change.first.clone(),
+            ..ChangeRecord::default()
+        };
+        if let Some(mut record) = cover_hooks(record, &change, fleet, observed.history) {
+            if let Some(last_lost) = find_restored_halt(&before, &record) {
+                record.recover(last_lost);
+            }
+            state.changes.insert(change.id, record);
+            in_progress.insert(change.id, change);
+        }
+    }
+
+    drop_old_records(state);
+}
+
+/// Returns the index of a halt that a restore has extended past a new change. That happens if the
+/// backup has the change, but not yet its record. The change cannot have caused such a halt.
+fn find_restored_halt(state: &FleetState, record: &ChangeRecord) -> Option<u64> {
+    record.covered.iter().find_map(|covered| {
+        let rollout = state.rollouts.get(&covered.group)?;
+        let index = rollout.active_halt()?.view.index;
+        let was_restored = rollout
+            .participants
+            .values()
+            .any(|participant| matches!(participant.state, ParticipantState::Unconfirmed { .. }));
+        (was_restored && index > record.since).then_some(index)
+    })
+}
+
+/// Recomputes which hooks an unfinished change affects, if its record may lack some. For example,
+/// hosts may not have reported their hooks when the change was recorded.
+fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
+    let incomplete = fleet
+        .state
+        .list_changes_in_progress()
+        .filter(|(_, record)| {
+            record.lacks_reports
+                || fleet.has_unreported()
+                || covers_unreported(record)
+                || may_lack_loads(record)
+        });
+
+    for (&id, record) in incomplete {
+        let change = observed.history.find_change(id).unwrap_or_default();
+        match cover_hooks(record.clone(), &change, fleet, observed.history) {
+            Some(record) => state.changes.insert(id, record),
+            None => state.changes.remove(&id),
+        };
+    }
+}
+
+/// Adds to `record` every hook that watches a key in `change`. Returns `None` if it is certain that
+/// no hook watches those keys.
+fn cover_hooks(
+    mut record: ChangeRecord,
+    change: &KeyChange,
+    fleet: FleetHooks<'_>,
+    history: &dyn ChangeHistory,
+) -> Option<ChangeRecord> {
+    for hook in fleet.list() {
+        if change.is_watched_by(&hook.scope()) {
+            record.cover(hook.group, hook.host);
+        }
+    }
+    fleet.cover_loads(&mut record, change);
+    fleet.cover_site_loads(&mut record, change, history);
+    fleet.cover_unreported(&mut record, change);
+    record.lacks_reports = fleet.reports.is_incomplete;
+    trials::observe(&mut record, fleet);
+    fleet.note_first(&mut record);
+
+    let is_watched = record.lacks_reports || !record.covered.is_empty();
+    is_watched.then_some(record)
+}
+
+/// Marks the `earlier` change as replaced if `later` modifies any of the same keys.
+fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChange) {
+    let mut shared = later
+        .keys
+        .iter()
+        .filter_map(|(key, new)| Some((earlier.keys.get(key)?, new)))
+        .peekable();
+    if earlier.api != later.api || shared.peek().is_none() {
+        return;
+    }
+    let Some(record) = state.changes.get_mut(&earlier.id) else {
+        return;
+    };
+
+    let is_reversal = shared.any(|(old, new)| new.after == old.before);
+    if record.replacement.is_some_and(|first| first.is_reversal) {
+        return;
+    }
+
+    // Overwrite the ID of any previous replacement. A client that waits for `earlier` uses this ID
+    // to find the change that wrote the current values.
+    record.replacement = Some(Replacement {
+        id: later.id,
+        since: record.replacement.map_or(later.since, |first| first.since),
+        is_reversal,
+    });
+}
+
+/// Evicts change records until at most `WRITES_MAX` remain for ordinary writes, and `APPLIES_MAX`
+/// for applies and undos. Finished changes are evicted first, starting with the oldest.
+fn drop_old_records(state: &mut FleetState) {
+    for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
+        let mut records: Vec<(bool, u64)> = state
+            .changes
+            .iter()
+            .filter(|(_, record)| record.is_write == is_write)
+            .map(|(&id, record)| (record.is_in_progress(), id))
+            .collect();
+        records.sort_unstable();
+
+        for (_, id) in records.iter().rev().skip(limit) {
+            state.changes.remove(id);
+        }
+    }
+}

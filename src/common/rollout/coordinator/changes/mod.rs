@@ -1,0 +1,130 @@
+//! Decides whether each change of keys has succeeded or failed, and whether to undo it
+//! automatically.
+//!
+//! - `intake` reads new changes from the history, and records which hooks watch their keys.
+//! - `sources` handles changes that modify hook definitions.
+//! - `sites` handles the services that a site gives to hosts, or takes from them.
+//! - `departure` decides when a host may retire a service of a site.
+//! - `sole_backend` decides when a balancer's edit waits for a backend that has only one host.
+//! - `unreported` handles the hooks that did not fit into a host's report.
+//! - `results` merges each hook's steps and reports.
+//! - `hooks` determines each hook's progress.
+//! - `trials` remembers each hook's earlier attempts.
+//! - `baseline` tracks the last version of the keys that succeeded on all hosts.
+//! - `suspects` lists the possible causes of a failure.
+//! - `verdict` decides the outcome.
+//! - `open` lists the changes that a guarded change must wait for.
+//! - `order` decides which hooks of a change wait for each other.
+
+mod baseline;
+mod departure;
+mod hooks;
+mod intake;
+mod open;
+mod order;
+mod results;
+mod sites;
+mod sole_backend;
+mod sources;
+mod suspects;
+mod trials;
+mod unreported;
+mod verdict;
+
+use oxetcd_fleet::rollout::state::FleetState;
+use oxetcd_fleet::rollout::{AutomaticUndo, ChangeOutcome, Phase};
+
+pub use self::departure::Departure;
+pub use self::hooks::FleetHooks;
+pub(super) use self::intake::take_new_changes;
+pub use self::order::OrderRequest;
+pub use self::suspects::list_halt_suspects;
+use self::verdict::Judge;
+use super::observations::Evidence;
+use super::timers::Timers;
+
+/// Records the outcome of each key change that has finished rolling out.
+///
+/// Returns the ID of a failed change to undo, if any. The caller must commit the undo and `state`
+/// in the same Raft log entry.
+pub(super) fn observe(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    timers: &mut Timers,
+) -> Option<u64> {
+    let observed = evidence.observed;
+    if evidence.has_fresh_reports {
+        baseline::advance(state, observed.hook_reports);
+    }
+
+    let before = state.clone();
+    let fleet = FleetHooks::new(&before, observed.hook_reports);
+    let mut undo = None;
+
+    for (&id, old) in before.list_changes_in_progress() {
+        let mut change = old.clone();
+        fleet.cover_loaded_hooks(&mut change);
+        trials::observe(&mut change, fleet);
+        fleet.note_first(&mut change);
+
+        // Stop deciding outcomes once an undo is scheduled, because the undo affects which changes
+        // can be blamed for a failure. The remaining changes are evaluated in the coordinator's
+        // next pass.
+        if undo.is_none() {
+            let judge = Judge {
+                id,
+                change: &change,
+                fleet,
+                evidence,
+            };
+            if let Some(verdict) = judge.decide(timers) {
+                change.outcome = verdict.outcome;
+                change.exceptions = verdict.exceptions;
+                change.awaiting_first.clear();
+                fleet.note_effects(&mut change);
+            }
+            if matches!(
+                change.outcome,
+                ChangeOutcome::Failed {
+                    undo: AutomaticUndo::Done,
+                    ..
+                }
+            ) {
+                undo = Some(id);
+            }
+        }
+
+        if change != *old {
+            state.changes.insert(id, change);
+        }
+    }
+
+    // If a change has just finished, record which version of the keys has succeeded on all hosts.
+    //
+    // Do this before the next change starts. While a change is in progress, `advance` waits even
+    // for hooks that are unable to run.
+    if evidence.has_fresh_reports && state.changes != before.changes {
+        baseline::advance(state, observed.hook_reports);
+    }
+
+    note_rollbacks(state, &before);
+    undo
+}
+
+/// Updates the hook results of finished changes that still show a host as `RollingBack`. This is
+/// needed because a change's outcome can be recorded before the rollback ends.
+fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
+    for (id, change) in &before.changes {
+        for (position, result) in change.exceptions.iter().enumerate() {
+            if result.phase != Some(Phase::RollingBack) {
+                continue;
+            }
+
+            let participant = before.participant(&result.host, &result.group);
+            let phase = participant.map(|participant| participant.state.phase());
+            if phase != result.phase {
+                state.changes[id].exceptions[position].phase = phase;
+            }
+        }
+    }
+}

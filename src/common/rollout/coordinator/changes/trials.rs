@@ -1,0 +1,140 @@
+//! Records two facts about each change in progress, because later host reports no longer show them:
+//!
+//! - which hooks were already failing before the change;
+//! - whether a hook tried the change's values before a later change overwrote them.
+
+use oxetcd_fleet::rollout::Phase;
+use oxetcd_fleet::rollout::state::{ChangeRecord, CoveredHooks, ParticipantState, Trial, Watch};
+
+use super::hooks::{FleetHooks, KnownHook};
+use crate::coordinator::rules::Rule;
+
+/// Records in `change` whether the affected hooks have tried the new values, and which hooks were
+/// already failing before the change.
+pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
+    let mut all_covered = std::mem::take(&mut change.covered);
+
+    for covered in &mut all_covered {
+        covered.trial = advance_trial(change, covered, fleet);
+
+        for host in &covered.hosts {
+            let hook = fleet.find(&covered.group, host);
+            let noted = covered.earlier_failures.get(host).copied();
+
+            if let Some(index) = find_earlier_failure(&hook, change.since) {
+                covered
+                    .earlier_failures
+                    .insert(host.clone(), index.max(noted.unwrap_or(0)));
+            } else if noted.is_some_and(|index| has_recovered(&hook, index)) {
+                covered.earlier_failures.remove(host);
+            }
+        }
+    }
+    change.covered = all_covered;
+}
+
+/// Looks for a failure that predates a change. `since` is the store index just before that change.
+///
+/// Returns the highest index, up to `since`, at which applying the keys failed. Counts both the
+/// failures of `hook` itself and the failure that halted its rollout.
+fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
+    let mut indices = Vec::new();
+
+    if let Some(failure) = hook.result().failure {
+        indices.extend([failure.first_index, failure.index]);
+    }
+    if let Some((rollout, _)) = hook.registered {
+        indices.extend(rollout.active_halt().map(|halt| halt.view.index));
+    }
+    indices.into_iter().filter(|index| *index <= since).max()
+}
+
+/// Returns whether the hook has succeeded since it failed to apply the keys at `failed_index`.
+fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
+    let result = hook.result();
+
+    if let Some((rollout, participant)) = hook.registered {
+        // A success with later keys counts even if the host has gone on to the next change.
+        let has_later_success = result.applied > failed_index && Rule::NewerResult.applies();
+        let has_passed = has_later_success || participant.state == ParticipantState::Applied;
+        return has_passed && rollout.succeeded_index() >= failed_index;
+    }
+
+    let fails_anew = result
+        .failure
+        .is_none_or(|failure| failure.first_index > result.applied);
+    result.applied > failed_index && fails_anew
+}
+
+fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHooks<'_>) -> Trial {
+    let hooks = || {
+        covered
+            .hosts
+            .iter()
+            .map(|host| fleet.find(&covered.group, host))
+    };
+
+    if hooks().any(|hook| has_lost_service(change, &hook)) {
+        return Trial::Abandoned;
+    }
+    match &covered.trial {
+        Trial::Passed => Trial::Passed,
+        Trial::Running { host } => follow_turn(change, &fleet.find(&covered.group, host)),
+
+        Trial::Untried | Trial::Abandoned => {
+            let without_rollout =
+                || hooks().filter(|hook| hook.registered.is_none() && hook.reported.is_some());
+            let mut turns = hooks().map(|hook| follow_turn(change, &hook));
+
+            if let Some(running) = turns.find(|trial| matches!(trial, Trial::Running { .. })) {
+                running
+            } else if without_rollout().any(|hook| change.has_values_at(hook.applied_index())) {
+                Trial::Passed
+            } else if without_rollout()
+                .filter_map(|hook| hook.abandoned_index())
+                .any(|index| change.has_values_at(index))
+            {
+                Trial::Abandoned
+            } else {
+                covered.trial.clone()
+            }
+        }
+    }
+}
+
+/// Returns how far the hook has got in applying `change`, judging by the hook's rollout phase.
+fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> Trial {
+    let Some((_, participant)) = hook.registered else {
+        return Trial::Untried;
+    };
+    let phase = participant.state.phase();
+
+    if phase == Phase::Applied {
+        Trial::Passed
+    } else if phase == Phase::Changing && change.has_values_at(participant.view.index) {
+        Trial::Running {
+            host: hook.host.to_owned(),
+        }
+    } else {
+        Trial::Abandoned
+    }
+}
+
+/// Returns whether a service went down on the hook's host after the host had successfully applied `change`.
+fn has_lost_service(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
+    hook.registered.is_some_and(|(_, participant)| {
+        let has_lost = matches!(
+            participant.watch,
+            Some(
+                Watch::Lost {
+                    is_shared: false,
+                    ..
+                } | Watch::Down {
+                    was_working: true,
+                    ..
+                }
+            )
+        );
+        has_lost && change.has_values_at(hook.applied_index())
+    })
+}

@@ -1,0 +1,264 @@
+//! Decides whether a requested turn, reboot or drain may begin. Also counts how often each queued
+//! request is overtaken by later requests, so that the queue can keep it from starving.
+
+use std::collections::BTreeSet;
+
+use oxetcd_fleet::rollout::advice::format_host_command;
+use oxetcd_fleet::rollout::state::{
+    FleetState, FollowerPresence, Health, Participant, Priority, Ticket,
+};
+use oxetcd_fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
+
+use super::blocker::Blocker;
+use super::disruption::{Disruption, DisruptionKind, WaiterId};
+use super::{OVERTAKEN_MAX, Queue};
+use crate::coordinator::observations::Evidence;
+
+pub(crate) struct Answer {
+    pub(crate) verdict: Verdict,
+    /// The reason why the requester must wait or, if the request was accepted, a warning.
+    pub(crate) blocker: Option<ListedBlocker>,
+    /// The keys of the service instances that take over traffic while the requesting host is down.
+    pub(crate) substitutes: Vec<String>,
+}
+
+impl Answer {
+    pub(crate) fn accepted() -> Self {
+        Self {
+            verdict: Verdict::Accepted,
+            blocker: None,
+            substitutes: Vec::new(),
+        }
+    }
+
+    pub(crate) fn outdated() -> Self {
+        Self {
+            verdict: Verdict::Outdated,
+            ..Self::accepted()
+        }
+    }
+}
+
+/// Decides whether the queued turn or reboot `id` may begin.
+///
+/// `is_overdue` means that the requester has waited too long for another host to go first. The
+/// requester is then allowed to skip that host.
+pub(in crate::coordinator) fn admit(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    id: WaiterId<'_>,
+    is_overdue: bool,
+) -> Answer {
+    let before = state.clone();
+    let list_announced = |directory: &str| evidence.list_keys(directory);
+    let queue = Queue::new(&before, &list_announced);
+
+    let absent = match queue.verdicts.get(&id).and_then(Option::as_ref) {
+        None => None,
+        Some(Blocker::Obstacle(Obstacle::Precedence { host })) if is_overdue => Some(host.as_str()),
+        Some(blocker) => return queue.refuse(id, blocker),
+    };
+    if !evidence.has_fresh_reports {
+        return queue.refuse(id, &Blocker::NewLeader);
+    }
+
+    // Granting this request overtakes earlier requests, so update their queue entries. `absent` is
+    // set if this request has timed out waiting for another host to go first.
+    for ((host, group), is_ready) in queue.list_overtaken(id) {
+        update_ticket(state, host, group, |ticket| match absent {
+            // Drop a request whose host was free to begin, but did not.
+            Some(_) if is_ready => None,
+            // Keep a blocked request, but reset its `overtaken` count so that later requests can
+            // still pass it. Otherwise, a request that is blocked by a dead host could hold up the
+            // queue forever.
+            Some(_) => Some(Ticket::new(ticket.number)),
+            // Count how often the request is overtaken, so that it cannot starve.
+            None => Some(Ticket {
+                overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
+                ..ticket
+            }),
+        });
+    }
+    if let Some(absent) = absent {
+        skip_absent_host(state, &queue, id, absent);
+    }
+
+    let granted = queue.waiters.iter().find(|waiter| waiter.id() == id);
+    Answer {
+        substitutes: granted
+            .map(|waiter| queue.list_substitutes(&waiter.planned))
+            .unwrap_or_default(),
+        ..Answer::accepted()
+    }
+}
+
+/// Skips a host that has not taken its turn in time, so that later requests do not wait for it
+/// again. `absent` is the host's name.
+fn skip_absent_host(
+    state: &mut FleetState,
+    queue: &Queue<'_>,
+    granted: WaiterId<'_>,
+    absent: &str,
+) {
+    // Suspend the turn requests that were waiting behind `absent`. Their hosts could be unreachable
+    // too, and each would then cost another timeout. A reachable host reactivates its request by
+    // repeating it, without losing its place in the queue.
+    for (&(host, group), verdict) in &queue.verdicts {
+        let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
+        if is_behind && group.is_some() {
+            state.update_hooks(host, group, Participant::suspend_request);
+        }
+    }
+
+    if let (_, Some(group)) = granted
+        && let Some(participant) = state.participant_mut(absent, group)
+        && participant.priority != Priority::Released
+    {
+        participant.priority = Priority::Skipped;
+    }
+}
+
+/// Applies `update` to a host's position in the queue. `group` selects the host's waiting hook in
+/// that rollout, and `None` selects the host's reboot. If `update` returns `None`, removes the hook
+/// or reboot from the queue.
+fn update_ticket(
+    state: &mut FleetState,
+    host: &str,
+    group: Option<&Group>,
+    update: impl Fn(Ticket) -> Option<Ticket>,
+) {
+    if group.is_some() {
+        state.update_hooks(host, group, |participant| {
+            participant.request = participant.request.take().and_then(|mut request| {
+                request.ticket = update(request.ticket)?;
+                Some(request)
+            });
+        });
+    } else {
+        state.update_host(host, |record| {
+            record.reboot = record.reboot.take().and_then(|mut reboot| {
+                reboot.ticket = update(reboot.ticket)?;
+                Some(reboot)
+            });
+        });
+    }
+}
+
+impl<'a> Queue<'a> {
+    /// Decides whether an operator may drain `host` now. Unless it is forced, the drain must wait
+    /// in these cases:
+    ///
+    /// - A load balancer's hook is failing or away, so traffic could keep going to `host`.
+    /// - `host` has the last healthy instance of a service, and another instance will soon be back.
+    /// - A service would fall below its `min-healthy`.
+    pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
+        let planned = Disruption::of_host(host, DisruptionKind::Drained);
+        let others: Vec<_> = self
+            .disruptions
+            .iter()
+            .filter(|other| other.is_trusted)
+            .copied()
+            .collect();
+        let mut answer = Answer {
+            substitutes: self.list_substitutes(&planned),
+            ..Answer::accepted()
+        };
+
+        let blocker = self.safety.check_followers(&planned, &others).or_else(|| {
+            self.safety
+                .list_shortages(&planned, &others)
+                .max_by_key(|blocker| self.delays_drain(host, blocker))
+        });
+        let Some(blocker) = blocker else {
+            // An overdue follower no longer delays the drain, but deserves a warning.
+            let overdue = self
+                .safety
+                .find_absent_follower(&planned, FollowerPresence::Overdue);
+            answer.blocker = overdue.map(|blocker| self.explain_blocker((host, None), &blocker));
+            return answer;
+        };
+        if self.state.is_silent(host) {
+            return answer;
+        }
+
+        let mut explanation = self.explain_blocker((host, None), &blocker);
+
+        explanation.command = None;
+        if self.delays_drain(host, &blocker) && !is_forced {
+            answer.verdict = Verdict::Wait(blocker.to_obstacle(host));
+            explanation.command = Some(format_host_command("drain --force", host));
+        }
+        answer.blocker = Some(explanation);
+        answer
+    }
+
+    /// Returns whether a drain of `host` must wait for `blocker` to clear. If not, the drain
+    /// proceeds with a warning.
+    fn delays_drain(&self, host: &str, blocker: &Blocker) -> bool {
+        let Blocker::LastInstance {
+            cause,
+            health,
+            shortage: None,
+            ..
+        } = blocker
+        else {
+            return true;
+        };
+
+        // Delay the drain only if another instance of the service will soon be back. Otherwise let
+        // the drain proceed, because waiting would not help and scripts rely on drains succeeding.
+        let is_on_its_way = matches!(
+            cause,
+            Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
+        ) || *health == Health::Settling;
+        is_on_its_way && !self.explain_blocker((host, None), blocker).is_stuck
+    }
+
+    fn refuse(&self, id: WaiterId<'_>, blocker: &Blocker) -> Answer {
+        let (host, _) = id;
+        Answer {
+            verdict: Verdict::Wait(blocker.to_obstacle(host)),
+            blocker: Some(self.explain_blocker(id, blocker)),
+            substitutes: Vec::new(),
+        }
+    }
+
+    fn list_substitutes(&self, planned: &Disruption<'a>) -> Vec<String> {
+        self.safety
+            .list_at_risk(planned)
+            .flat_map(|(key, _)| self.safety.list_required(planned, key, &self.disruptions))
+            .collect()
+    }
+
+    /// Lists the earlier, competing requests that `id` would overtake if it were granted now. The
+    /// flag is true for a request that is ready to begin, and false for a blocked one.
+    fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
+        let Some(granted) = self
+            .waiters
+            .iter()
+            .find(|waiter| waiter.id() == id && waiter.needs_capacity())
+        else {
+            return Vec::new();
+        };
+
+        let mut passed = Vec::new();
+        let mut groups = BTreeSet::new();
+        let earlier = self.waiters.iter().take_while(|waiter| waiter.id() != id);
+        for rival in earlier.filter(|rival| self.competes(granted, rival)) {
+            let is_first_of_rollout = rival
+                .planned
+                .group()
+                .is_none_or(|group| groups.insert(group));
+            match self.verdicts.get(&rival.id()).and_then(Option::as_ref) {
+                None => passed.push((rival.id(), true)),
+                // A blocked request counts as overtaken only if it is first in line in its rollout,
+                // and will be unblocked without an operator's help.
+                Some(blocker) if is_first_of_rollout && self.is_transient(blocker) => {
+                    passed.push((rival.id(), false))
+                }
+                Some(_) => {}
+            }
+        }
+        passed
+    }
+}

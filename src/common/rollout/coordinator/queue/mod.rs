@@ -1,0 +1,381 @@
+//! The shared queue of rollout turns and reboots, which determines who may begin now and why the
+//! others wait.
+//!
+//! This file orders the requests. Its submodules do the rest:
+//!
+//! - `disruption` lists what may be keeping services down.
+//! - `safety` decides whether a request may begin despite those disruptions.
+//! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
+//! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
+//! - `first` holds a change back until the host that its author has chosen has passed.
+//! - `losses` blocks a change while a service is down on a host that has applied the change.
+//! - `retirement` keeps a host from retiring an instance that the remaining hosts need.
+//! - `admission` updates the queue when a request is granted.
+//! - `blocker` and `advice` explain why a request waits.
+//!
+//! To prevent deadlocks, a request lets an earlier request go first in only two cases:
+//!
+//! - The earlier request can begin now.
+//! - The earlier request is waiting for a host that will return to service by itself.
+
+mod admission;
+mod advice;
+mod blocker;
+mod disruption;
+mod first;
+mod followers;
+mod losses;
+mod minimum;
+mod retirement;
+mod safety;
+mod shortage;
+
+use std::collections::BTreeMap;
+
+use oxetcd_fleet::rollout::instances::ServicePattern;
+use oxetcd_fleet::rollout::state::{
+    Availability, FleetState, FollowerName, Participant, Priority, Rollout,
+};
+use oxetcd_fleet::rollout::{
+    Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
+};
+
+pub(super) use self::admission::{Answer, admit};
+use self::blocker::Blocker;
+pub(super) use self::blocker::{describe_health, describe_set_aside};
+use self::disruption::{
+    Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId, list_disruptions, list_waiters,
+    needs_repair,
+};
+use self::safety::Safety;
+
+/// The maximum number of later requests that may overtake a blocked request for a turn or reboot.
+///
+/// Overtaking keeps one fleet-wide rollout from delaying all other rollouts. The limit keeps the
+/// blocked request from starving.
+const OVERTAKEN_MAX: u8 = 8;
+
+/// A snapshot of the queued turns and reboots. For each request, it records what blocks the
+/// request, if anything.
+pub struct Queue<'a> {
+    pub(super) state: &'a FleetState,
+    safety: Safety<'a>,
+    disruptions: Vec<Disruption<'a>>,
+    waiters: Vec<Waiter<'a>>,
+    verdicts: BTreeMap<WaiterId<'a>, Option<Blocker>>,
+}
+
+/// The scheduler's state during one pass over the queue. It treats every request in `ready` as if
+/// the request had already been granted.
+struct Plan<'a, 'q> {
+    disruptions: Vec<Disruption<'a>>,
+    ready: Vec<&'q Waiter<'a>>,
+    /// The blocked requests that have let `OVERTAKEN_MAX` later requests go first. Further
+    /// competing requests must wait for them.
+    starving: Vec<&'q Waiter<'a>>,
+}
+
+impl<'a> Queue<'a> {
+    pub fn new(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
+        let mut queue = Self {
+            state,
+            safety: Safety::new(state, list_announced),
+            disruptions: list_disruptions(state),
+            waiters: list_waiters(state),
+            verdicts: BTreeMap::new(),
+        };
+
+        let mut plan = Plan {
+            disruptions: queue.disruptions.clone(),
+            ready: Vec::new(),
+            starving: Vec::new(),
+        };
+        let verdicts = queue
+            .waiters
+            .iter()
+            .map(|waiter| (waiter.id(), queue.schedule(waiter, &mut plan)))
+            .collect();
+        queue.verdicts = verdicts;
+        queue
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiters.is_empty()
+    }
+
+    /// Returns why `host` must wait for its turn or reboot, in the form that 0.3.0 clients can
+    /// parse.
+    pub fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
+        Some(
+            self.verdicts
+                .get(&(host, group))?
+                .as_ref()?
+                .to_obstacle(host),
+        )
+    }
+
+    /// Returns the queue status of the host's hook in the rollout `group`. If `group` is `None`,
+    /// returns the queue status of the host's reboot.
+    pub fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
+        let rollout = group.and_then(|group| self.state.rollouts.get(group));
+        let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
+
+        QueueStatus {
+            revision: self.state.revision,
+            probe: hook.map_or(0, |(rollout, _)| rollout.probe),
+            is_drained: self.state.has_drain(host, Cause::Operator),
+            is_behind: hook
+                .is_some_and(|(_, participant)| participant.priority == Priority::CatchingUp),
+            place: match self.verdicts.get(&(host, group)) {
+                None => QueuePlace::Absent,
+                Some(None) => QueuePlace::Ready,
+                Some(Some(blocker)) => QueuePlace::behind(&blocker.to_obstacle(host)),
+            },
+            skips_hold: hook.is_some_and(|(rollout, participant)| {
+                rollout.proven_files.contains(&participant.view.content)
+            }),
+            last_good: None,
+            proven: None,
+            has_minimum: hook
+                .is_some_and(|(_, participant)| participant.hook.min_healthy.is_some()),
+            restart: hook.and_then(|(_, participant)| participant.owed_restart().cloned()),
+            has_lost_service: hook.map(|(_, participant)| participant.is_losing_service()),
+            terms: Some(self.find_terms(host, group).unwrap_or_default()),
+        }
+    }
+
+    /// Lists the hosts whose services may be down, each with the cause. A host with several causes
+    /// appears several times. Drains requested by an operator are omitted.
+    pub(super) fn list_out(&self) -> impl Iterator<Item = (&'a str, OutCause)> {
+        self.disruptions
+            .iter()
+            .filter(|disruption| disruption.kind != DisruptionKind::Drained)
+            .map(|disruption| (disruption.host, disruption.cause()))
+    }
+
+    /// Lists the stopped or silent followers of the instances that `rollout` affects.
+    pub(super) fn list_absent_followers(&self, rollout: &Rollout) -> Vec<FollowerName> {
+        let absent = self.safety.absent_followers().iter();
+        let concerned = absent.filter(|(_, follower)| {
+            rollout.participants.iter().any(|(host, participant)| {
+                let mut affected = self.state.affected_instances(host, &participant.hook);
+                affected.any(|(key, _)| follower.follows(key))
+            })
+        });
+        concerned.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn find_terms(&self, host: &str, group: Option<&Group>) -> Option<TurnTerms> {
+        let turn = self
+            .disruptions
+            .iter()
+            .find(|disruption| disruption.host == host && disruption.group() == group)?;
+        let participant = turn.hook?.participant;
+
+        // The host asks again after its withdrawal, and so learns of a peer that has died meanwhile.
+        let is_overridden = participant.is_overridden(&participant.view);
+        let replaceable = self
+            .state
+            .affected_instances(host, &participant.hook)
+            .filter(|(key, instance)| {
+                let others = &self.disruptions;
+                let can_be_spared = is_overridden
+                    || !instance.health.may_be_working()
+                    || self
+                        .safety
+                        .check_instance(turn, key, instance, others)
+                        .is_none();
+                can_be_spared && self.safety.find_substitute(turn, key, others).is_some()
+            })
+            .map(|(key, _)| key.clone());
+        Some(TurnTerms {
+            replaceable: replaceable.collect(),
+            is_degraded: match participant.state.turn()?.availability {
+                Availability::Up => false,
+                Availability::Degraded => true,
+                Availability::Down => participant.hook.services.is_none(),
+            },
+            is_overridden,
+        })
+    }
+
+    /// Returns why `waiter`, a queued turn or reboot, must wait, or `None` if it may begin. `plan`
+    /// holds the requests that are scheduled ahead of it.
+    ///
+    /// If `waiter` may begin and would take its host out of service now, adds it to `plan`. Later
+    /// requests then count that host as out of service.
+    fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
+        let is_reboot = |other: &Disruption<'_>| {
+            other.is_trusted
+                && matches!(
+                    other.kind,
+                    DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot)
+                )
+        };
+        // Do not count this host as out of service while its reboot is queued behind another
+        // reboot. The host keeps serving until the reboot lock is free.
+        let reserves_capacity =
+            waiter.planned.hook.is_some() || !plan.disruptions.iter().any(is_reboot);
+
+        let blocker = self
+            .safety
+            .check_permission(waiter)
+            .or_else(|| first::check(self.state, waiter))
+            .or_else(|| self.safety.check(waiter, &self.disruptions));
+        if let Some(blocker) = blocker {
+            if waiter.ticket.overtaken >= OVERTAKEN_MAX
+                && reserves_capacity
+                && self.is_transient(&blocker)
+            {
+                plan.starving.push(waiter);
+            }
+            return Some(blocker);
+        }
+        if !waiter.needs_capacity() {
+            return None;
+        }
+
+        let displaced_by = self.safety.check(waiter, &plan.disruptions);
+        plan.disruptions.push(waiter.planned);
+        let first = displaced_by
+            .as_ref()
+            .and_then(Blocker::host)
+            .or_else(|| self.find_precedence(waiter, plan));
+        if first.is_none() && reserves_capacity {
+            plan.ready.push(waiter);
+        } else {
+            plan.disruptions.pop();
+        }
+
+        first.map(|host| {
+            Blocker::Obstacle(Obstacle::Precedence {
+                host: host.to_owned(),
+            })
+        })
+    }
+
+    /// Returns the host of an earlier request that must go before `waiter`, if any.
+    ///
+    /// `waiter` must have passed the safety checks. It must also be in `plan.disruptions` already,
+    /// so that this function can test whether it would block an earlier request.
+    fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
+        let mut in_other_rollouts = plan
+            .ready
+            .iter()
+            .filter(|earlier| earlier.planned.group() != waiter.planned.group());
+        if let Some(blocked) = in_other_rollouts
+            .find(|earlier| self.safety.check(earlier, &plan.disruptions).is_some())
+        {
+            return Some(blocked.planned.host);
+        }
+
+        // If the host is already out of service, let it go ahead. Earlier requests might be waiting
+        // for it to come back.
+        let is_out = self.disruptions.iter().any(|own| {
+            own.host == waiter.planned.host
+                && (own.is_return() || own.kind == DisruptionKind::Broken)
+        });
+        if is_out || waiter.rank == Rank::Down {
+            return None;
+        }
+
+        // To prevent starvation, wait for a competing request that has been overtaken too often.
+        let starving = plan
+            .starving
+            .iter()
+            .find(|earlier| self.competes(waiter, earlier));
+        starving
+            .map(|earlier| earlier.planned.host)
+            .or_else(|| self.find_expected_host(waiter))
+    }
+
+    /// Returns a host of the same rollout that should apply the change before `waiter` does, but
+    /// has not requested its turn yet.
+    fn find_expected_host(&self, waiter: &Waiter<'a>) -> Option<&'a str> {
+        let Hook {
+            rollout,
+            participant,
+            ..
+        } = waiter.planned.hook?;
+        let wanted = participant.wanted()?;
+        if rollout.wants_fleet_values(participant) {
+            return None;
+        }
+
+        let goes_first = |host: &str, other: &Participant| {
+            let latest = other.wanted().unwrap_or(&other.view);
+            let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
+            let will_ask_to_restart = other.owed_restart().is_some()
+                && other.request.is_none()
+                && other.state.failure().is_none();
+            match other.priority {
+                Priority::Canary if waiter.rank != Rank::First => {
+                    let is_halted = rollout
+                        .find_prohibition(host, other, Availability::Up)
+                        .is_some();
+                    !other.is_broken() && (other.request.is_none() || is_halted)
+                }
+                Priority::CatchingUp | Priority::Canary | Priority::Normal => {
+                    (lacks_change || will_ask_to_restart) && needs_repair(self.state, host, other)
+                }
+                Priority::Skipped | Priority::Released => false,
+            }
+        };
+        let can_ask = |host: &str, other: &Participant| {
+            !other.has_turn()
+                && !other.is_stopped
+                && !self.state.is_drained(host)
+                && !self.state.is_silent(host)
+        };
+
+        let (host, _) = rollout
+            .others(waiter.planned.host)
+            .find(|(host, other)| goes_first(host, other) && can_ask(host, other))?;
+        Some(host)
+    }
+
+    /// Returns whether letting `later` go first could delay `earlier`. Both are turns or reboots
+    /// that wait in the queue.
+    fn competes(&self, later: &Waiter<'a>, earlier: &Waiter<'a>) -> bool {
+        let are_trusted = later.planned.is_trusted && earlier.planned.is_trusted;
+        if !are_trusted && !later.planned.is_in_rollout_of(&earlier.planned) {
+            return false;
+        }
+
+        let share_service = || {
+            self.safety
+                .list_at_risk(&later.planned)
+                .filter_map(|(key, _)| ServicePattern::of(key, later.planned.host))
+                .any(|service| {
+                    self.safety
+                        .list_at_risk(&earlier.planned)
+                        .any(|(key, _)| service.has_instance(key))
+                })
+        };
+        later.planned.host == earlier.planned.host
+            || self.safety.uses_capacity(&later.planned, earlier)
+            || self.safety.uses_capacity(&earlier.planned, later)
+            || share_service()
+    }
+
+    /// Returns whether `blocker` will clear without an operator's help. That is the case if the
+    /// blocking host is out of service only for a reboot or for a running rollout turn.
+    fn is_transient(&self, blocker: &Blocker) -> bool {
+        let (Blocker::Obstacle(Obstacle::Out { host, .. })
+        | Blocker::LastInstance {
+            host,
+            cause: Some(_),
+            ..
+        }) = blocker
+        else {
+            return false;
+        };
+        self.disruptions
+            .iter()
+            .filter(|disruption| disruption.host == host)
+            .all(|disruption| {
+                disruption.is_running()
+                    || disruption.kind == DisruptionKind::Returning(Cause::Reboot)
+            })
+    }
+}

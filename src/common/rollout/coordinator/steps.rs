@@ -1,0 +1,512 @@
+//! Handling of a hook's rollout messages ("steps"): registration, requests for a turn, and reports of success or failure.
+
+use oxetcd_fleet::rollout::change::{
+    RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
+};
+use oxetcd_fleet::rollout::state::{
+    Availability, FleetState, HookSettings, Participant, ParticipantState, Priority, Rollout,
+    Ticket, Turn, TurnRequest, Watch,
+};
+use oxetcd_fleet::rollout::{
+    Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, Verdict, View,
+};
+
+use super::failures::{FailureReport, record_failure};
+use super::observations::Evidence;
+use super::queue::{Answer, admit};
+use super::redundancy::note_peers;
+use super::rules::Rule;
+
+pub(super) struct Step<'a> {
+    pub(super) group: &'a Group,
+    pub(super) host: &'a str,
+    /// The ID of the daemon process that sent the request.
+    pub(super) daemon: Option<u64>,
+    pub(super) request: &'a Request,
+    /// The sender's authentication level, or `None` if a member is acting on the host's behalf.
+    pub(super) trust: Option<StepTrust>,
+}
+
+/// Validates and records a hook's rollout request, and grants a turn if one is requested and allowed.
+pub(super) fn take_step(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    step: &Step<'_>,
+) -> Result<Answer, Refusal> {
+    let &Step {
+        group,
+        host,
+        request,
+        ..
+    } = step;
+    validate(state, step)?;
+
+    let before = state.participant(host, group).cloned();
+    let last_change = before
+        .as_ref()
+        .map_or(state.removed, |before| before.revision);
+    if !(last_change..=state.revision).contains(&request.seen) {
+        return Ok(Answer::outdated());
+    }
+
+    let Some(view) = request.step.view() else {
+        unregister(state, group, host);
+        return Ok(Answer::accepted());
+    };
+    let facts = request.hook.clone().unwrap_or_default();
+    register(state, step, &facts, view);
+    record(state, evidence, step, &facts);
+    if let Some(rollout) = state.rollouts.get_mut(group) {
+        rollout.end_halt_of_replaced_file();
+    }
+
+    let mut answer = Answer::accepted();
+    if let RolloutStep::Ask { is_overdue, .. } = request.step {
+        answer = admit(state, evidence, (host, Some(group)), is_overdue);
+        if answer.verdict == Verdict::Accepted {
+            grant(state, evidence, step, view);
+        }
+    }
+
+    let revision = state.next_revision();
+    if let Some(participant) = state.participant_mut(host, group) {
+        if let Some(turn) = participant.state.turn_mut() {
+            turn.holder = step.daemon;
+        }
+        if before.as_ref() != Some(participant) {
+            participant.revision = revision;
+        }
+    }
+    Ok(answer)
+}
+
+/// Removes a host from a rollout, and removes the rollout if no host is left.
+///
+/// A halt that the host caused normally stays in effect, to protect the other hosts.
+pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
+    let Some(rollout) = state.rollouts.get_mut(group) else {
+        return;
+    };
+    if rollout.participants.remove(host).is_none() {
+        return;
+    }
+
+    // End the halt if the removed host caused it and had never run the hook successfully. The host
+    // itself could have been at fault, and it can no longer retry to end the halt.
+    if rollout
+        .active_halt()
+        .is_some_and(|halt| halt.host == host && halt.hook.is_new)
+    {
+        rollout.end_halt();
+    }
+    // If a bad hook file caused the halt, end the halt unless a remaining host is still waiting to
+    // apply that file.
+    rollout.end_halt_of_replaced_file();
+
+    if rollout.participants.is_empty() {
+        state.rollouts.remove(group);
+    }
+    state.removed = state.next_revision();
+}
+
+fn validate(state: &FleetState, step: &Step<'_>) -> Result<(), Refusal> {
+    check_step(step.group, step.host, step.request)?;
+    if let Some(HookFacts {
+        affected: Some(names),
+        ..
+    }) = &step.request.hook
+    {
+        check_services(names)?;
+    }
+
+    if let Some(known) = state.participant(step.host, step.group) {
+        if known.hook.trust == StepTrust::Proven && step.trust == Some(StepTrust::Unproven) {
+            return Err(Refusal::Unproven(step.host.to_owned()));
+        }
+    } else if step.request.step != RolloutStep::Leave {
+        let total: usize = state
+            .rollouts
+            .values()
+            .map(|rollout| rollout.participants.len())
+            .sum();
+        if total >= RECORDS_MAX || state.hooks_of(step.host).count() >= ROLLOUTS_OF_HOST_MAX {
+            return Err(Refusal::TooMany);
+        }
+    }
+    Ok(())
+}
+
+/// Adds the host to the rollout if it is not registered yet, and updates the stored settings of its
+/// hook.
+fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &View) {
+    let revision = state.next_revision();
+    let is_drained = state.has_drain(step.host, Cause::Operator);
+    let rollout = state.rollouts.entry(step.group.clone()).or_default();
+
+    let (is_new, is_changing) = match step.request.step {
+        RolloutStep::Ask { condition, .. } => (
+            condition == Condition::New,
+            condition == Condition::Unfinished,
+        ),
+        RolloutStep::Failed { is_new, .. } => (is_new, !is_new && !facts.has_never_passed),
+        RolloutStep::Applied { .. } | RolloutStep::Unable { .. } | RolloutStep::Leave => {
+            (false, false)
+        }
+    };
+    let hook = HookSettings {
+        at_once: step.request.at_once,
+        recursive: step.request.recursive,
+        trust: step.trust.unwrap_or_default(),
+        file: step.request.hook.as_ref().map(|facts| facts.file.clone()),
+        keys: facts.keys.clone(),
+        source_keys: facts.source_keys.clone(),
+        services: facts.affected.clone(),
+        min_healthy: facts.min_healthy,
+        is_new: is_new || facts.has_never_passed,
+        has_command: facts.has_command,
+        must_prepare: facts.must_prepare,
+        is_edited: facts.is_edited,
+    };
+    rollout.note_version(step.host, &hook, view);
+
+    let participant = rollout
+        .participants
+        .entry(step.host.to_owned())
+        .or_insert_with(|| {
+            let mut participant = Participant {
+                view: view.clone(),
+                ..Participant::default()
+            };
+            // If a host has no record in the rollout but is already applying a change, assume that
+            // it holds a turn. Its record must have been erased by `host forget` or by a restore
+            // from backup.
+            if is_changing && !is_drained {
+                participant.begin(view, Some(Turn::assumed(revision)));
+            }
+            participant
+        });
+
+    participant.hook = hook;
+    // Record the number of the latest probe that the hook has acknowledged. A probe asks hosts to
+    // reread their hook files and keys.
+    //
+    // Discard a number above `rollout.probe`, which can be left over from before a restore from
+    // backup.
+    participant.confirmed = if facts.confirmed <= rollout.probe {
+        facts.confirmed
+    } else {
+        0
+    };
+    if participant.priority == Priority::Skipped {
+        participant.priority = Priority::Normal;
+    }
+}
+
+/// Updates `state` for a hook's rollout message. A success or failure is recorded. A request for a
+/// turn is queued, but not yet granted.
+fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, facts: &HookFacts) {
+    let &Step { group, host, .. } = step;
+    match &step.request.step {
+        RolloutStep::Applied { view } => record_pass(state, step, view, facts),
+
+        RolloutStep::Ask {
+            view,
+            condition,
+            is_retry,
+            ..
+        } => {
+            let request = TurnRequest {
+                ticket: Ticket::new(state.next_revision()),
+                wanted: Some(view.clone()),
+                is_idle: *condition == Condition::New,
+                is_unfinished: facts.is_broken
+                    || *condition == Condition::Unfinished && !facts.has_never_passed,
+                is_retry: *is_retry,
+            };
+            enqueue(state, step, request, *condition);
+        }
+
+        RolloutStep::Failed {
+            view,
+            phase,
+            reason,
+            ..
+        } => {
+            record_failure(
+                state,
+                evidence,
+                &FailureReport {
+                    group,
+                    host,
+                    view,
+                    phase: *phase,
+                    reason,
+                    facts,
+                },
+            );
+        }
+
+        RolloutStep::Unable { view, reason } => {
+            state.update_hooks(host, Some(group), |participant| {
+                participant.give_up(view, reason)
+            });
+        }
+        RolloutStep::Leave => {}
+    }
+}
+
+fn enqueue(
+    state: &mut FleetState,
+    step: &Step<'_>,
+    mut request: TurnRequest,
+    condition: Condition,
+) {
+    let Some(mut participant) = state.participant(step.host, step.group).cloned() else {
+        return;
+    };
+    let availability = state.availability(step.host, &participant.hook);
+    let rollout = state.rollouts.entry(step.group.clone()).or_default();
+
+    if let Some(earlier) = &participant.request {
+        request.ticket = earlier.ticket;
+    } else if participant.hook.must_prepare
+        && participant.is_changing()
+        && condition == Condition::Working
+    {
+        // The hook has started again in its turn, as it does when `prepare` creates an owner. Keep
+        // it first, so that no other host prepares before this one has tried the result.
+        request.ticket = Ticket::new(0);
+    }
+    if let Some(wanted) = &request.wanted
+        && condition != Condition::Unfinished
+    {
+        participant.wait(wanted);
+    }
+    participant.request = Some(request);
+
+    // A host that returns from a drain normally gets its turn before other hosts (`CatchingUp`).
+    // Drop that priority if the host cannot apply the current keys now, so that other hosts do not
+    // wait for it.
+    let is_halted = condition != Condition::Unfinished
+        && rollout
+            .find_prohibition(step.host, &participant, availability)
+            .is_some();
+    if participant.priority == Priority::CatchingUp
+        && (is_halted || rollout.is_paused_for(&participant) || participant.set_aside().is_some())
+    {
+        participant.stop_going_first();
+    }
+    rollout
+        .participants
+        .insert(step.host.to_owned(), participant);
+}
+
+/// Lets a host begin the change that it has requested. The host gets a turn, unless it has no
+/// running service to disrupt.
+fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view: &View) {
+    let &Step { group, host, .. } = step;
+    let Some(mut participant) = state.participant(host, group).cloned() else {
+        return;
+    };
+
+    // Keep the existing turn for an interrupted or retried change. The turn records the host's
+    // health before the first attempt, which decides whether a failure is blamed on the change.
+    let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
+        || participant.has_failed_with(view);
+    let is_edit = participant.is_edit(view);
+    let turn = if participant
+        .request
+        .as_ref()
+        .is_some_and(|request| request.is_idle)
+    {
+        None
+    } else if participant.has_turn() && continues_turn {
+        participant.state.turn().map(|turn| Turn {
+            is_edit,
+            ..turn.clone()
+        })
+    } else {
+        note_peers(state, evidence, host);
+        let affected = state.affected_instances(host, &participant.hook);
+        Some(Turn {
+            revision: state.next_revision(),
+            holder: step.daemon,
+            is_edit,
+            availability: rate_before_turn(state, step, &participant),
+            working: affected
+                .filter(|(_, instance)| instance.health.may_be_working())
+                .map(|(key, _)| key.clone())
+                .collect(),
+        })
+    };
+
+    participant.begin(view, turn);
+    participant.began_at = evidence.observed.unix_time;
+    // Bump the revision on every grant, so that any request that the host sent before this grant is
+    // rejected as outdated.
+    participant.revision = state.next_revision();
+
+    let rollout = state.rollouts.entry(group.clone()).or_default();
+    if !participant.has_lost_passed_files {
+        participant.rollback_index = rollout.find_proven().map_or(0, |proven| proven.index);
+    }
+    rollout.participants.insert(host.to_owned(), participant);
+    rollout.start();
+    if rollout
+        .recovery_failure
+        .as_ref()
+        .is_some_and(|first| view.index > first.view.index && !view.has_values_of(&first.view))
+    {
+        rollout.recovery_failure = None;
+    }
+}
+
+/// Returns the availability of the host's services before its turn. If the turn fails, the result
+/// helps to decide whether the change is to blame.
+fn rate_before_turn(
+    state: &FleetState,
+    step: &Step<'_>,
+    participant: &Participant,
+) -> Availability {
+    let &Step { group, host, .. } = step;
+    let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
+    let has_instance = state
+        .affected_instances(host, &participant.hook)
+        .next()
+        .is_some();
+
+    // Without an announced service, the hook's last attempt is the only sign of health. Count the
+    // host as down if it has not recovered from a failure for which no change was blamed.
+    if has_own_fault && !has_instance {
+        return Availability::Down;
+    }
+
+    // After `host forget`, only `verify` can show that a service is down. Ask for that test, so
+    // that such a host does not halt the values that the fleet runs.
+    let is_unknown = participant.passed.is_none() && !participant.hook.is_new && !has_instance;
+    let wants_good_values = participant
+        .wanted()
+        .is_some_and(|wanted| state.rollouts[group].is_known_good(wanted));
+    if is_unknown && wants_good_values && participant.hook.is_edited != Some(true) {
+        return Availability::Degraded;
+    }
+
+    // Report `Degraded` for a service that is up but failed recently, because it could be
+    // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
+    // not blamed on the change.
+    let availability = state.availability(host, &participant.hook);
+    if availability == Availability::Up && participant.is_losing_service() {
+        return Availability::Degraded;
+    }
+    availability
+}
+
+/// Records that a host has successfully applied the keys in `view`. If this completes a change that
+/// the host had begun, starts monitoring its services for later failures.
+fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &HookFacts) {
+    let &Step { group, host, .. } = step;
+    let Some(before) = state.participant(host, group).cloned() else {
+        return;
+    };
+    let availability = state.availability(host, &before.hook);
+    let mut participant = before.clone();
+    participant.pass(view);
+    participant.note_restart(facts.restarted.as_ref());
+    let owes_restart = participant.owed_restart().is_some();
+
+    let has_changed = matches!(before.state, ParticipantState::Changing { .. })
+        && before.view.content == view.content;
+    let had_halted_values = state.rollouts.get(group).is_some_and(|rollout| {
+        rollout
+            .halts()
+            .any(|halt| before.has_passed_with(&halt.view))
+    });
+    if has_changed {
+        participant.watch = begin_watch(state, host, &before);
+        participant.former_roles.clear();
+
+        // `participant.pass` has just marked the current hook file as successfully applied. Undo
+        // that if the file was edited during the turn, because the edit is still untested.
+        if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
+            participant.passed_file.clone_from(&before.passed_file);
+        }
+    } else if availability == Availability::Down
+        && matches!(before.state, ParticipantState::Changing { .. })
+    {
+        // The turn ended without applying its change, and the host's services are still down.
+        // Monitoring was suspended during the turn, so resume it to see whether they come back.
+        participant.watch = Some(Watch::Returning);
+    } else if has_interrupted_watch(&state.rollouts[group], &before, view) {
+        participant.watch = begin_watch(state, host, &before);
+    } else if let Some(Watch::Down {
+        key,
+        was_working: true,
+    }) = &before.watch
+        && !before.has_passed_with(view)
+        && had_halted_values
+    {
+        // The previous values took this host's service down, and the new values render the same
+        // files. Treat the service as newly failed, so that the rollout also halts for the new
+        // values unless the service recovers.
+        participant.watch = Some(Watch::Lost {
+            keys: vec![key.clone()],
+            lost: key.clone(),
+            is_shared: false,
+        });
+    }
+
+    let rollout = state.rollouts.entry(group.clone()).or_default();
+    rollout.participants.insert(host.to_owned(), participant);
+    rollout.reconsider_halt(host, &before, view);
+
+    // A change is first tried on one host at a time. Allow up to `at-once` hosts only after this
+    // host has applied the change and all of its services are up, which shows that the change
+    // works.
+    if has_changed && availability == Availability::Up && !owes_restart {
+        rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
+        if facts.has_held {
+            rollout.remember_proven_files(view);
+        }
+        if rollout
+            .recovery_failure
+            .as_ref()
+            .is_some_and(|first| first.host == host)
+        {
+            rollout.recovery_failure = None;
+        }
+    }
+}
+
+/// Returns whether a turn that replaced no file has ended the monitoring of the values in `view`,
+/// which the host still runs.
+fn has_interrupted_watch(rollout: &Rollout, participant: &Participant, view: &View) -> bool {
+    let has_returned_turn = matches!(participant.state, ParticipantState::Changing { .. });
+    // The undo of a rejected change needs no monitoring if its values have succeeded on all hosts.
+    let has_unproven_undo = matches!(participant.state, ParticipantState::Rejected { .. })
+        && rollout
+            .find_proven()
+            .is_some_and(|proven| !proven.has_values_of(view));
+
+    (has_returned_turn || has_unproven_undo) && participant.has_passed_with(view)
+}
+
+fn begin_watch(state: &FleetState, host: &str, participant: &Participant) -> Option<Watch> {
+    let turn = participant.state.turn();
+    let keys: Vec<String> = state
+        .affected_instances(host, &participant.hook)
+        .filter(|(key, instance)| {
+            instance.health.is_announced() || turn.is_some_and(|turn| turn.working.contains(key))
+        })
+        .map(|(key, _)| key.clone())
+        .collect();
+
+    if !keys.is_empty() {
+        Rule::ObserveUpdated
+            .applies()
+            .then_some(Watch::Observing { keys })
+    } else if state.availability(host, &participant.hook) == Availability::Down {
+        Some(Watch::Returning)
+    } else {
+        None
+    }
+}

@@ -1,0 +1,318 @@
+//! Decides what a state hook does on its host. The hook service and the simulation both gather
+//! the facts, ask [`Deployer::next`] for a task, carry it out, and report the result.
+//!
+//! The deployer owns the [`Machine`], which takes turns and remembers failures, and adds the rest:
+//!
+//! - `trial` orders the steps of a change or a rollback.
+//! - `repair` restores files without a turn.
+//! - `first_run` decides whether a new hook has a service to protect.
+//! - `edited_verify` tests an edited `verify` against the running service.
+//! - `reports` derives what the cluster is told.
+//! - `succession` ends a version of the hook.
+
+mod edited_verify;
+mod first_run;
+mod inputs;
+mod repair;
+mod reports;
+mod succession;
+#[cfg(test)]
+mod tests;
+mod trial;
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use oxetcd_fleet::rollout::{HookFacts, QueueStatus, Request, Response, RolloutStep, View};
+
+use self::edited_verify::EditedVerify;
+pub use self::edited_verify::VerifyResult;
+use self::first_run::FirstRun;
+pub use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings};
+use self::repair::Repair;
+pub use self::reports::end_attempt;
+pub use self::succession::{Stop, Succession};
+use self::trial::TrialHistory;
+pub use self::trial::{Step, Trial, TrialKind};
+use super::evidence::Evidence;
+use super::{Action, Machine, Progress, Status, Target};
+
+/// The polling interval while a hook waits for its files to be rendered again after an outage.
+const STALE_PAUSE: Duration = Duration::from_millis(500);
+
+/// The interval of checks whether to abandon a change that a restart interrupted. The change is
+/// abandoned if the hook's definition in the cluster has become unusable.
+const STRANDED_PAUSE: Duration = Duration::from_secs(1);
+
+/// The next thing that the caller must do.
+#[derive(Debug)]
+pub enum Task {
+    /// Persist this progress, then call [`Deployer::saved`].
+    Save(Progress),
+    /// Send this request, then call [`Deployer::responded`], even if the request fails.
+    Send(Box<Request>),
+    /// Carry out the steps that [`Deployer::advance`] returns, then call [`Deployer::finish`].
+    Run(Box<Trial>),
+    /// Run `verify` once, then call [`Deployer::tested_verify`].
+    TestVerify,
+    /// Find out whether the service is running, then call [`Deployer::probed`].
+    ProbeService,
+    /// Compare the files on disk with the last good files, then call [`Deployer::compared`].
+    CompareFiles,
+    /// Restore the last good files, then call [`Deployer::restored`].
+    RestoreFiles,
+    /// Write the rendered files if they are those that last passed, then call [`Deployer::restored`].
+    RewriteFiles,
+    /// Sleep until the given time, if any, or until a fact changes.
+    Wait(Option<Instant>),
+    Exit,
+}
+
+/// The state machine of one version of a state hook on one host.
+#[derive(Debug)]
+pub struct Deployer {
+    machine: Machine,
+    settings: Settings,
+    evidence: Evidence,
+    /// The latest version of the keys, and how its files compare with those on disk.
+    rendering: Option<(View, Comparison)>,
+    /// Whether the cluster was replaced by one that lacks the hook's keys.
+    is_held: bool,
+    /// The digest of the hook's settings and template files.
+    sources: String,
+    /// Whether the hook file on disk differs from the running version.
+    is_file_outdated: bool,
+    first_run: FirstRun,
+    edited_verify: Option<EditedVerify>,
+    repair: Repair,
+    history: TrialHistory,
+}
+
+impl Deployer {
+    /// Starts a hook with the content of its state file. Nothing else survives a restart.
+    pub fn new(
+        settings: Settings,
+        progress: Progress,
+        mut evidence: Evidence,
+        facts: &HostFacts,
+    ) -> Self {
+        Self {
+            machine: Machine::new(settings.options, progress),
+            edited_verify: EditedVerify::detect(&settings, &mut evidence, facts),
+            settings,
+            evidence,
+            rendering: None,
+            is_held: false,
+            sources: String::new(),
+            is_file_outdated: false,
+            first_run: FirstRun::default(),
+            repair: Repair::new(facts),
+            history: TrialHistory::default(),
+        }
+    }
+
+    pub fn machine(&self) -> &Machine {
+        &self.machine
+    }
+
+    /// Returns the settings that have passed. The caller persists them whenever they change.
+    pub fn evidence(&self) -> &Evidence {
+        &self.evidence
+    }
+
+    /// Sets the hook details that are sent with each request. Call this before [`Self::observe`].
+    pub fn describe(&mut self, hook: HookFacts, is_file_outdated: bool, now: Instant) {
+        if self.is_file_outdated != is_file_outdated {
+            self.machine.repeat(now);
+        }
+
+        self.is_file_outdated = is_file_outdated;
+        self.sources.clone_from(&hook.file);
+        self.machine.describe(hook, now);
+    }
+
+    /// Sets the version of the keys that the host should apply. Do not call this during a task.
+    pub fn observe(&mut self, view: View, comparison: Comparison) {
+        self.is_held = false;
+        self.rendering = Some((view, comparison));
+        self.repair.is_unchecked = true;
+        self.update_target();
+    }
+
+    /// Stops applying keys, because the cluster was replaced by one that lacks them.
+    pub fn hold(&mut self) {
+        self.is_held = true;
+        self.rendering = None;
+        self.repair.is_unchecked = true;
+        self.machine.hold();
+    }
+
+    /// Returns the caller's next task.
+    pub fn next(&mut self, facts: &HostFacts, now: Instant) -> Task {
+        if facts.has_outage || self.is_held {
+            self.machine.undo_interrupted();
+        }
+        let is_stranded = self.has_interrupted_version() && facts.is_suspended;
+        if facts.stop == Some(Stop::Retire) || is_stranded {
+            self.machine.abandon();
+        }
+
+        if let Some(task) = self.find_repair(facts) {
+            return task;
+        }
+
+        // Test an edited `verify` before reporting the host as up to date.
+        let mut wake = None;
+        if self.is_verify_due(now, &mut wake) {
+            if facts.stop == Some(Stop::Interrupt) {
+                return Task::Exit;
+            }
+            return Task::TestVerify;
+        }
+        if self.machine.is_current() && self.edited_verify.is_none() && !self.is_held {
+            self.evidence
+                .note_sources(&self.settings.definition, &self.sources);
+        }
+
+        self.follow_machine(facts, now, wake)
+    }
+
+    /// Records the result of [`Task::Save`].
+    pub fn saved(&mut self, result: Result<(), impl Display>, now: Instant) {
+        self.machine.saved(result, now);
+    }
+
+    /// Records the result of [`Task::Send`].
+    pub fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
+        let owed = self.find_owed_restart();
+        self.machine.responded(response, now);
+        self.follow_restart(owed.as_ref());
+    }
+
+    /// Records that the cluster was reached, but has refused a request.
+    pub fn refused(&mut self) {
+        self.machine.doubt_report();
+    }
+
+    /// Records the result of watching the rollout queue, which is `None` if the watch has failed.
+    pub fn hear(&mut self, queue_status: Option<QueueStatus>, now: Instant) {
+        let owed = self.find_owed_restart();
+        match queue_status {
+            Some(queue_status) => self.machine.hear(queue_status, now),
+            None => self.machine.repeat(now),
+        }
+        self.follow_restart(owed.as_ref());
+    }
+
+    /// Sets whether the next change must wait for another hook.
+    pub fn defer(&mut self, is_deferred: bool) {
+        self.machine.defer(is_deferred);
+    }
+
+    /// Handles an operator's request to retry now.
+    pub fn retry(&mut self) {
+        self.machine.retry();
+    }
+
+    /// Records the result of [`Task::ProbeService`]. `probe` is `None` below cluster version 5,
+    /// where a first run never needs a turn.
+    pub fn probed(&mut self, probe: Option<ServiceProbe>, now: Instant) {
+        if self.repair.awaits_probe() {
+            self.repair.probed(probe, self.machine.is_drained());
+        } else {
+            self.first_run.probed(probe, &self.settings, now);
+            self.update_target();
+        }
+    }
+
+    fn follow_machine(&mut self, facts: &HostFacts, now: Instant, wake: Option<Instant>) -> Task {
+        let action = self.machine.next(now);
+        let is_ending = self.is_ending(&action, facts);
+
+        match action {
+            // Without `rollout`, the machine begins a change by itself. Exit instead of saving that
+            // change, because a retiring hook would abandon it and begin it again forever.
+            Action::Save(Progress::Changing(_))
+                if is_ending && facts.stop == Some(Stop::Retire) =>
+            {
+                self.machine.abandon();
+                Task::Exit
+            }
+
+            // A hook that is ending starts no new work, but still saves and reports its progress.
+            Action::Save(progress) => Task::Save(progress),
+            Action::Send(request) if !matches!(request.step, RolloutStep::Ask { .. }) => {
+                Task::Send(self.complete_request(request, facts))
+            }
+            _ if is_ending => Task::Exit,
+
+            // Ask for no turn with keys from before an outage. The cluster might have been restored
+            // from a backup, which can erase the halt that was keeping those keys from being applied.
+            Action::Send(_) if facts.has_outage || facts.is_stale => {
+                Task::Wait(Some(now + STALE_PAUSE))
+            }
+            Action::Send(_) if self.first_run.needs_probe(facts, now) => Task::ProbeService,
+            Action::Send(request) => Task::Send(self.complete_request(request, facts)),
+
+            Action::Apply => self.begin_trial(TrialKind::Change),
+            Action::RollBack => self.begin_trial(TrialKind::Rollback),
+            Action::Wait(until) => {
+                let recheck = self.has_interrupted_version().then(|| now + STRANDED_PAUSE);
+                Task::Wait([until, wake, recheck].into_iter().flatten().min())
+            }
+        }
+    }
+
+    /// Returns whether the hook should exit instead of starting `action`.
+    fn is_ending(&self, action: &Action, facts: &HostFacts) -> bool {
+        match facts.stop {
+            Some(Stop::Interrupt) => true,
+            Some(Stop::Retire) => !self.machine.owes_rollback(),
+            None => {
+                facts.has_finished_transition
+                    && matches!(action, Action::Wait(_))
+                    && self.machine.status() == Status::UpToDate
+            }
+        }
+    }
+
+    /// Returns whether a hook from a key was restarted in the middle of a change, and has not
+    /// rendered its files since.
+    fn has_interrupted_version(&self) -> bool {
+        self.settings.is_from_key
+            && self.rendering.is_none()
+            && !self.is_held
+            && self.machine.owes_rollback()
+    }
+
+    /// Returns the ID of the `etcdctl restart` for which the command has yet to pass.
+    fn find_owed_restart(&self) -> Option<String> {
+        let requested = &self.machine.queue_status()?.restart;
+        if *requested == self.evidence.restarted {
+            return None;
+        }
+        requested.clone()
+    }
+
+    /// Updates the target if the host owes another restart than `before`.
+    fn follow_restart(&mut self, before: Option<&String>) {
+        if self.find_owed_restart().as_ref() != before {
+            self.update_target();
+        }
+    }
+
+    fn update_target(&mut self) {
+        let Some((view, files)) = &self.rendering else {
+            return;
+        };
+
+        let owes_command = self.repair.owes_command || self.find_owed_restart().is_some();
+        self.machine.observe(Target {
+            view: view.clone(),
+            is_current: files.is_current && !owes_command,
+            is_new: files.is_new && self.first_run.is_service_down(),
+            can_roll_back: files.can_roll_back
+                || files.can_remove && self.first_run.is_service_live(),
+        });
+    }
+}

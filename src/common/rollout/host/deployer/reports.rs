@@ -1,0 +1,145 @@
+//! Derives what a hook tells the cluster, both in its rollout steps and in its host's report.
+
+use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
+use oxetcd_fleet::rollout::{Request, RolloutStep};
+
+use super::{Deployer, FaultKind, HostFacts};
+use crate::host::{Outcome, Status};
+
+/// Records the `outcome` of the running attempt. Call this as soon as the attempt ends, so that the
+/// outcome is reported even if the hook goes straight on to newer keys.
+pub fn end_attempt(progress: &mut HookProgress, index: u64, outcome: &Outcome) {
+    match outcome {
+        Outcome::Passed => {
+            progress.applied = index;
+            progress.failure = None;
+        }
+        Outcome::Untouched(_) | Outcome::Failed(_) | Outcome::Superseded => {
+            progress.abandoned = Some(index)
+        }
+        Outcome::Unable(_) | Outcome::Postponed(_) => {}
+    }
+}
+
+impl Deployer {
+    /// Returns the state of the hook for its status line.
+    pub fn status(&self) -> Status {
+        match (self.machine.status(), self.find_verify_failure()) {
+            (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
+            (status, _) => status,
+        }
+    }
+
+    /// Returns whether the first rollback of a failed change is due or running.
+    pub fn is_rolling_back(&self) -> bool {
+        self.machine
+            .find_failure()
+            .is_some_and(|failure| failure.is_rolling_back)
+    }
+
+    /// Updates the hook's reported progress. Call this only between attempts, because it reports
+    /// that no attempt is running.
+    pub fn show_progress(&self, progress: &mut HookProgress, facts: &HostFacts) {
+        progress.attempt = None;
+        progress.is_edited = self.is_edited(facts);
+        progress.inability = self.machine.find_inability().cloned();
+
+        // Report a local fault, such as a full disk, as `inability` instead of `failure`, so that
+        // the key change is not blamed.
+        let mut failure = self.find_failure();
+        let fault = self.history.fault.as_ref();
+        let is_host_at_fault = fault.is_some_and(|fault| fault.kind != FaultKind::Failure);
+        if is_host_at_fault && let Some(failure) = failure.take() {
+            progress.inability = Some(failure.reason);
+        }
+
+        if let Some(mut failure) = failure {
+            if let Some(earlier) = &progress.failure {
+                failure.first_index = failure.first_index.min(earlier.first_index);
+            }
+            progress.failure = Some(failure);
+        } else if self.machine.status() == Status::UpToDate
+            && let Some((view, _)) = &self.rendering
+        {
+            progress.applied = view.index;
+            progress.failure = None;
+        }
+    }
+
+    /// Adds what the machine does not know to one of its requests.
+    pub(super) fn complete_request(&self, mut request: Request, facts: &HostFacts) -> Box<Request> {
+        let hook = request.hook.get_or_insert_default();
+        hook.is_edited = Some(self.is_edited(facts));
+        hook.restarted.clone_from(&self.evidence.restarted);
+
+        // The details of a failure are kept only in memory, so a restarted hook sends none. The
+        // cluster then keeps the details that it received earlier.
+        if let (RolloutStep::Failed { .. }, Some(fault)) = (&request.step, &self.history.fault) {
+            hook.failed_step.clone_from(&fault.step);
+            hook.was_failing = self.history.was_failing;
+        }
+
+        if let RolloutStep::Applied { view } = &request.step
+            && let Some(reason) = self.find_objection(hook.has_held)
+        {
+            request.step = RolloutStep::Unable {
+                view: view.clone(),
+                reason: reason.to_owned(),
+            };
+        }
+        Box::new(request)
+    }
+
+    /// Returns why the host must not count as up to date, although it has the current files.
+    fn find_objection(&self, ends_turn: bool) -> Option<&'static str> {
+        // Below cluster version 5, there is no step for such a state.
+        self.machine.queue_status()?;
+
+        if self.find_verify_failure().is_some() {
+            Some("its edited verify fails; correct its hook file")
+        } else if self.is_file_outdated && !ends_turn {
+            Some("its edited hook file is not in effect; run etcdctl hook check there")
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether a local edit is untried. If the next key change fails, the coordinator must
+    /// suspect that edit as well.
+    fn is_edited(&self, facts: &HostFacts) -> bool {
+        if self.settings.is_from_key {
+            return false;
+        }
+
+        let has_other_sources = match &self.evidence.sources {
+            Some(passed) => !self.sources.is_empty() && *passed != self.sources,
+            None => facts.has_never_passed,
+        };
+        has_other_sources
+            || self
+                .evidence
+                .has_untried_commands(&self.settings.definition)
+            || self.evidence.has_doubtful_limit(&self.settings.definition)
+    }
+
+    fn find_failure(&self) -> Option<HookFailure> {
+        if self.machine.is_current() {
+            let (view, _) = self.rendering.as_ref()?;
+            return Some(HookFailure {
+                first_index: view.index,
+                index: view.index,
+                reason: self.find_verify_failure()?.clone(),
+                is_rolling_back: false,
+                seen: self.machine.seen(),
+            });
+        }
+
+        // Replace a template's `fail(...)` message with a generic text, because the message may
+        // contain a secret value.
+        let mut failure = self.machine.find_failure()?;
+        if failure.reason.starts_with("template: ") {
+            failure.reason = String::from("template not rendered");
+        }
+        Some(failure)
+    }
+}

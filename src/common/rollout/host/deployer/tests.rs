@@ -1,0 +1,289 @@
+//! The decisions that the simulation of rollouts does not reach, or cannot judge.
+
+use oxetcd_fleet::rollout::{Obstacle, UntriedSteps, Verdict};
+
+use super::inputs::Findings;
+use super::*;
+use crate::host::Options;
+use crate::host::evidence::Definition;
+
+/// A host whose hook has `verify`, `rollout` and rollback.
+struct Host {
+    deployer: Deployer,
+    facts: HostFacts,
+    /// The restart that the cluster requests in its responses.
+    restart: Option<String>,
+    now: Instant,
+}
+
+impl Host {
+    fn start(passed_verify: &str, is_current: bool) -> Self {
+        let settings = Settings {
+            options: Options {
+                at_once: Some(1),
+                recursive: true,
+            },
+            definition: Definition {
+                verify: String::from("present"),
+                has_verify: true,
+                rolls_back: true,
+                ..Definition::default()
+            },
+            ..Settings::default()
+        };
+        let evidence = Evidence {
+            verified: Some(passed_verify.to_owned()),
+            ..Evidence::default()
+        };
+
+        let facts = HostFacts::default();
+        let mut deployer = Deployer::new(settings, Progress::Settled, evidence, &facts);
+        deployer.observe(
+            View::default(),
+            Comparison {
+                is_current,
+                can_roll_back: true,
+                ..Comparison::default()
+            },
+        );
+        Self {
+            deployer,
+            facts,
+            restart: None,
+            now: Instant::now(),
+        }
+    }
+
+    /// Returns the next task that is no save.
+    fn next(&mut self) -> Task {
+        loop {
+            let task = self.deployer.next(&self.facts, self.now);
+            if !matches!(task, Task::Save(_)) {
+                return task;
+            }
+            self.deployer.saved(Ok::<(), &str>(()), self.now);
+        }
+    }
+
+    fn answer(&mut self, verdict: Verdict, is_drained: bool) -> RolloutStep {
+        let Task::Send(request) = self.next() else {
+            panic!("no request");
+        };
+        let response = Response {
+            revision: 1,
+            verdict,
+            queue_status: Some(QueueStatus {
+                is_drained,
+                restart: self.restart.clone(),
+                ..QueueStatus::default()
+            }),
+            blocker: None,
+        };
+        self.deployer.responded(Ok::<_, &str>(response), self.now);
+        request.step
+    }
+
+    /// Accepts the next request, and runs the trial that follows it, up to the step that fails.
+    fn run(&mut self, findings: Findings, failing: Option<Step>) -> (Box<Trial>, Vec<Step>) {
+        self.answer(Verdict::Accepted, false);
+        let Task::Run(mut trial) = self.next() else {
+            panic!("no trial");
+        };
+        trial.findings = findings;
+
+        let mut steps = Vec::new();
+        let mut result = Ok(());
+        while result.is_ok()
+            && let Some(step) = self.deployer.advance(&mut trial, &self.facts)
+        {
+            steps.push(step);
+            self.facts.is_command_pending |= step == Step::Replace && trial.terms.is_forced;
+            if Some(step) == failing {
+                result = Err(Fault::new(FaultKind::Failure, "exit 1"));
+            }
+        }
+
+        self.facts.is_command_pending &= result.is_err();
+        self.deployer.finish(&trial, result, &self.facts, self.now);
+        (trial, steps)
+    }
+}
+
+#[test]
+fn edited_checks_run_no_command_unless_a_file_changes_too() {
+    for has_changes in [false, true] {
+        let findings = Findings {
+            untried: UntriedSteps::Checks,
+            has_changes,
+            ..Findings::default()
+        };
+        let (trial, steps) = Host::start("present", false).run(findings, None);
+
+        assert_eq!(trial.terms.is_resumed, !has_changes);
+        assert_eq!(steps.contains(&Step::CheckInPlace), !has_changes);
+        assert!(steps.contains(&Step::Activate));
+    }
+}
+
+#[test]
+fn an_interrupted_change_skips_its_command_only_if_verify_passes() {
+    for (passes, is_resumed) in [(Some(true), true), (Some(false), false), (None, false)] {
+        let findings = Findings {
+            was_interrupted: true,
+            passes,
+            ..Findings::default()
+        };
+        let (trial, _) = Host::start("present", false).run(findings, None);
+        assert_eq!(trial.terms.is_resumed, is_resumed);
+    }
+}
+
+#[test]
+fn a_rollback_skips_only_an_edited_verify_that_failed_with_the_good_files() {
+    for (passed_verify, passes, is_skipped) in [
+        ("old", false, true),
+        ("old", true, false),
+        ("present", false, false),
+    ] {
+        let mut host = Host::start(passed_verify, false);
+        let findings = Findings {
+            passes: Some(passes),
+            ..Findings::default()
+        };
+        host.run(findings, Some(Step::Activate));
+
+        let (rollback, _) = host.run(Findings::default(), None);
+        assert_eq!(rollback.terms.skips_verify, is_skipped);
+    }
+}
+
+#[test]
+fn a_host_is_not_up_to_date_until_its_edited_verify_passes() {
+    let mut host = Host::start("old", true);
+    host.deployer.hear(Some(QueueStatus::default()), host.now);
+    assert!(matches!(host.next(), Task::TestVerify));
+    host.deployer.tested_verify(
+        super::VerifyResult::Failed(String::from("exit 1")),
+        host.now,
+    );
+    assert!(matches!(
+        host.answer(Verdict::Accepted, false),
+        RolloutStep::Unable { .. }
+    ));
+
+    host.now += Duration::from_secs(1);
+    assert!(matches!(host.next(), Task::TestVerify));
+    host.deployer
+        .tested_verify(super::VerifyResult::Passed, host.now);
+    assert!(matches!(
+        host.answer(Verdict::Accepted, false),
+        RolloutStep::Applied { .. }
+    ));
+    assert_eq!(
+        host.deployer.evidence().verified.as_deref(),
+        Some("present")
+    );
+}
+
+#[test]
+fn a_retiring_hook_rolls_back_and_reports_before_it_exits() {
+    let mut host = Host::start("present", false);
+    host.run(Findings::default(), Some(Step::Activate));
+    host.facts.stop = Some(Stop::Retire);
+
+    let (_, steps) = host.run(Findings::default(), None);
+    assert_eq!(steps.last(), Some(&Step::CommitRollback));
+
+    host.facts.has_intact_files = true;
+    assert!(matches!(
+        host.answer(Verdict::Accepted, false),
+        RolloutStep::Failed { .. }
+    ));
+    assert!(matches!(host.next(), Task::Exit));
+}
+
+#[test]
+fn a_retiring_hook_without_rollout_leaves_newer_keys_to_its_successor() {
+    let facts = HostFacts {
+        stop: Some(Stop::Retire),
+        ..HostFacts::default()
+    };
+    let now = Instant::now();
+    let mut deployer = Deployer::new(
+        Settings::default(),
+        Progress::Settled,
+        Evidence::default(),
+        &facts,
+    );
+    deployer.saved(Ok::<(), &str>(()), now);
+    deployer.observe(View::default(), Comparison::default());
+
+    assert!(matches!(deployer.next(&facts, now), Task::Exit));
+}
+
+#[test]
+fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained() {
+    for (passes, is_drained, restarts) in [
+        (false, false, true),
+        (true, false, false),
+        (false, true, false),
+    ] {
+        let mut host = Host::start("present", false);
+        host.facts.has_missing_file = true;
+        let obstacle = Obstacle::Precedence {
+            host: String::from("other"),
+        };
+        host.answer(Verdict::Wait(obstacle), is_drained);
+
+        assert!(matches!(host.next(), Task::CompareFiles));
+        host.deployer.compared(true);
+        assert!(matches!(host.next(), Task::RestoreFiles));
+        host.deployer.restored(true);
+
+        assert!(matches!(host.next(), Task::ProbeService));
+        let probe = ServiceProbe {
+            passes: Some(passes),
+            is_announced: false,
+        };
+        host.deployer.probed(Some(probe), host.now);
+        assert_eq!(matches!(host.next(), Task::Run(_)), restarts);
+    }
+}
+
+#[test]
+fn a_failed_prepare_touches_neither_files_nor_services() {
+    let mut host = Host::start("present", false);
+    host.facts.must_prepare = true;
+
+    let (_, steps) = host.run(Findings::default(), Some(Step::Prepare));
+    assert_eq!(steps, [Step::NoteServices, Step::Prepare]);
+    assert!(matches!(host.deployer.status(), Status::Rejected(_)));
+}
+
+#[test]
+fn a_turn_is_not_renewed_once_its_substitute_has_gone() {
+    let mut trial = Trial::default();
+    let accepted = Response::new(1, Verdict::Accepted);
+    assert_eq!(trial.terms.renew(accepted.clone()), Ok(()));
+
+    trial.terms.granted.replaceable = vec![String::from("services/web/a")];
+    assert!(trial.terms.renew(accepted).is_err());
+}
+
+#[test]
+fn a_restart_runs_the_command_once_even_beside_edited_checks() {
+    let mut host = Host::start("present", true);
+    host.restart = Some(String::from("x"));
+    host.answer(Verdict::Accepted, false);
+
+    let findings = Findings {
+        untried: UntriedSteps::Checks,
+        ..Findings::default()
+    };
+    let (trial, steps) = host.run(findings, None);
+    assert!(steps.contains(&Step::Activate) && !trial.terms.is_resumed);
+    assert_eq!(host.deployer.evidence().restarted, host.restart);
+
+    host.answer(Verdict::Accepted, false);
+    assert!(matches!(host.next(), Task::Wait(_)));
+}

@@ -1,0 +1,457 @@
+//! Orders the steps of a *trial*, which is one attempt to make the service run a set of files.
+//!
+//! Each kind of trial has a fixed list of steps, and skips those that it does not need. The steps
+//! `Withdraw` and `Activate` are the two halves of a [`Turn`].
+
+use std::time::{Duration, Instant};
+
+use oxetcd_fleet::rollout::{Request, Response, TurnTerms, UntriedSteps, Verdict};
+
+use super::inputs::Findings;
+use super::{Deployer, Fault, FaultKind, HostFacts, Task};
+use crate::host::Outcome;
+use crate::host::turn::Turn;
+
+/// The `healthy-for` period of a hook that does not set one. A host skips this default period if
+/// any host has already stayed healthy with identical files.
+const DEFAULT_HOLD: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TrialKind {
+    /// Applies the rendered files.
+    #[default]
+    Change,
+    /// Tests edited checks against the files in place. A change becomes this if it needs no command.
+    Checks,
+    /// Returns to the last good files after a failed change.
+    Rollback,
+    /// Restores lost files and runs the command, without a turn.
+    Recreate,
+    /// Runs the command for a service that is down, without a turn.
+    Restart,
+}
+
+/// One thing that the caller does in a trial. It records the named results in [`Trial::findings`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Record which of the affected services are announced, because they must return.
+    NoteServices,
+    /// Run `verify` once with the old files. Sets `passes`.
+    ProbeBefore,
+    /// Run the hook's `prepare`, unless it has already succeeded.
+    Prepare,
+    /// Write the new files beside the old ones, and run the templates' checks. Sets `untried`,
+    /// `has_changes`, `was_interrupted` and `has_checked_all`.
+    Stage,
+    /// Save the files that a rollback would restore.
+    KeepGoodFiles,
+    /// Run the hook's `check` on the new files.
+    Check,
+    /// Run the hook's `check` on the files that are in place.
+    CheckInPlace,
+    /// Run `verify` once with the files of an interrupted change. Sets `passes`.
+    ProbeInterrupted,
+    /// Begin a turn, and drive it until the files may be replaced.
+    Withdraw,
+    /// Put the new files in place.
+    Replace,
+    /// Drive the turn to its end. Sets `is_after_command` and `durations`.
+    Activate,
+    /// Record the new files as the last good files.
+    Commit,
+    /// Record that the command has to run.
+    MarkPending,
+    /// Look at the files and the service. Sets `has_recovered`.
+    ProbeRecovery,
+    /// Select the files to restore, as [`Terms::prefers_proven`] says.
+    ChooseFiles,
+    /// Put the last good files in place.
+    Restore,
+    /// Record that the restored files have passed.
+    CommitRollback,
+}
+
+#[derive(Debug, Default)]
+pub struct Trial {
+    pub kind: TrialKind,
+    pub terms: Terms,
+    pub findings: Findings,
+    /// Whether the trial has run or tested anything, instead of finding nothing to do.
+    pub has_acted: bool,
+    running: Option<Step>,
+    remaining: &'static [Step],
+}
+
+/// The decisions with which the caller carries out the steps.
+#[derive(Debug, Default)]
+pub struct Terms {
+    /// The terms on which the cluster granted the turn. Empty below cluster version 6.
+    pub granted: TurnTerms,
+    /// The digest of the key values that last succeeded on all hosts of the rollout.
+    pub proven: Option<String>,
+    /// The request that asks the cluster whether this host still holds its turn.
+    pub confirmation: Option<Request>,
+    /// Whether the change is postponed if the announced services cannot be listed.
+    pub must_withdraw: bool,
+    /// Whether the command must not overlap with those of the host's other rollouts.
+    pub is_exclusive: bool,
+    /// Whether newer files end the wait for the service.
+    pub can_be_superseded: bool,
+    /// Whether the command runs even if no file changes.
+    pub is_forced: bool,
+    /// The ID of the `etcdctl restart` that this trial carries out.
+    pub restart: Option<String>,
+    /// Whether the turn skips the withdrawal and the command.
+    pub is_resumed: bool,
+    /// Whether `verify` is skipped, because it is known to fail even with the last good files.
+    pub skips_verify: bool,
+    /// Whether to restore the files that last succeeded on all hosts, if this host has kept them.
+    pub prefers_proven: bool,
+    /// The time for which `verify` must keep passing.
+    pub hold: Duration,
+}
+
+/// The reason why a host that was granted a turn may no longer disrupt its services.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RenewalError {
+    #[error("the turn has ended")]
+    Ended,
+    #[error("{0}")]
+    Blocked(String),
+    #[error("no other instance can take the traffic of /{0} any more")]
+    NoSubstitute(String),
+}
+
+/// The results of the earlier trials since the hook started.
+#[derive(Debug, Default)]
+pub(super) struct TrialHistory {
+    /// The fault of the last change that failed.
+    pub(super) fault: Option<Fault>,
+    /// Whether `verify` was already failing before the last change, if that was tested.
+    pub(super) was_failing: Option<bool>,
+    /// Whether the last rollback failed after its command had succeeded.
+    has_run_rollback: bool,
+    /// Whether the last rollback failed with the files that had succeeded on all hosts.
+    has_tried_proven: bool,
+}
+
+impl TrialKind {
+    /// Returns whether the trial uses the last good files, and the settings of a rollback.
+    pub fn is_return(self) -> bool {
+        !matches!(self, Self::Change | Self::Checks)
+    }
+
+    fn list_steps(self) -> &'static [Step] {
+        match self {
+            // All checks precede the withdrawal, so that invalid files cause no downtime.
+            Self::Change => &[
+                Step::NoteServices,
+                Step::ProbeBefore,
+                Step::Prepare,
+                Step::Stage,
+                Step::KeepGoodFiles,
+                Step::Check,
+                Step::ProbeInterrupted,
+                Step::Withdraw,
+                Step::Replace,
+                Step::Activate,
+                Step::Commit,
+            ],
+            Self::Checks => &[
+                Step::CheckInPlace,
+                Step::Withdraw,
+                Step::Activate,
+                Step::Replace,
+                Step::Commit,
+            ],
+            Self::Rollback | Self::Recreate => &[
+                Step::MarkPending,
+                Step::ProbeRecovery,
+                Step::Withdraw,
+                Step::ChooseFiles,
+                Step::Restore,
+                Step::Activate,
+                Step::CommitRollback,
+            ],
+            Self::Restart => &[Step::Withdraw, Step::Activate],
+        }
+    }
+}
+
+impl Terms {
+    /// Takes over the cluster's response to [`Self::confirmation`].
+    pub fn renew(&mut self, response: Response) -> Result<(), RenewalError> {
+        match (response.verdict, response.blocker) {
+            (Verdict::Accepted, _) => {}
+            (Verdict::Outdated, _) => return Err(RenewalError::Ended),
+            (Verdict::Wait(_), Some(blocker)) => return Err(RenewalError::Blocked(blocker.reason)),
+            (Verdict::Wait(obstacle), None) => {
+                return Err(RenewalError::Blocked(obstacle.to_string()));
+            }
+        }
+
+        let granted = response
+            .queue_status
+            .and_then(|status| status.terms)
+            .unwrap_or_default();
+        let mut earlier = self.granted.replaceable.iter();
+        if let Some(key) = earlier.find(|key| !granted.replaceable.contains(key))
+            && !granted.is_overridden
+        {
+            return Err(RenewalError::NoSubstitute(key.clone()));
+        }
+
+        self.granted = granted;
+        if let Some(confirmation) = &mut self.confirmation {
+            confirmation.seen = response.revision;
+        }
+        Ok(())
+    }
+}
+
+impl Trial {
+    /// Returns whether the hook's next start may skip the command, if a stop interrupts `turn` now.
+    pub fn can_resume(&self, turn: &Turn) -> bool {
+        self.kind == TrialKind::Change && self.findings.is_after_command && turn.has_return()
+    }
+}
+
+impl Deployer {
+    /// Records that the running step of `trial` has succeeded, and returns the next step, if any.
+    pub fn advance(&mut self, trial: &mut Trial, facts: &HostFacts) -> Option<Step> {
+        if let Some(step) = trial.running.take() {
+            self.complete_step(step, trial, facts);
+        } else if trial.kind == TrialKind::Change && !facts.is_command_pending {
+            self.history.was_failing = None;
+        }
+
+        let position = trial
+            .remaining
+            .iter()
+            .position(|step| self.needs_step(*step, trial, facts))?;
+        trial.running = Some(trial.remaining[position]);
+        trial.remaining = &trial.remaining[position + 1..];
+
+        // Once files are touched, the command of an earlier rollback no longer counts.
+        if matches!(trial.running, Some(Step::Replace | Step::Restore)) {
+            self.history.has_run_rollback = false;
+        }
+        trial.running
+    }
+
+    /// Records the end of a trial. Returns the outcome if the trial was an attempt to apply the keys.
+    ///
+    /// Do not call this if a stop has interrupted the trial. The next start continues it, as after a crash.
+    pub fn finish(
+        &mut self,
+        trial: &Trial,
+        result: Result<(), Fault>,
+        facts: &HostFacts,
+        now: Instant,
+    ) -> Option<Outcome> {
+        if result.is_ok() {
+            self.note_success(trial, facts);
+        } else if trial.running == Some(Step::Activate)
+            && matches!(trial.kind, TrialKind::Rollback | TrialKind::Recreate)
+        {
+            self.history.has_run_rollback = trial.findings.is_after_command;
+        }
+
+        match trial.kind {
+            TrialKind::Change | TrialKind::Checks => {
+                let outcome = match result {
+                    Ok(()) => Outcome::Passed,
+                    Err(fault) => self.judge_fault(fault, facts),
+                };
+                self.machine.applied(outcome.clone(), now);
+                return Some(outcome);
+            }
+            TrialKind::Rollback => {
+                self.machine
+                    .rolled_back(result.map_err(|fault| fault.reason), now);
+                self.repair.is_unchecked = true;
+            }
+            TrialKind::Recreate | TrialKind::Restart => {}
+        }
+        None
+    }
+
+    pub(super) fn begin_trial(&mut self, kind: TrialKind) -> Task {
+        self.repair.began_without_files = false;
+
+        let queue_status = self.machine.queue_status();
+        let granted = queue_status
+            .and_then(|status| status.terms.clone())
+            .unwrap_or_default();
+        let mut terms = Terms {
+            must_withdraw: self.settings.withholds && !granted.replaceable.is_empty(),
+            granted,
+            proven: queue_status.and_then(|status| status.proven.clone()),
+            is_exclusive: queue_status.is_some(),
+            can_be_superseded: queue_status.is_some() || !self.settings.has_rollout(),
+            ..Terms::default()
+        };
+
+        if kind.is_return() {
+            terms.skips_verify = self.find_verify_failure().is_some();
+            // Files that succeeded only on this host could still be faulty, and those that succeeded
+            // on all hosts could be obsolete. So the attempts alternate between them.
+            terms.prefers_proven = !self.history.has_tried_proven;
+        } else {
+            terms.confirmation = self.machine.to_confirmation();
+            terms.restart = self.find_owed_restart();
+        }
+
+        Task::Run(Box::new(Trial {
+            kind,
+            terms,
+            remaining: kind.list_steps(),
+            ..Trial::default()
+        }))
+    }
+
+    fn needs_step(&self, step: Step, trial: &Trial, facts: &HostFacts) -> bool {
+        let has_verify = self.settings.definition.has_verify;
+        match step {
+            Step::NoteServices => self.machine.queue_status().is_some(),
+            // Probe only on the first attempt. By the time of a retry, the change itself might have
+            // broken the service.
+            Step::ProbeBefore => {
+                !facts.is_command_pending
+                    && (trial.terms.granted.is_degraded || self.has_untested_verify())
+            }
+            Step::Prepare => facts.must_prepare,
+            Step::KeepGoodFiles => self.settings.definition.rolls_back,
+            Step::ProbeInterrupted => trial.terms.is_resumed && has_verify,
+            Step::Withdraw | Step::Activate if trial.kind == TrialKind::Checks => {
+                has_verify || self.settings.names_services
+            }
+            Step::Activate => trial.kind.is_return() || facts.is_command_pending,
+
+            Step::MarkPending => !facts.is_command_pending,
+            // The command must have run, because even a healthy service could otherwise still have
+            // the bad files loaded.
+            Step::ProbeRecovery => self.history.has_run_rollback,
+            Step::ChooseFiles => trial.kind == TrialKind::Rollback && !trial.terms.is_resumed,
+            Step::Restore => !trial.terms.is_resumed,
+
+            Step::Stage
+            | Step::Check
+            | Step::CheckInPlace
+            | Step::Withdraw
+            | Step::Replace
+            | Step::Commit
+            | Step::CommitRollback => true,
+        }
+    }
+
+    fn complete_step(&mut self, step: Step, trial: &mut Trial, facts: &HostFacts) {
+        let found = trial.findings;
+        match step {
+            Step::ProbeBefore => self.note_earlier_health(trial),
+            Step::Stage => self.plan_change(trial, facts),
+            Step::Check if found.has_checked_all => {
+                self.evidence.note_checks(&self.settings.definition)
+            }
+            Step::ProbeInterrupted => trial.terms.is_resumed = found.passes == Some(true),
+            Step::ProbeRecovery => trial.terms.is_resumed = found.has_recovered,
+            Step::ChooseFiles => self.history.has_tried_proven = trial.terms.prefers_proven,
+            Step::CheckInPlace | Step::Activate => trial.has_acted = true,
+            Step::NoteServices
+            | Step::Prepare
+            | Step::KeepGoodFiles
+            | Step::Check
+            | Step::Withdraw
+            | Step::Replace
+            | Step::Commit
+            | Step::MarkPending
+            | Step::Restore
+            | Step::CommitRollback => {}
+        }
+    }
+
+    fn note_earlier_health(&mut self, trial: &Trial) {
+        // The leader uses this to avoid blaming the change for an existing fault.
+        let passes = trial.findings.passes;
+        if trial.terms.granted.is_degraded {
+            self.history.was_failing = passes.map(|passes| !passes);
+        }
+
+        if passes == Some(false)
+            && self.has_untested_verify()
+            && let Some(edited) = &mut self.edited_verify
+        {
+            edited.failure = Some(String::from(
+                "edited verify: fails with the last good files",
+            ));
+        }
+    }
+
+    /// Decides the rest of a change, once it is known what the change alters.
+    fn plan_change(&mut self, trial: &mut Trial, facts: &HostFacts) {
+        self.history.has_tried_proven = false;
+        let found = trial.findings;
+
+        let needs_command =
+            found.has_changes || facts.is_command_pending || trial.terms.restart.is_some();
+        if found.untried == UntriedSteps::Checks && !needs_command {
+            trial.kind = TrialKind::Checks;
+            trial.remaining = trial.kind.list_steps();
+            trial.terms.is_resumed = true;
+            // Default `healthy-for` to zero, because the service is not restarted.
+            trial.terms.hold = self.settings.healthy_for.unwrap_or_default();
+            return;
+        }
+
+        trial.terms.is_forced =
+            self.settings.is_guarded() || found.untried == UntriedSteps::Command;
+        // Skip a command that ran before the hook was interrupted. Otherwise a command that reboots
+        // the host would run again after the reboot.
+        trial.terms.is_resumed = found.was_interrupted;
+
+        let can_relapse = self.settings.definition.has_verify || facts.has_services;
+        let is_first_host = self
+            .machine
+            .queue_status()
+            .is_some_and(|status| !status.skips_hold);
+        trial.terms.hold = match self.settings.healthy_for {
+            Some(hold) => hold,
+            None if can_relapse && is_first_host => DEFAULT_HOLD,
+            None => Duration::ZERO,
+        };
+    }
+
+    fn note_success(&mut self, trial: &Trial, facts: &HostFacts) {
+        self.repair.owes_command = false;
+        self.history.has_run_rollback = false;
+        self.history.has_tried_proven = false;
+
+        let definition = &self.settings.definition;
+        if trial.kind.is_return() {
+            if !facts.has_previous_version && !trial.terms.skips_verify {
+                self.evidence.note_rollback(definition);
+            }
+        } else if trial.has_acted {
+            self.evidence
+                .note_change(definition, trial.findings.durations);
+            self.accept_verify();
+            if trial.terms.restart.is_some() {
+                self.evidence.restarted.clone_from(&trial.terms.restart);
+            }
+        }
+    }
+
+    fn judge_fault(&mut self, fault: Fault, facts: &HostFacts) -> Outcome {
+        let reason = fault.reason.clone();
+        let outcome = match fault.kind {
+            FaultKind::Superseded => return Outcome::Superseded,
+            FaultKind::Postponed => return Outcome::Postponed(reason),
+            _ if facts.is_command_pending => Outcome::Failed(reason),
+            FaultKind::Disk => Outcome::Unable(reason),
+            FaultKind::Failure | FaultKind::MissingKeys => Outcome::Untouched(reason),
+        };
+
+        self.history.fault = Some(fault);
+        outcome
+    }
+}

@@ -1,0 +1,80 @@
+//! Read-only queries on the rollout state machine, for the host's report.
+
+use std::time::Instant;
+
+use oxetcd_fleet::rollout::RolloutStep;
+use oxetcd_fleet::rollout::progress::HookFailure;
+
+use super::{Machine, Progress};
+
+impl Machine {
+    /// Returns whether the host's files match the desired version of the keys. Returns false while
+    /// a change is in progress, or has failed and is not yet rolled back.
+    pub fn is_current(&self) -> bool {
+        let has_files = self.target.as_ref().is_some_and(|target| target.is_current);
+        has_files && self.progress.unfinished().is_none()
+    }
+
+    /// Returns whether a wakeup at `time` would do nothing but report again that the host is up to
+    /// date.
+    pub fn is_only_resend_due_at(&self, time: Instant) -> bool {
+        let Some((RolloutStep::Applied { view }, repeat_at)) = &self.reported else {
+            return false;
+        };
+
+        let is_reported = self
+            .target
+            .as_ref()
+            .is_some_and(|target| target.view == *view);
+        let is_saved = self.saved == Some(Progress::Settled);
+        *repeat_at == time && self.is_current() && is_reported && is_saved
+    }
+
+    /// Returns whether the next change can wait for another hook. An unfinished change cannot if it
+    /// was interrupted, or if it holds a turn that the other hook would need.
+    pub fn can_defer(&self) -> bool {
+        match self.progress {
+            Progress::Settled | Progress::Undone { .. } => true,
+            Progress::Failed { .. } => {
+                self.options.at_once.is_none() || self.may_retry_first_apply()
+            }
+            Progress::Changing(_) => false,
+        }
+    }
+
+    /// Returns the reason why the host cannot begin a change.
+    pub(crate) fn find_inability(&self) -> Option<&String> {
+        self.save_error.as_ref().or(self.inability.as_ref())
+    }
+
+    /// Returns the failure of the last change, if any. Returns `None` once another change has begun.
+    pub(crate) fn find_failure(&self) -> Option<HookFailure> {
+        let (view, reason, is_rolling_back) = match &self.progress {
+            Progress::Settled | Progress::Changing(_) => return None,
+            Progress::Undone { view, reason, .. } => (view, reason, false),
+            Progress::Failed { attempt, reason } => {
+                let is_rolling_back = attempt.can_roll_back && self.rolling_back.failures == 0;
+                (&attempt.view, reason, is_rolling_back)
+            }
+        };
+
+        // Report the failure at the index of the latest keys if applying them would fail in the
+        // same way. That is so if the values, rendered files and hook settings are unchanged.
+        let index = match &self.target {
+            Some(target) if target.view.is_like(view) => target.view.index,
+            Some(_) | None => view.index,
+        };
+        Some(HookFailure {
+            first_index: view.index.min(index),
+            index,
+            reason: reason.clone(),
+            is_rolling_back,
+            seen: self.seen(),
+        })
+    }
+
+    /// Returns the revision of the rollout records in the cluster's last response, if any.
+    pub(crate) fn seen(&self) -> Option<u64> {
+        (self.seen > 0).then_some(self.seen)
+    }
+}

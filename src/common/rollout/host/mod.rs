@@ -1,0 +1,15 @@
+//! The state machines with which a hook takes part in a rollout. This module does no I/O.
+
+pub mod deployer;
+pub mod evidence;
+mod machine;
+pub mod preparation;
+mod status;
+#[cfg(test)]
+mod tests;
+mod timer;
+pub mod turn;
+
+pub(crate) use machine::{Action, Machine, Target};
+pub use machine::{Options, Outcome, Progress};
+pub use status::Status;

@@ -1,0 +1,187 @@
+//! Decides whether a hook's `prepare` must run. Each text of that command is known by its digest.
+
+use std::iter::successors;
+
+use serde::{Deserialize, Serialize};
+
+/// The number of successful commands that a host remembers.
+const DONE_MAX: usize = 32;
+
+/// The `prepare` commands that have succeeded on this host. They are part of the hook's state file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Preparation {
+    /// The command of the last version of the hook that had one, and has passed.
+    passed: Option<String>,
+    /// The commands that have succeeded, newest first, even if their change failed afterwards.
+    done: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PrepareNeed {
+    None,
+    /// A later command has run since this one, so an undo must not run it again.
+    UnlessUndo,
+    /// The host has run only other commands, which may be later ones if it has joined recently.
+    UnlessEarlier,
+    Run,
+}
+
+/// A recorded change of the key that defines the hook.
+#[derive(Clone, Copy, Debug)]
+pub struct HookEdit {
+    pub id: u64,
+    pub undoes: Option<u64>,
+    /// Whether the change came after the hook last passed on this host.
+    pub is_new: bool,
+}
+
+impl PrepareNeed {
+    pub fn depends_on_edits(self) -> bool {
+        matches!(self, Self::UnlessUndo | Self::UnlessEarlier)
+    }
+
+    /// Returns whether the command must run after `edits`, which are sorted newest first.
+    pub fn is_due(self, edits: &[HookEdit]) -> bool {
+        let is_new = |id: u64| edits.iter().any(|edit| edit.id == id && edit.is_new);
+        let new = Vec::from_iter(edits.iter().filter(|edit| edit.is_new));
+
+        match self {
+            Self::None => false,
+            // Without a recorded change, a restore from backup may have brought the text back.
+            Self::UnlessUndo => {
+                !new.is_empty() && new.iter().filter_map(|edit| edit.undoes).all(is_new)
+            }
+            Self::UnlessEarlier => !has_gone_back(edits),
+            Self::Run => true,
+        }
+    }
+}
+
+/// Returns whether undos have restored a version of the hook from before the one that last passed.
+fn has_gone_back(edits: &[HookEdit]) -> bool {
+    let find = |id: u64| edits.iter().find(|edit| edit.id == id);
+
+    // Skip the changes that were undone before this host had applied them.
+    let mut skipped_from = u64::MAX;
+    for edit in edits.iter().filter(|edit| edit.is_new) {
+        if edit.id >= skipped_from {
+            continue;
+        }
+        let Some(undone) = edit.undoes else {
+            return false;
+        };
+        if find(undone).is_some_and(|earlier| earlier.is_new) {
+            skipped_from = undone;
+            continue;
+        }
+
+        // The undo of an undo goes forward again.
+        let chain = successors(Some(undone), |id| find(*id)?.undoes);
+        return chain.take(edits.len()).count() % 2 == 1;
+    }
+    false
+}
+
+impl Preparation {
+    pub fn is_empty(&self) -> bool {
+        self.done.is_empty()
+    }
+
+    /// Returns whether the service already runs with what `command` has prepared.
+    pub fn has_passed(&self, command: &str) -> bool {
+        self.passed.as_deref() == Some(command)
+    }
+
+    pub fn find_need(&self, command: &str) -> PrepareNeed {
+        if self.has_passed(command) {
+            return PrepareNeed::None;
+        }
+
+        match self.done.iter().position(|done| done == command) {
+            Some(0) => PrepareNeed::None,
+            Some(_) => PrepareNeed::UnlessUndo,
+            None if self.is_empty() => PrepareNeed::Run,
+            None => PrepareNeed::UnlessEarlier,
+        }
+    }
+
+    /// Records that `command` has succeeded.
+    pub fn note_run(&mut self, command: &str) {
+        self.done.retain(|done| done != command);
+        self.done.insert(0, command.to_owned());
+        self.done.truncate(DONE_MAX);
+    }
+
+    /// Records that a change has passed, while the hook had `command`.
+    pub fn note_pass(&mut self, command: String) {
+        self.passed = Some(command);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(commands: &[&str]) -> Preparation {
+        let mut preparation = Preparation::default();
+        for command in commands {
+            assert!(preparation.find_need(command).is_due(&[]));
+            preparation.note_run(command);
+            preparation.note_pass(String::from(*command));
+        }
+        preparation
+    }
+
+    #[test]
+    fn neither_the_reversal_nor_the_repetition_of_a_failed_change_runs_a_command() {
+        let mut preparation = after(&["1"]);
+        preparation.note_run("2");
+
+        assert_eq!(preparation.find_need("1"), PrepareNeed::None);
+        assert_eq!(preparation.find_need("2"), PrepareNeed::None);
+        assert!(!preparation.has_passed("2"));
+    }
+
+    #[test]
+    fn only_the_undo_of_a_change_that_the_host_has_passed_skips_a_command() {
+        let preparation = after(&["earlier", "present"]);
+
+        // Each case has what the changes from ID 1 on undo, and the last ID that the host has passed.
+        for (command, undone, passed, is_due) in [
+            ("unknown", vec![None, None, Some(2)], 2, false),
+            ("unknown", vec![None, None, Some(2), None], 2, true),
+            ("unknown", vec![None, None, None, Some(3)], 1, true),
+            ("unknown", vec![None, None, Some(2), Some(3)], 3, true),
+            (
+                "unknown",
+                vec![None, None, Some(2), None, Some(4)],
+                2,
+                false,
+            ),
+            ("earlier", vec![None, None], 2, false),
+            ("earlier", vec![None, None, Some(2), None], 2, false),
+            ("earlier", vec![None, None, None, None, Some(4)], 2, true),
+        ] {
+            let mut edits = Vec::new();
+            for (id, &undoes) in (1_u64..).zip(&undone) {
+                let is_new = id > passed;
+                edits.insert(0, HookEdit { id, undoes, is_new });
+            }
+
+            let need = preparation.find_need(command);
+            assert_eq!(need.is_due(&edits), is_due, "{command} {undone:?}");
+        }
+    }
+
+    #[test]
+    fn a_chain_of_undos_runs_no_command() {
+        let mut preparation = after(&["1", "2", "3"]);
+        for earlier in ["2", "1"] {
+            assert_eq!(preparation.find_need(earlier), PrepareNeed::UnlessUndo);
+            preparation.note_pass(earlier.to_owned());
+            assert_eq!(preparation.find_need(earlier), PrepareNeed::None);
+        }
+        assert_eq!(preparation.find_need("3"), PrepareNeed::None);
+    }
+}

@@ -1,0 +1,181 @@
+//! The tests: the rules keep every promise, and the checks notice if a rule is missing.
+
+use std::collections::BTreeMap;
+
+use super::super::SEEDS;
+use super::checks::Promise;
+use super::events::{CHANGES, DISTURBANCES};
+use super::{Defect, Rules, World};
+use crate::coordinator::rules::{REMOVED, Rule};
+
+/// The situations other than the events that the runs must reach. Each check names the cases that no allowance covers.
+const SITUATIONS: &[&str] = &[
+    "commit condition fails",
+    "edit of a hook during its rollback",
+    "judged: change beside a down host",
+    "judged: concurrent turns",
+    "judged: death in a turn",
+    "judged: drain of the last instance",
+    "judged: failure of a down host",
+    "judged: failure that must halt",
+    "judged: good change during an outage",
+    "judged: halt of a good change",
+    "judged: lone bad change",
+    "judged: lone change across leaders",
+    "judged: lone change that breaks a plain hook",
+    "judged: shared failure",
+    "judged: stop of a redundant instance",
+    "judged: success with a plain hook",
+    "judged: traffic at a stop",
+    "judged: turn during a pause",
+    "judged: undo beside a faulty host",
+    "judged: undo of a good change",
+    "judged: unverified service",
+    "late duplicate",
+    "lost request",
+    "lost response",
+    "new host during a halt",
+    "no undo: earlier failure",
+    "no undo: hook file",
+    "no undo: manual write",
+    "no undo: not to blame",
+    "no undo: overlapping apply",
+    "no undo: untracked key",
+    "postponed turn",
+    "primary moves",
+    "raise during a turn",
+    "reordered report",
+    "repair of files",
+    "rollback past passed files",
+    "slow commit",
+    "success without a host",
+    "superseded: later applied",
+    "superseded: later failed",
+    "superseded: never passed",
+    "superseded: reverted",
+    "turn of an older agent",
+    "undo of a bad change",
+    "undo of a hook's edit",
+    "value that changes no file",
+    "wait: canary",
+    "wait: failing follower",
+    "wait: halt",
+    "wait: last instance",
+    "wait: lost service",
+    "wait: new leader",
+    "wait: pause",
+    "wait: set aside",
+];
+
+pub(super) fn read_number(variable: &str) -> Option<u64> {
+    Some(std::env::var(variable).ok()?.parse().expect("a number"))
+}
+
+/// Returns whether some seed breaks a promise.
+fn is_broken(rules: Rules, promise: Promise) -> bool {
+    let mut violations = (0..SEEDS).filter_map(|seed| World::new(seed, rules).run().err());
+    violations.any(|violation| violation.promise == promise)
+}
+
+#[test]
+fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
+    let only = read_number("OXETCD_SEED");
+    let first = read_number("OXETCD_FIRST_SEED").unwrap_or(0);
+    let count = read_number("OXETCD_SEEDS").unwrap_or(SEEDS);
+    let mut coverage = BTreeMap::<&str, u64>::new();
+    let mut failures = 0;
+
+    for seed in only.map_or(first..first + count, |seed| seed..seed + 1) {
+        let mut world = World::new(seed, Rules::Current);
+        world.is_traced = only.is_some();
+        if let Err(violation) = world.run() {
+            println!(
+                "OXETCD_SEED={seed} breaks {:?} at {} ms: {}",
+                violation.promise, world.now, violation.detail
+            );
+            failures += 1;
+        }
+        for kind in world.coverage {
+            *coverage.entry(kind).or_default() += 1;
+        }
+    }
+
+    println!("runs with each situation: {coverage:?}");
+    assert_eq!(failures, 0, "some seeds break a promise");
+    if only.is_none() && count >= SEEDS {
+        let events = CHANGES.iter().chain(&DISTURBANCES).map(|(name, _)| name);
+        for kind in events.chain(SITUATIONS) {
+            assert!(coverage.contains_key(kind), "no run has reached {kind:?}");
+        }
+    }
+}
+
+#[test]
+fn rare_situations_keep_the_promises() {
+    for (seed, situation) in [
+        (41_255, "an old agent gets a bad template in a rollout"),
+        (42_753, "a rejected change follows the loss of a service"),
+        (43_826, "crash loops coincide for moments"),
+        (43_892, "values are written again during their turn"),
+    ] {
+        if let Err(violation) = World::new(seed, Rules::Current).run() {
+            panic!("{situation}: {}", violation.detail);
+        }
+    }
+}
+
+#[test]
+fn the_rules_of_cluster_version_5_break_the_promises() {
+    for promise in [
+        Promise::KeepsLastInstance,
+        Promise::BlamesOnlyBadChanges,
+        Promise::TriesOnOneHost,
+        Promise::StopsAfterLateFailure,
+        Promise::Finishes,
+    ] {
+        assert!(is_broken(Rules::Version5, promise), "{promise:?}");
+    }
+}
+
+#[test]
+fn the_removal_of_each_rule_breaks_its_promise() {
+    for (rule, promise) in [
+        (Rule::LastInstance, Promise::KeepsLastInstance),
+        (Rule::DownHostsFirst, Promise::BlamesOnlyBadChanges),
+        (Rule::SingleCanary, Promise::TriesOnOneHost),
+        (Rule::ObserveUpdated, Promise::StopsAfterLateFailure),
+        (Rule::DeathFailsTurn, Promise::FailsDeadService),
+        (Rule::FollowersConfirm, Promise::LosesNoRequest),
+        (Rule::WithdrawFirst, Promise::LosesNoRequest),
+        (Rule::WaitingIsNotFailing, Promise::PassesGoodChange),
+        (Rule::Recovery, Promise::Finishes),
+        (Rule::NewerResult, Promise::RefusesUndoTruly),
+    ] {
+        REMOVED.set(Some(rule));
+        let is_noticed = is_broken(Rules::Current, promise);
+        REMOVED.set(None);
+        assert!(is_noticed, "{rule:?}");
+    }
+}
+
+#[test]
+fn each_defect_of_outcomes_breaks_its_promise() {
+    for (defect, promise) in [
+        (Defect::HidesPlainHooks, Promise::SucceedsTruly),
+        (Defect::HidesUntrackedKeys, Promise::UndoesOnlySuspects),
+        (Defect::IgnoresUndoFlag, Promise::UndoesLoneBadChange),
+        (Defect::ForgetsOutcomes, Promise::KeepsOutcome),
+        (Defect::FreezesProgress, Promise::DecidesOutcome),
+        (Defect::HidesRollbacks, Promise::FinishesRollback),
+        (Defect::IgnoresPause, Promise::RespectsPause),
+    ] {
+        let is_noticed = (0..SEEDS).any(|seed| {
+            let mut world = World::new(seed, Rules::Current);
+            world.defect = Some(defect);
+            world
+                .run()
+                .is_err_and(|violation| violation.promise == promise)
+        });
+        assert!(is_noticed, "{defect:?}");
+    }
+}

@@ -1,0 +1,4 @@
+pub mod coordinator;
+pub mod host;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,335 @@
+//! The moves of a site's service, and the choice of the first host.
+
+use oxetcd_fleet::hook_source::HookSource;
+use oxetcd_fleet::rollout::history::{KeyChange, ValueChange};
+use oxetcd_fleet::rollout::order::{OrderQuery, OrderWait};
+use oxetcd_fleet::rollout::placement::Placement;
+
+use super::site::*;
+use crate::coordinator::{
+    Coordinator, Departure, FleetHooks, OrderRequest, Queue, ReportedHook, ReportedHooks,
+    ReportedSite,
+};
+
+impl Site {
+    /// Returns a fleet in which `a` and `b` run the service, and `c` has only opted in.
+    fn with_shop() -> Self {
+        let mut site = Self::new(6, "");
+        site.hook_reports
+            .sites
+            .insert("live".to_owned(), place("a b"));
+        site.load_site("c", 1);
+        for host in ["a", "b"] {
+            site.pass_shop(host, 1, 1);
+        }
+        site
+    }
+
+    /// Gives the service to `hosts` by a change with the index 2. Returns its ID.
+    fn move_shop(&mut self, hosts: &str, first: Option<&str>) -> u64 {
+        let change = KeyChange {
+            since: 1,
+            undo_on_failure: true,
+            first: first.map(str::to_owned),
+            keys: [(
+                "/sites/live/inventory/assignments".to_owned(),
+                ValueChange::default(),
+            )]
+            .into(),
+            ..KeyChange::default()
+        };
+        let id = self.history.append(change, "/sites/live/hooks/shop", 2);
+
+        let moves = place("a b").list_reassignments("live", &place(hosts));
+        self.history.reassignments.insert(id, moves);
+        self.hook_reports
+            .sites
+            .insert("live".to_owned(), place(hosts));
+        self.wait(1);
+        id
+    }
+
+    /// Replaces the report of `host` by one without hooks.
+    fn load_site(&mut self, host: &str, index: u64) -> &mut ReportedHooks {
+        let report = self.hook_reports.hosts.entry(host.to_owned()).or_default();
+        *report = ReportedHooks {
+            source: Some(HookSource::default()),
+            site: Some(ReportedSite {
+                name: "live".to_owned(),
+                source: HookSource {
+                    index,
+                    ..HookSource::default()
+                },
+                is_trusted: true,
+            }),
+            ..ReportedHooks::default()
+        };
+        report
+    }
+
+    fn report_service(&mut self, host: &str, service: &str, index: u64) -> &mut HookProgress {
+        let report = self.load_site(host, index);
+        report
+            .hook_keys
+            .insert(service.to_owned(), format!("/sites/live/hooks/{service}"));
+
+        let hook: &mut ReportedHook = report
+            .hooks
+            .entry(Group::of_service("live", service))
+            .or_default();
+        hook.is_trusted = true;
+        hook.progress.has_rollout = true;
+        &mut hook.progress
+    }
+
+    fn send_for_shop(&mut self, host: &str, step: RolloutStep) -> String {
+        self.send_for_service(host, "shop", step)
+    }
+
+    fn send_for_service(&mut self, host: &str, service: &str, step: RolloutStep) -> String {
+        let mut change = self.to_change(host, self.revision(), step);
+        if let Change::Step { group, .. } = &mut change {
+            *group = Group::of_service("live", service);
+        }
+        self.apply(&change)
+    }
+
+    fn pass_shop(&mut self, host: &str, index: u64, acted_at: u64) {
+        let progress = self.report_service(host, "shop", index);
+        progress.applied = index;
+        progress.acted_at = Some(acted_at);
+
+        let view = index.to_view();
+        assert_eq!(
+            self.send_for_shop(host, RolloutStep::Applied { view }),
+            "ok"
+        );
+    }
+
+    fn ask_to_retire_shop(&self, host: &str) -> Option<OrderWait> {
+        let list_announced = |_: &str| Vec::from_iter(self.announced.values().cloned());
+        let turns = Queue::new(self.table.state(), &list_announced);
+        let departure = Departure {
+            fleet: FleetHooks::new(self.table.state(), &self.hook_reports),
+            history: &self.history,
+            site: "live",
+            service: "shop",
+            host,
+        };
+        departure.find_wait(&turns)
+    }
+
+    /// Returns a fleet in which a change at the time 0 edits the service on `hosts`, and its balancer on `c`.
+    fn with_edited_balancer(hosts: &str) -> Self {
+        let mut site = Self::new(6, "");
+        let mut placement = place(hosts);
+        placement
+            .services
+            .insert("edge".to_owned(), ["c".to_owned()].into());
+        site.hook_reports.sites.insert("live".to_owned(), placement);
+
+        for host in hosts.split_whitespace() {
+            site.pass_shop(host, 1, 1);
+        }
+        site.report_service("c", "edge", 1).applied = 1;
+        let passed = RolloutStep::Applied { view: 1.to_view() };
+        assert_eq!(site.send_for_service("c", "edge", passed), "ok");
+
+        let change = KeyChange {
+            since: 1,
+            keys: [("/sites/live/hooks/edge".to_owned(), ValueChange::default())].into(),
+            ..KeyChange::default()
+        };
+        site.history.append(change, "/sites/live/hooks/shop", 2);
+        site.wait(1);
+        site
+    }
+
+    fn is_edge_waiting(&self, now: u64) -> bool {
+        let mut query = OrderQuery {
+            hook: "edge".to_owned(),
+            applied: 1,
+            index: 2,
+            can_await_backends: true,
+            ..OrderQuery::default()
+        };
+        query.scope.keys = vec!["/sites/live/services/edge".to_owned()];
+        query.order.backends = vec!["/services/live.shop".to_owned()];
+
+        let state = self.table.state();
+        let request = OrderRequest {
+            fleet: FleetHooks::new(state, &self.hook_reports),
+            history: &self.history,
+            host: "c",
+            query: &query,
+            is_awaited_follower: false,
+        };
+        let wait = request.find_sole_backend_wait(&Queue::new(state, &|_| Vec::new()), now);
+        wait.is_some()
+    }
+}
+
+fn place(hosts: &str) -> Placement {
+    let mut placement = Placement {
+        is_deliberate: true,
+        ..Placement::default()
+    };
+    for host in hosts.split_whitespace() {
+        placement
+            .services
+            .entry("shop".to_owned())
+            .or_default()
+            .insert(host.to_owned());
+    }
+    placement
+}
+
+#[test]
+fn a_move_succeeds_once_the_new_host_has_passed_and_the_old_one_has_retired() {
+    let mut site = Site::with_shop();
+    let id = site.move_shop("b c", None);
+    site.pass_shop("b", 2, 1);
+    let wait = site.ask_to_retire_shop("a").expect("a wait");
+    assert_eq!(wait.reason, "shop has not yet passed on its new host c");
+
+    site.pass_shop("c", 2, 2);
+    site.wait(30);
+    assert_eq!(site.ask_to_retire_shop("a"), None);
+    assert_eq!(site.outcome(id), "in progress");
+
+    site.send_for_shop("a", RolloutStep::Leave);
+    site.load_site("a", 2);
+    site.wait(5);
+    assert_eq!(site.outcome(id), "succeeded");
+
+    let covered = &site.table.state().changes[&id].covered;
+    let effects = covered.iter().flat_map(|hooks| &hooks.changed);
+    let effects = effects.map(|(host, changed)| (host.as_str(), *changed));
+    assert_eq!(
+        Vec::from_iter(effects),
+        [("a", true), ("b", false), ("c", true)]
+    );
+}
+
+#[test]
+fn a_failure_on_the_new_host_undoes_a_move() {
+    let mut site = Site::with_shop();
+    let id = site.move_shop("b c", None);
+    site.pass_shop("b", 2, 1);
+
+    site.report_service("c", "shop", 2);
+    site.facts.has_never_passed = true;
+    site.send_for_shop("c", failed(2.to_view(), Phase::Rejected));
+    assert_eq!(site.undone, [id]);
+    assert!(site.ask_to_retire_shop("a").is_some());
+}
+
+#[test]
+fn the_last_healthy_instance_is_not_retired() {
+    let mut site = Site::with_shop();
+    site.announce("a", "live.shop");
+    site.wait(1);
+    site.move_shop("b", None);
+    let wait = site.ask_to_retire_shop("a").expect("a wait");
+    assert!(wait.reason.starts_with("a has the last healthy instance"));
+
+    site.announce("b", "live.shop");
+    site.wait(1);
+    assert_eq!(site.ask_to_retire_shop("a"), None);
+}
+
+#[test]
+fn a_removed_service_outlasts_its_use_in_a_balancer() {
+    let mut site = Site::with_shop();
+    site.report_service("c", "edge", 1).order.backends = vec!["/services/live.shop".to_owned()];
+    site.move_shop("", None);
+    let wait = site.ask_to_retire_shop("a").expect("a wait");
+    assert_eq!(wait.reason, "edge on c still lists the backends of shop");
+
+    site.report_service("c", "edge", 2);
+    assert_eq!(site.ask_to_retire_shop("a"), None);
+}
+
+#[test]
+fn a_balancer_waits_for_its_sole_backend_within_time_limits() {
+    assert!(!Site::with_edited_balancer("a b").is_edge_waiting(1));
+
+    let mut site = Site::with_edited_balancer("a");
+    assert!(site.is_edge_waiting(29));
+    assert!(!site.is_edge_waiting(30));
+
+    let request = ask(2.to_view(), Condition::Working);
+    assert_eq!(site.send_for_shop("a", request), "ok");
+    assert!(site.is_edge_waiting(599));
+    assert!(!site.is_edge_waiting(600));
+}
+
+#[test]
+fn a_balancer_does_not_wait_if_that_could_block_its_backend() {
+    let events: [fn(&mut Site); 6] = [
+        |site| site.pass_shop("a", 2, 2),
+        |site| site.hook_reports.hosts.get_mut("a").expect("a").is_silent = true,
+        |site| site.report_service("a", "shop", 2).order.wait = Some(OrderWait::default()),
+        |site| {
+            site.report_service("a", "shop", 2).order.backends =
+                vec!["/services/live.edge".to_owned()]
+        },
+        |site| {
+            site.send_for_shop("a", failed(2.to_view(), Phase::Rejected));
+        },
+        |site| {
+            site.send_for_service("c", "edge", ask(2.to_view(), Condition::Working));
+        },
+    ];
+
+    for (number, event) in events.into_iter().enumerate() {
+        let mut site = Site::with_edited_balancer("a");
+        site.report_service("a", "shop", 2);
+        assert!(site.is_edge_waiting(1));
+
+        event(&mut site);
+        assert!(!site.is_edge_waiting(1), "event {number}");
+    }
+}
+
+#[test]
+fn other_hosts_wait_until_the_chosen_one_has_passed_or_is_silent() {
+    for (first, falls_silent) in [("b", false), ("b", true), ("c", false), ("c", true)] {
+        let mut site = Site::with_shop();
+        site.move_shop("a b c", Some(first));
+        let request = ask(2.to_view(), Condition::Working);
+        assert_eq!(
+            site.send_for_shop("a", request.clone()),
+            format!("{first} was chosen to try this change first")
+        );
+
+        if falls_silent {
+            site.load_site(first, 1).is_silent = true;
+            site.wait(1);
+        } else {
+            site.pass_shop(first, 2, 2);
+        }
+        assert_eq!(site.send_for_shop("a", request), "ok");
+    }
+}
+
+#[test]
+fn a_new_leader_waits_for_a_sites_host_before_it_counts_as_silent() {
+    for has_site in [true, false] {
+        let mut site = Site::new(6, "");
+        site.pass_shop("a", 1, 1);
+        if has_site {
+            site.hook_reports
+                .sites
+                .insert("live".to_owned(), place("a"));
+        }
+
+        site.coordinator = Coordinator::default();
+        site.wait(9);
+        assert!(!site.table.state().is_silent("a"));
+
+        // Without the site, the hook is hand-written, and its host may be unable to report.
+        site.wait(2);
+        assert_eq!(site.table.state().is_silent("a"), has_site);
+    }
+}

@@ -1,0 +1,20 @@
+//! The rules, case by case. A case runs against every cluster version that it applies to.
+
+mod assignments;
+mod blame;
+mod followers;
+mod halts;
+mod health;
+pub(crate) mod key_log;
+mod minimum;
+mod order;
+mod outcomes;
+mod queue;
+mod repetition;
+mod restarts;
+mod results;
+mod retirement;
+mod roles;
+pub(crate) mod samples;
+mod site;
+mod table;

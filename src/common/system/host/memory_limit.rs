@@ -1,0 +1,77 @@
+//! The memory that this process may use, and the quota that fits into it.
+
+use std::fs;
+use std::path::Path;
+
+use nix::sys::sysinfo::sysinfo;
+
+/// Memory of a member besides its store, in bytes.
+const BASE_BYTES: u64 = 64 << 20;
+
+/// Returns the memory of the host, or the lowest limit of this process's cgroups, in bytes; none if neither is known.
+pub fn read() -> Option<u64> {
+    read_for(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
+}
+
+/// Returns the same for the process with these `groups`, the text of its `/proc/PID/cgroup`.
+pub fn read_for(groups: &str) -> Option<u64> {
+    // The sandbox of the unit hides /proc/meminfo.
+    let host = sysinfo().ok().map(|system| system.ram_total());
+    let group = read_cgroups(Path::new("/sys/fs/cgroup"), groups);
+    host.into_iter().chain(group).min()
+}
+
+/// Returns the largest quota for a member with this much memory, in bytes. A restart needs a quarter more than the store.
+/// That holds for v3 keys, which count with their overhead; those of v2 do not.
+pub fn largest_quota(memory: u64) -> u64 {
+    memory.saturating_sub(BASE_BYTES) / 5 * 4
+}
+
+/// Returns the lowest limit of the cgroups in `groups`, which has the format of `/proc/self/cgroup`, and of their ancestors.
+fn read_cgroups(mount: &Path, groups: &str) -> Option<u64> {
+    let limits = groups.lines().filter_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => (mount.to_owned(), "memory.max"),
+            "memory" => (mount.join("memory"), "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        // In a container only the root may exist. A group without a limit has "max".
+        let read = |group: &Path| {
+            let limit = fs::read_to_string(root.join(group).join(file)).ok()?;
+            limit.trim().parse::<u64>().ok()
+        };
+        let group = Path::new(group.trim_start_matches('/'));
+        group.ancestors().filter_map(read).min()
+    });
+    limits.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_a_group_and_its_ancestors_counts() {
+        let mount = tempfile::tempdir().expect("a directory");
+        for (group, file, limit) in [
+            ("a.slice/etcd.service", "memory.max", "max\n"),
+            ("a.slice/other.service", "memory.max", "100\n"),
+            ("a.slice", "memory.max", "500\n"),
+            ("memory", "memory.limit_in_bytes", "700\n"),
+        ] {
+            let group = mount.path().join(group);
+            fs::create_dir_all(&group).expect("a directory");
+            fs::write(group.join(file), limit).expect("a file");
+        }
+        for (groups, limit) in [
+            ("0::/a.slice/etcd.service\n", Some(500)),
+            ("0::/a.slice/other.service\n", Some(100)),
+            ("5:cpu:/a.slice\n4:memory:/docker/1f\n0::/\n", Some(700)),
+            ("0::/\n", None),
+            ("", None),
+        ] {
+            assert_eq!(read_cgroups(mount.path(), groups), limit, "{groups}");
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The host: signals, the service manager, logging, and exit statuses.
+//!
+//! - [`atomic_file`]: atomic replacement of files.
+//! - [`block_device`]: whether a disk responds.
+//! - [`exit`]: why a program fails, its exit status, and what a panic does.
+//! - [`logging`]: log messages, to stderr or to the journal. [`log_limit`]: how often one is repeated.
+//! - [`memory`]: returning freed memory to the system. `memory_limit`: the memory of the host or cgroup.
+//! - [`owner`]: running as the owner of the data directory.
+//! - [`process`]: what this process uses, and the space left on a disk.
+//! - `program`: why a program cannot be started.
+//! - [`signals`]: SIGINT, SIGTERM and SIGHUP.
+//! - [`stderr`]: messages of commands.
+//! - [`systemd`]: notifications, inherited sockets, and unit files.
+//! - [`target`]: files that root writes where users may have links.
+
+pub mod atomic_file;
+pub mod block_device;
+pub mod exit;
+pub mod extended_attributes;
+pub mod log_limit;
+pub mod logging;
+pub mod memory;
+pub mod memory_limit;
+pub mod owner;
+pub mod process;
+pub mod program;
+pub mod signals;
+pub mod stderr;
+pub mod systemd;
+pub mod target;
+
+pub use exit::Failure;
+
+/// The only content of a new file system.
+pub const LOST_AND_FOUND: &str = "lost+found";

@@ -1,0 +1,5 @@
+pub mod compat;
+pub mod config;
+pub mod host;
+pub mod limits;
+pub mod net;

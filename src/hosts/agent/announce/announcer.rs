@@ -1,0 +1,454 @@
+//! The announcer's main loop, which keeps a service's key in the cluster while the service is
+//! healthy, and removes the key otherwise.
+
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use oxetcd_client::{Client, v3};
+use oxetcd_fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRAWN};
+
+use super::claim::{Action, Claim, Found, StorePosition};
+use super::health::{Health, Reason};
+use super::keyspace::{AnnounceFailure, Entry, Keyspace};
+use super::lease_watch::LeaseWatch;
+use super::settling::{Settling, Transition};
+use super::sharing::SharedRenewal;
+use super::status::AnnouncerStatus;
+use super::{SECOND, assignment};
+use crate::drain::{DrainWatch, HostState};
+
+/// The delay before retrying a failed request, and the minimum interval between rewrites of a removed key.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// The input of the announcer loop: the service's current health, or a request to stop.
+#[derive(Clone, PartialEq)]
+pub(super) enum AnnouncerInput {
+    Running(Health),
+    Stopping,
+}
+
+/// A callback that updates the client's list of members before the announcer's first request. On
+/// failure, it returns the error message.
+pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), String>>;
+
+#[derive(Clone, Copy)]
+pub(super) struct AnnouncerParts<'a> {
+    pub(super) client: &'a Arc<Client>,
+    pub(super) entry: Entry<'a>,
+    pub(super) drain: &'a DrainWatch,
+    pub(super) leases: &'a LeaseWatch<'a>,
+    pub(super) settling: &'a Settling<'a>,
+    pub(super) status: &'a AnnouncerStatus<'a>,
+}
+
+/// The desired state of the announced key.
+#[derive(Clone, Copy, PartialEq)]
+enum Goal<'a> {
+    /// The health of the service is not known yet, so any key from a previous announcer is left untouched.
+    Starting,
+    Announced,
+    Failing(&'a Reason),
+    Drained {
+        reason: &'a str,
+        health: &'a Health,
+    },
+    Withheld {
+        hook: &'a str,
+        health: &'a Health,
+    },
+    Stopped,
+}
+
+impl<'a> Goal<'a> {
+    fn of(
+        input: &'a AnnouncerInput,
+        host: &'a HostState,
+        withholding_hook: Option<&'a str>,
+    ) -> Self {
+        let AnnouncerInput::Running(health) = input else {
+            return Self::Stopped;
+        };
+        if let Some(reason) = host.reason() {
+            return Self::Drained { reason, health };
+        }
+
+        match (health, withholding_hook) {
+            (Health::Unknown, _) => Self::Starting,
+            (_, Some(hook)) => Self::Withheld { hook, health },
+            (Health::Passing, None) => Self::Announced,
+            (Health::Failing(reason), None) => Self::Failing(reason),
+        }
+    }
+}
+
+/// The task that writes, renews and removes the announced key.
+pub(super) struct Announcer<'a, 'c, K> {
+    parts: AnnouncerParts<'a>,
+    connect: Connect<'c>,
+    /// The handle through which the announced key is read and written, using the v2 or v3 API.
+    /// `None` until a member has responded.
+    keyspace: Option<K>,
+    claim: Claim,
+    sharing: SharedRenewal,
+    /// The cluster id and store index at the last successful update, used to detect a restore from backup.
+    sighting: StorePosition,
+    /// The watch on the announced key. It yields true when the key is removed, and false if the
+    /// watch fails.
+    removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
+    /// The earliest time at which to react to the key's removal. It prevents a busy loop if another
+    /// client keeps removing the key.
+    next_reaction: Instant,
+    /// Whether load balancers may have this instance as a backend. Set before each write of the
+    /// key, because even a write that seems to fail may take effect. Cleared when the key is
+    /// withdrawn.
+    may_be_listed: bool,
+    /// Whether this host may have been away, because the announcer is new or its key has expired.
+    /// A withdrawal does not set it, so that an instance can return if its retirement has to wait.
+    may_be_reassigned: bool,
+    /// Whether the current cluster outage has already been reported, so that it is logged only
+    /// once.
+    is_waiting: bool,
+}
+
+impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
+    pub(super) fn new(parts: AnnouncerParts<'a>, connect: Connect<'c>) -> Self {
+        Self {
+            parts,
+            connect,
+            keyspace: None,
+            claim: Claim::default(),
+            sharing: SharedRenewal::default(),
+            sighting: StorePosition::default(),
+            removal: None,
+            next_reaction: Instant::now(),
+            may_be_listed: false,
+            may_be_reassigned: true,
+            is_waiting: false,
+        }
+    }
+
+    /// Keeps the key in sync with the service's health. Returns once a stop is requested and the key is withdrawn.
+    pub(super) async fn follow(
+        mut self,
+        mut inputs: watch::Receiver<AnnouncerInput>,
+    ) -> Result<(), v3::Error> {
+        let AnnouncerParts {
+            entry,
+            drain,
+            leases,
+            status,
+            ..
+        } = self.parts;
+        let mut drains = drain.subscribe();
+
+        loop {
+            let input = inputs.borrow_and_update().clone();
+            let host = drains.borrow_and_update().clone();
+            let hook = leases.find_hook(self.may_be_listed);
+            let goal = Goal::of(&input, &host, hook.as_deref());
+            let mut next = Instant::now() + entry.ttl / 3;
+
+            let result = match goal {
+                Goal::Starting => Ok(None),
+                Goal::Stopped if self.keyspace.is_none() => return Ok(()),
+                Goal::Announced => self.update(true).await,
+                Goal::Failing(_) | Goal::Drained { .. } | Goal::Withheld { .. } | Goal::Stopped => {
+                    self.update(false).await
+                }
+            };
+
+            match result {
+                Ok(left) => {
+                    next = self.sharing.take_due().unwrap_or(next);
+                    self.report_goal(goal, left);
+                    if goal == Goal::Stopped {
+                        return Ok(());
+                    }
+
+                    if let Some(keyspace) = &self.keyspace {
+                        // Refresh the member list. Ignore a failure, because the known members remain usable.
+                        let _ = timeout(SECOND.min(entry.ttl / 6), keyspace.client().sync_again())
+                            .await;
+                    }
+                }
+                Err(AnnounceFailure::Refused(error)) => {
+                    status.set_state("refused", Level::Problem, &entry.explain_refusal(&error));
+                    return Err(error);
+                }
+                Err(AnnounceFailure::KeptOut) => continue,
+                Err(AnnounceFailure::Unavailable(_))
+                    if goal == Goal::Stopped && !self.may_be_listed =>
+                {
+                    return Ok(());
+                }
+                Err(AnnounceFailure::Unavailable(why)) => {
+                    self.report_outage(&why);
+                    next = Instant::now() + RETRY_AFTER;
+                }
+            }
+
+            tokio::select! {
+                _ = inputs.changed() => {}
+                _ = drains.wait_for(|new| new.reason() != host.reason()) => {}
+                () = leases.wait_for_change(self.may_be_listed, hook.as_deref()) => {}
+                () = sleep_until(next) => {}
+                () = self.wait_for_removal() => {}
+            }
+        }
+    }
+
+    /// Waits until the watch reports that the announced key was removed. Stays pending if the watch
+    /// fails, so call this in a `select!` with the renewal timer. The next renewal starts a new
+    /// watch.
+    async fn wait_for_removal(&mut self) {
+        if let Some(removal) = &mut self.removal {
+            let is_removed = removal.await;
+            self.removal = None;
+
+            // Make the next renewal bypass the local daemon's batch. A direct renewal reads the
+            // current store index, which is needed to start a new watch.
+            self.sharing.end();
+            if is_removed {
+                sleep_until(self.next_reaction).await;
+                self.next_reaction = Instant::now() + RETRY_AFTER;
+                return;
+            }
+        }
+        pending().await
+    }
+
+    /// Updates the announcer's status to `goal`, and logs the transition. If a withdrawal did not
+    /// remove the key, `left` is the message that explains why.
+    fn report_goal(&mut self, goal: Goal<'_>, left: Option<String>) {
+        let status = self.parts.status;
+        let key = self.parts.entry.key;
+
+        let line = match goal {
+            Goal::Starting => {
+                self.is_waiting = false;
+                return status.set_state("starting", Level::Warning, "");
+            }
+            Goal::Announced => {
+                status.set_state(ANNOUNCED, Level::Ok, "");
+                format!("announcing {key}")
+            }
+            Goal::Failing(reason) => {
+                status.set_state("failing", Level::Problem, &reason.to_string());
+                format!("not announcing {key}: {reason}")
+            }
+            Goal::Drained { reason, health } => {
+                status.set_kept_out(DRAINED, health);
+                format!("not announcing {key}: {reason}")
+            }
+            Goal::Withheld { hook, health } => {
+                status.set_kept_out(WITHDRAWN, health);
+                format!("not announcing {key}: the hook {hook} is applying a change")
+            }
+            Goal::Stopped => {
+                if self.parts.settling.is_pending() {
+                    status.set_state(STOPPING, Level::Ok, "");
+                }
+                format!("withdrew {key}")
+            }
+        };
+
+        self.report(match left {
+            None => line,
+            Some(left) if goal == Goal::Stopped => left,
+            Some(left) => format!("{line}; {left}"),
+        });
+    }
+
+    fn report_outage(&mut self, why: &str) {
+        // Log only the first error of an outage. Deduplicating by text would not work, because the
+        // text differs from member to member.
+        if !self.is_waiting {
+            self.report(format!("waiting for the cluster: {why}"));
+            self.parts.status.set_state(CUT_OFF, Level::Problem, why);
+            self.is_waiting = true;
+        }
+    }
+
+    fn report(&mut self, line: String) {
+        self.is_waiting = false;
+        self.parts.status.show(line);
+    }
+
+    /// Announces or withdraws the key. Returns an explanation if a withdrawal had to leave the key in place.
+    async fn update(&mut self, is_wanted: bool) -> Result<Option<String>, AnnounceFailure> {
+        let mut keyspace = match self.keyspace.take() {
+            Some(keyspace) => keyspace,
+            None => {
+                (self.connect)()
+                    .await
+                    .map_err(AnnounceFailure::Unavailable)?;
+                K::new(Arc::clone(self.parts.client), self.parts.entry)
+            }
+        };
+
+        let result = if is_wanted {
+            self.announce(&mut keyspace).await.map(|()| None)
+        } else {
+            self.withdraw(&mut keyspace).await
+        };
+
+        if result.is_ok() {
+            self.sighting = keyspace.sighting();
+        }
+        self.keyspace = Some(keyspace);
+        result
+    }
+
+    /// Reads the announced key. If a restore from backup has brought back an old version of the
+    /// key, returns `Found::Orphaned`, meaning that no announcer owns it.
+    ///
+    /// Without this check, the old version would look like another announcer's write, and would not
+    /// be removed when the service stops.
+    async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
+        let found = keyspace.read().await?;
+        let is_revived = keyspace.sighting().is_revived_since(&self.sighting);
+        Ok(if is_revived { Found::Orphaned } else { found })
+    }
+
+    async fn announce(&mut self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+        let AnnouncerParts {
+            client,
+            entry,
+            drain,
+            ..
+        } = self.parts;
+        if let Some(receipt) = self.sharing.renew(client, entry).await? {
+            drain.confirm(receipt.drains);
+            return Ok(());
+        }
+
+        if !self.claim.is_made() || !self.keep(keyspace).await? {
+            if self.claim.is_made() {
+                let key = entry.key;
+                self.report(format!(
+                    "{key} has expired or was changed; writing it again"
+                ));
+                self.claim = Claim::default();
+                self.may_be_reassigned = true;
+            }
+
+            // Restart the watch for the key's removal. If the key vanished in a restore from
+            // backup, the old watch's index is no longer valid.
+            self.removal = None;
+            if self.may_be_reassigned {
+                self.check_assignment(keyspace).await?;
+            }
+            self.check_drain(keyspace).await?;
+            // Check again whether a hook has suspended the service's announcement. A hook may have
+            // begun its turn while the requests above were in flight.
+            if self.parts.leases.find_hook(self.may_be_listed).is_some() {
+                return Err(AnnounceFailure::KeptOut);
+            }
+
+            self.may_be_listed = true;
+            keyspace.write().await?;
+            self.may_be_reassigned = false;
+            self.parts
+                .settling
+                .begin(Transition::Return, keyspace.changed_at());
+            self.claim.make();
+            self.sharing.begin(client, keyspace.own_index());
+        } else if keyspace.sighting().is_restored_since(&self.sighting) {
+            // The cluster was restored from a backup, which breaks the watch for the key's removal.
+            // Restart that watch now, instead of waiting for the next TTL renewal.
+            self.removal = None;
+        }
+
+        self.removal
+            .get_or_insert_with(|| Box::pin(keyspace.removal()));
+        Ok(())
+    }
+
+    /// Fails if a site has taken the service from this host, or if the cluster is unreachable.
+    async fn check_assignment(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+        let AnnouncerParts { client, entry, .. } = self.parts;
+        let checked = assignment::check(client, entry).await;
+        if !matches!(checked, Err(AnnounceFailure::Unavailable(_))) {
+            return checked;
+        }
+
+        // If the cluster serves the key, ask only once more. A fault of the check alone must not
+        // keep every instance out of its balancers.
+        keyspace.read().await?;
+        match assignment::check(client, entry).await {
+            Err(AnnounceFailure::Unavailable(_)) => Ok(()),
+            checked => checked,
+        }
+    }
+
+    /// Fails unless the host is known to be active (not drained). Falls back to the last known
+    /// drain state if the cluster is reachable but the current state cannot be fetched.
+    async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+        let limit = self.parts.entry.request_timeout();
+        let mut checked = self.parts.drain.check(limit).await;
+        // If the drain check failed, read the service's key to test whether the cluster is
+        // reachable. If so, retry the check once.
+        if checked.is_err() {
+            keyspace.read().await?;
+            checked = self.parts.drain.check(limit).await;
+        }
+
+        match self.parts.drain.state() {
+            HostState::Active => Ok(()),
+            HostState::Drained(_) => Err(AnnounceFailure::KeptOut),
+            HostState::Unknown => Err(AnnounceFailure::Unavailable(
+                checked.err().unwrap_or_default(),
+            )),
+        }
+    }
+
+    /// Renews the announced key's TTL, unless another announcer shares the key and is renewing it.
+    /// Returns false if the key must be written again.
+    async fn keep(&mut self, keyspace: &mut K) -> Result<bool, AnnounceFailure> {
+        // Try twice, because the key may change between the read and the renewal.
+        for _ in 0..2 {
+            let found = self.read(keyspace).await?;
+            match self.claim.keep(found) {
+                None => return Ok(true),
+                Some(Action::Renew) if keyspace.renew().await? => {
+                    self.sharing.begin(self.parts.client, keyspace.own_index());
+                    return Ok(true);
+                }
+                Some(Action::Renew) => {}
+                Some(Action::Write | Action::Remove) => break,
+            }
+        }
+        Ok(false)
+    }
+
+    async fn withdraw(&mut self, keyspace: &mut K) -> Result<Option<String>, AnnounceFailure> {
+        self.removal = None;
+        self.sharing.end();
+
+        let mut found = self.read(keyspace).await?;
+        while self.claim.give_up(found) == Some(Action::Remove) && !keyspace.remove().await? {
+            found = self.read(keyspace).await?;
+        }
+        keyspace.release().await;
+
+        let left = self.claim.describe_left(self.parts.entry.key, found);
+        if std::mem::take(&mut self.may_be_listed) {
+            if matches!(found, Found::Shared(_)) {
+                // Another announcer keeps the key alive, so load balancers see no change. Do not
+                // wait for them.
+                self.parts.settling.end();
+            } else {
+                self.parts
+                    .settling
+                    .begin(Transition::Withdrawal, keyspace.changed_at());
+            }
+        }
+        Ok(left)
+    }
+}

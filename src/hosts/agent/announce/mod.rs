@@ -1,0 +1,308 @@
+//! Announces a service by keeping its key in the cluster for as long as this process runs and the
+//! service's health check passes.
+//!
+//! - `check` runs the health check.
+//! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
+//! - `assignment` refuses the key of a service that a site has taken from this host.
+//! - `sharing` renews the key in one batch with the host's other keys.
+//! - `settling` waits until the hooks that read the key have applied each change.
+//! - `status` reports the announcer's state.
+//! - [`withhold`] lets a hook withdraw a service temporarily, by writing a local file.
+//! - `lease_watch` watches those files.
+//! - `stop` asks systemd why the process is being stopped.
+//! - `queued_daemon` keeps that stop from blocking the start of the host's daemon.
+//!
+//! These modules do no I/O:
+//!
+//! - [`settings`] lists the options.
+//! - `output` keeps the last line that a check printed.
+//! - [`health`] turns check results into the service's health.
+//! - `claim` decides whether to write, renew or remove the key.
+
+mod announcer;
+mod assignment;
+mod check;
+mod claim;
+pub mod health;
+mod keyspace;
+mod lease_watch;
+mod output;
+mod queued_daemon;
+pub mod settings;
+mod settling;
+mod sharing;
+mod status;
+mod stop;
+mod v2;
+mod v3;
+pub(crate) mod withhold;
+
+use std::cell::Cell;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::api::Api;
+use oxetcd_client::Client;
+use oxetcd_client::report::Publisher;
+use oxetcd_fleet::report::AnnouncerFacts;
+use oxetcd_system::host::{stderr, systemd};
+
+use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
+pub use self::check::Check;
+use self::health::{CheckIntervals, Health, Thresholds, Tracker};
+pub use self::keyspace::Entry;
+use self::lease_watch::LeaseWatch;
+pub use self::settling::select_awaited;
+use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
+use self::status::AnnouncerStatus;
+pub use self::status::describe_follower;
+use self::stop::StopTrigger;
+use super::drain::DrainWatch;
+use super::lock::Signals;
+use super::unit::UnitState;
+
+pub const SECOND: Duration = Duration::from_secs(1);
+
+/// The timeout for removing the key on shutdown. After the timeout, the key is left to expire.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The time added to `STOP_TIMEOUT` during a rollout turn, so that a stopping announcer can wait
+/// out a cluster outage and still remove its key.
+///
+/// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
+/// traffic, because systemd stops the service only after its announcer has exited.
+const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The time for which a site's unit must stay up after a crash. It is shorter than the wait of
+/// `apply` for an instance, so that a single crash fails no apply.
+const RECOVERY_TIME: Duration = Duration::from_secs(20);
+
+pub struct Service<'a> {
+    pub entry: Entry<'a>,
+    pub check: Option<Check<'a>>,
+    pub intervals: CheckIntervals,
+    pub thresholds: Thresholds,
+    /// The service's systemd unit. The announcer checks the unit's state to distinguish a requested
+    /// stop from a crash.
+    pub unit: Option<&'a str>,
+    /// Whether other instances can replace this instance. `None` lets the cluster infer it.
+    pub redundant: Option<bool>,
+    pub is_ephemeral: bool,
+}
+
+impl<'a> Service<'a> {
+    /// Announces the key until a signal arrives. Then removes the key, and waits for load balancers to apply the removal.
+    /// A second signal ends that wait.
+    pub async fn announce(
+        self,
+        client: &'a Arc<Client>,
+        connect: Connect<'a>,
+        publisher: &'a Publisher,
+        drain: &'a DrainWatch,
+        signals: &mut Signals,
+    ) -> Result<(), oxetcd_client::v3::Error> {
+        let entry = self.entry;
+        let status = &AnnouncerStatus::new(publisher, entry, self.to_facts());
+        let settling = &Settling::new(client, entry, status);
+        let leases = &LeaseWatch::new(withhold::find_directory(client), entry, self.unit);
+        let parts = AnnouncerParts {
+            client,
+            entry,
+            drain,
+            leases,
+            settling,
+            status,
+        };
+
+        let stop_job = Notify::new();
+        let deadlock = async {
+            stop_job.notified().await;
+            Box::pin(queued_daemon::wait_for_deadlock(client)).await;
+            stderr::line(format_args!(
+                "etcdctl: exiting, because systemd starts etcd only after this stop; {} expires within {} s",
+                entry.key,
+                entry.ttl.as_secs()
+            ));
+        };
+
+        let result = tokio::select! {
+            result = self.run(parts, connect, signals, &stop_job) => result,
+            () = deadlock => Ok(()),
+            never = settling.run() => never,
+            never = drain.follow() => never,
+        };
+
+        status.set_awaited(None);
+        publisher.finish().await;
+        result
+    }
+
+    /// Announces the key until the stop is complete. Notifies `stop_job` if systemd is stopping this unit.
+    async fn run(
+        &self,
+        parts: AnnouncerParts<'_>,
+        connect: Connect<'_>,
+        signals: &mut Signals,
+        stop_job: &Notify,
+    ) -> Result<(), oxetcd_client::v3::Error> {
+        let Entry {
+            api,
+            key,
+            ttl,
+            stop_delay,
+            ..
+        } = self.entry;
+        let (input, inputs) = watch::channel(AnnouncerInput::Running(Health::Unknown));
+        let follower_deadline = Cell::new(Instant::now());
+
+        let announcing = async {
+            match api {
+                Api::V2 => {
+                    Announcer::<v2::Key>::new(parts, connect)
+                        .follow(inputs)
+                        .await
+                }
+                Api::V3 => {
+                    Announcer::<v3::Key>::new(parts, connect)
+                        .follow(inputs)
+                        .await
+                }
+            }
+        };
+
+        let controlling = async {
+            tokio::select! {
+                _ = signals.next() => {}
+                () = self.monitor(&input, parts.status) => {}
+            }
+
+            // Publish the reason for the stop before the key is removed, so that the leader does
+            // not mistake a requested stop for a failure of the service.
+            let trigger = StopTrigger::find(self.unit).await;
+            parts
+                .status
+                .update_facts(|facts| facts.stop = Some(trigger.to_cause()));
+            if !matches!(trigger, StopTrigger::Unknown | StopTrigger::Shutdown) {
+                stop_job.notify_one();
+            }
+
+            let limits = StopLimits::of(trigger, parts.leases.has_turn());
+            follower_deadline.set(Instant::now() + limits.followers);
+            // Ask systemd for more time. Despite its name, `extend_start` also extends the stop timeout.
+            systemd::extend_start(limits.followers + stop_delay + 2 * STOP_TIMEOUT);
+
+            // Ask the `announcing` future to stop instead of dropping it. If it were dropped with a
+            // write in flight, that write could reach the cluster after the key is removed, and so
+            // recreate the key.
+            input.send_replace(AnnouncerInput::Stopping);
+            sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
+            let _ = timeout(limits.outage, signals.next()).await;
+        };
+
+        tokio::select! {
+            result = announcing => result?,
+            () = controlling => {
+                let seconds = ttl.as_secs();
+                stderr::line(format_args!("etcdctl: cannot remove {key}; it expires within {seconds} s"));
+                return Ok(());
+            }
+        }
+
+        let limit = follower_deadline
+            .get()
+            .saturating_duration_since(Instant::now());
+        tokio::select! {
+            () = parts.settling.wait_before_exit(limit) => {}
+            _ = signals.next() => {}
+        }
+        Ok(())
+    }
+
+    /// Runs the health check periodically, and sends the service's health to the announcer loop. Never returns.
+    async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, status: &AnnouncerStatus<'_>) {
+        let Some(check) = &self.check else {
+            input.send_replace(AnnouncerInput::Running(Health::Passing));
+            return pending().await;
+        };
+
+        let mut tracker = Tracker::new(self.thresholds);
+        let (mut result, recovery_end) =
+            tokio::join!(check.run(), Box::pin(self.find_recovery_end()));
+
+        loop {
+            status.update_facts(|facts| {
+                facts.has_failed_check = result.is_err();
+                facts.is_recovering = recovery_end.is_some_and(|end| Instant::now() < end);
+            });
+            if let Some(progress) = tracker.record(result) {
+                stderr::line(progress);
+            }
+
+            let current = AnnouncerInput::Running(tracker.health().clone());
+            if *input.borrow() != current {
+                input.send_replace(current);
+            }
+            sleep(tracker.pause(self.intervals)).await;
+            result = check.run().await;
+        }
+    }
+
+    /// Returns when a site's unit will count as recovered, if it has just crashed. One query is
+    /// enough, because each crash also restarts the announcer.
+    async fn find_recovery_end(&self) -> Option<Instant> {
+        layout::parse_instance_key(self.entry.key)?;
+        let unit = UnitState::query(self.unit?).await?;
+        let remaining = RECOVERY_TIME.checked_sub(unit.find_uptime_after_crash()?)?;
+        Some(Instant::now() + remaining)
+    }
+
+    fn to_facts(&self) -> AnnouncerFacts {
+        let check_period = self.check.as_ref().map_or(Duration::ZERO, |check| {
+            self.intervals.regular + check.timeout
+        });
+
+        AnnouncerFacts {
+            run: oxetcd_client::random_key().unwrap_or_default(),
+            unit: self.unit.map(String::from),
+            check_period_ms: check_period.as_millis().try_into().unwrap_or(u64::MAX),
+            redundant: self.redundant,
+            is_ephemeral: self.is_ephemeral,
+            ..AnnouncerFacts::default()
+        }
+    }
+}
+
+#[derive(Default)]
+struct StopLimits {
+    /// The extra time allowed for removing the key during a cluster outage, in addition to [`STOP_TIMEOUT`].
+    outage: Duration,
+    /// The maximum wait for hooks, such as a load balancer's, to apply the key's removal. It is
+    /// measured from the stop signal.
+    followers: Duration,
+}
+
+impl StopLimits {
+    fn of(trigger: StopTrigger, is_in_turn: bool) -> Self {
+        // If the service has already exited, do not wait for load balancers or for a cluster outage
+        // to end. Requests to the service fail anyway, and waiting would delay its restart by
+        // systemd.
+        if trigger == StopTrigger::ServiceEnded {
+            return Self::default();
+        }
+
+        let outage = if is_in_turn && trigger != StopTrigger::Shutdown {
+            TURN_OUTAGE_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        Self {
+            outage,
+            followers: outage + FOLLOWER_STOP_TIMEOUT,
+        }
+    }
+}

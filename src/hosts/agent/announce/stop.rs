@@ -1,0 +1,191 @@
+//! Asks systemd why an announcer is being stopped: because its service is being stopped on request,
+//! or because the service has exited.
+//!
+//! The announcer's unit has `BindsTo=` on the service, and gets the same stop job in both cases.
+//! The service's state tells them apart. In a requested stop, systemd stops the announcer first, so
+//! the service is still active. After a crash or an exit, the service is already inactive.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use oxetcd_fleet::report::StopCause;
+
+use crate::unit::{UnitState, run_systemctl};
+
+/// The timeout for asking systemd why the announcer is stopping. It is short, because the query
+/// delays the removal of the announced key.
+const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopTrigger {
+    Request,
+    Restart,
+    Shutdown,
+    /// The service, or a unit that it is bound to, has crashed or exited.
+    ServiceEnded,
+    /// The stop signal did not come from systemd, or systemd does not respond.
+    Unknown,
+}
+
+impl StopTrigger {
+    /// Asks systemd why this process, which announces the unit `service`, is being stopped.
+    pub(super) async fn find(service: Option<&str>) -> Self {
+        let inquiry = async {
+            let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
+            let announcer = find_own_unit(&cgroups)?;
+            let jobs = run_systemctl(&["list-jobs", "--no-legend", "--full"]).await?;
+            classify(announcer, service, &jobs, UnitState::query).await
+        };
+
+        timeout(INQUIRY_TIMEOUT, inquiry)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or(Self::Unknown)
+    }
+
+    pub(super) fn to_cause(self) -> StopCause {
+        match self {
+            Self::Request => StopCause::Requested,
+            Self::Restart => StopCause::Restart,
+            Self::Shutdown => StopCause::Shutdown,
+            Self::ServiceEnded | Self::Unknown => StopCause::Other,
+        }
+    }
+}
+
+/// Determines why systemd is stopping the unit `announcer`. `jobs` is the output of `systemctl
+/// list-jobs`, and `query` returns the state of a unit.
+async fn classify(
+    announcer: &str,
+    service: Option<&str>,
+    jobs: &str,
+    query: impl AsyncFn(&str) -> Option<UnitState>,
+) -> Option<StopTrigger> {
+    if find_job(jobs, "shutdown.target") == Some("start") {
+        return Some(StopTrigger::Shutdown);
+    }
+
+    let is_stopping = |unit: &str| matches!(find_job(jobs, unit), Some("stop" | "restart"));
+    let trigger = match find_job(jobs, announcer)? {
+        "stop" => StopTrigger::Request,
+        // Treat a queued start job as a restart. The announcer is already stopping, so the start
+        // job must have replaced its stop job.
+        "restart" | "start" => StopTrigger::Restart,
+        _ => return None,
+    };
+
+    // The announcer's stop job does not prove that someone requested the stop. systemd also queues
+    // that job after a crash of the service, or of a unit that the service is bound to. To rule out
+    // a crash, check that those units are still active.
+    let mut unvisited = Vec::from_iter(service.into_iter().chain([announcer]).map(String::from));
+    let mut visited = BTreeSet::new();
+    while let Some(name) = unvisited.pop() {
+        if !visited.insert(name.clone()) {
+            continue;
+        }
+
+        let unit = query(&name).await?;
+        if name != announcer && !unit.is_active() {
+            return Some(StopTrigger::ServiceEnded);
+        }
+
+        if is_stopping(&name) {
+            unvisited.extend(
+                unit.depends_on
+                    .into_iter()
+                    .filter(|other| is_stopping(other)),
+            );
+            unvisited.extend(unit.binds_to);
+        }
+    }
+    Some(trigger)
+}
+
+/// Returns the type of the job for `unit`, such as "stop", from the output of `systemctl list-jobs`.
+fn find_job<'a>(jobs: &'a str, unit: &str) -> Option<&'a str> {
+    jobs.lines().find_map(|line| {
+        let mut columns = line.split_whitespace().skip(1);
+        if columns.next() == Some(unit) {
+            columns.next()
+        } else {
+            None
+        }
+    })
+}
+
+/// Returns the system service that a process belongs to, from its `/proc/PID/cgroup`.
+fn find_own_unit(cgroups: &str) -> Option<&str> {
+    let paths = cgroups
+        .lines()
+        .filter(|line| line.starts_with("0::") || line.contains(":name=systemd:"));
+    paths
+        .filter(|path| !path.contains("/user@"))
+        .filter_map(|path| path.rsplit('/').next())
+        .find(|name| name.ends_with(".service"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StopTrigger::{Request, Restart, ServiceEnded, Shutdown};
+    use super::*;
+
+    /// The jobs and states are those of systemd 252, for an announcer that is bound to `web`, which is bound to `db`.
+    #[tokio::test]
+    async fn a_stop_is_requested_only_while_all_bound_units_are_active() {
+        let stop_alone = "1 announcer stop running";
+        let stop_both = "1 web stop waiting\n2 announcer stop running";
+        let restart_both = "1 web restart waiting\n2 announcer restart running";
+        let shutdown = "1 shutdown.target start waiting\n2 announcer stop running";
+
+        for (jobs, web, db, expected) in [
+            (stop_both, "active", "active", Some(Request)),
+            (stop_alone, "active", "active", Some(Request)),
+            (restart_both, "active", "active", Some(Restart)),
+            (shutdown, "active", "active", Some(Shutdown)),
+            (stop_alone, "failed", "active", Some(ServiceEnded)),
+            (stop_alone, "inactive", "active", Some(ServiceEnded)),
+            (stop_alone, "deactivating", "active", Some(ServiceEnded)),
+            (restart_both, "activating", "active", Some(ServiceEnded)),
+            (stop_both, "active", "failed", Some(ServiceEnded)),
+            ("", "active", "active", None),
+        ] {
+            let query = async |unit: &str| {
+                UnitState::parse(&match unit {
+                    "announcer" => String::from("ActiveState=deactivating\nBindsTo=web"),
+                    "web" => format!("ActiveState={web}\nBindsTo=db"),
+                    _ => format!("ActiveState={db}"),
+                })
+            };
+            assert_eq!(
+                classify("announcer", None, jobs, query).await,
+                expected,
+                "{jobs} {web} {db}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_system_service_counts_as_the_own_unit() {
+        for (cgroups, expected) in [
+            (
+                "0::/system.slice/a.slice/a@web.service\n",
+                Some("a@web.service"),
+            ),
+            (
+                "2:cpu:/b.service\n1:name=systemd:/system.slice/a.service\n",
+                Some("a.service"),
+            ),
+            (
+                "0::/user.slice/user@1000.service/app.slice/a.service\n",
+                None,
+            ),
+            ("0::/user.slice/session-1.scope\n", None),
+        ] {
+            assert_eq!(find_own_unit(cgroups), expected);
+        }
+    }
+}

@@ -1,0 +1,400 @@
+//! Runs a hook's command as a child process, and terminates it on timeout or shutdown.
+//!
+//! Each command leads its own process group, so that a timeout also kills its children. The
+//! command's output goes to the stdout and stderr of this process.
+
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, ChildStdin, Command};
+use tokio::sync::watch;
+
+use oxetcd_system::host::program::{self, CODE_NOT_EXECUTABLE, CODE_NOT_FOUND, Obstacle};
+
+use super::environment::Variables;
+use super::open_files::with_original_limit;
+use super::shutdown::{KILL_AFTER, Stage};
+use super::tail::OutputTail;
+use super::unconfined;
+use super::user::User;
+use crate::inherit::use_own_api;
+
+/// The exit code that `timeout(1)` returns for a command that took too long.
+const CODE_TIMED_OUT: u8 = 124;
+
+/// The offset that a shell adds to a fatal signal's number to form the exit code.
+const CODE_SIGNALLED: i32 = 128;
+
+/// Variables of systemd's notification protocol; a command does not inherit them.
+const NOT_INHERITED: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
+
+/// The environment variables that hold or point to this process's credentials. A command that runs
+/// as another user does not inherit them.
+const CREDENTIALS: [&str; 10] = [
+    "ETCDCTL_USER",
+    "ETCDCTL_PASSWORD",
+    "ETCDCTL_CERT",
+    "ETCDCTL_KEY",
+    "ETCDCTL_USERNAME",
+    "ETCDCTL_PASSWORD_FILE",
+    "ETCDCTL_CERT_FILE",
+    "ETCDCTL_KEY_FILE",
+    "ETCDCTL_CONFIG",
+    "CREDENTIALS_DIRECTORY",
+];
+
+/// The command that a hook or `exec-watch` runs, with its environment, user and timeout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandSpec {
+    /// The program and its arguments. Empty for a state hook that has no `command`.
+    pub words: Vec<OsString>,
+    pub environment: Vec<(String, String)>,
+    /// The user that runs the command; `None` for the user of this process.
+    pub user: Option<User>,
+    /// Whether the event is written to the command's stdin, as JSON.
+    pub json: bool,
+    pub timeout: Option<Duration>,
+}
+
+/// The environment and stdin for one run of a hook's command.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Input {
+    /// Default environment variables, which [`CommandSpec::environment`] may override.
+    pub(super) context: Vec<(&'static str, String)>,
+    /// Variables that take precedence over the command's configured environment.
+    pub(super) variables: Variables,
+    /// The data for the command's stdin; `None` for `/dev/null`.
+    pub(super) stdin: Option<Bytes>,
+    /// The buffer that captures the end of the command's output, for failure reports.
+    pub(super) tail: Option<OutputTail>,
+    /// The transient systemd unit in which the command runs. It needs `tail`, and has no stdin.
+    pub(super) unit: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CommandMissing {
+    #[error("command {0} is not executable")]
+    NotExecutable(String),
+    #[error("command {0} not found")]
+    NotFound(String),
+    #[error("command {0} cannot be started: {1}")]
+    Interpreter(String, Obstacle),
+}
+
+impl CommandSpec {
+    /// Returns the program name, for messages.
+    pub(super) fn name(&self) -> String {
+        let first = self.words.first();
+        first.map_or_else(String::new, |word| word.to_string_lossy().into_owned())
+    }
+
+    /// Checks that the command's program could be started now.
+    ///
+    /// # Errors
+    ///
+    /// The program or its interpreter is missing, or is not executable.
+    pub fn check(&self) -> Result<(), CommandMissing> {
+        let first = self.words.first();
+        match first.and_then(|word| program::find_obstacle(word, self.find_search_path())) {
+            None => Ok(()),
+            Some(Obstacle::Missing) => Err(CommandMissing::NotFound(self.name())),
+            Some(Obstacle::NotExecutable) => Err(CommandMissing::NotExecutable(self.name())),
+            Some(obstacle @ Obstacle::Interpreter(_)) => {
+                Err(CommandMissing::Interpreter(self.name(), obstacle))
+            }
+        }
+    }
+
+    /// Returns the command's own `PATH`, if it has one.
+    fn find_search_path(&self) -> Option<&OsStr> {
+        let (_, value) = self.environment.iter().rfind(|(name, _)| name == "PATH")?;
+        Some(OsStr::new(value))
+    }
+
+    /// Adds the cause to an exit with which a shell or a wrapper says that it cannot start a program.
+    fn explain(&self, outcome: Outcome, tail: Option<&OutputTail>) -> Outcome {
+        let Outcome::Exited(code @ 1..) = outcome else {
+            return outcome;
+        };
+
+        let words = self
+            .words
+            .iter()
+            .map(|word| word.to_string_lossy().into_owned());
+        let output = tail.map(OutputTail::peek).unwrap_or_default();
+        match program::explain_exit(
+            &Vec::from_iter(words),
+            self.find_search_path(),
+            code,
+            &output,
+        ) {
+            Some(cause) => Outcome::LacksProgram { code, cause },
+            None => outcome,
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Exited(i32),
+    /// The command was killed by a signal that this process did not send.
+    Signalled(i32),
+    /// The command exceeded this timeout and was terminated.
+    TimedOut(Duration),
+    /// The command was terminated because this process is stopping.
+    Stopped,
+    /// The command succeeded, but a program still uses its old configuration. Holds the reason.
+    NotLoaded(String),
+    /// The command could not be started. `found` tells whether its program exists.
+    NotStarted {
+        program: String,
+        found: bool,
+        cause: String,
+    },
+    /// A shell or a wrapper has exited with `code`, because it could not start the program that
+    /// `cause` names.
+    LacksProgram {
+        code: i32,
+        cause: String,
+    },
+    /// The result of the command is unknown. Holds the reason.
+    Lost(String),
+}
+
+impl Outcome {
+    pub(super) fn is_success(&self) -> bool {
+        *self == Self::Exited(0)
+    }
+
+    /// Returns the exit code that a shell would report for this outcome.
+    pub(super) fn code(&self) -> u8 {
+        match self {
+            Self::Exited(code) | Self::LacksProgram { code, .. } => {
+                u8::try_from(*code).unwrap_or(u8::MAX)
+            }
+            Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
+            Self::TimedOut(_) => CODE_TIMED_OUT,
+            Self::NotLoaded(_) => 1,
+            Self::Stopped => {
+                u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
+            }
+            Self::NotStarted { found: true, .. } | Self::Lost(_) => CODE_NOT_EXECUTABLE,
+            Self::NotStarted { found: false, .. } => CODE_NOT_FOUND,
+        }
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(code) => write!(f, "exited with code {code}"),
+            Self::Signalled(signal) => match Signal::try_from(*signal) {
+                Ok(signal) => write!(f, "was killed by {signal}"),
+                Err(_) => write!(f, "was killed by signal {signal}"),
+            },
+            Self::TimedOut(limit) => {
+                write!(f, "timed out after {} s", limit.as_secs_f64())
+            }
+            Self::Stopped => write!(f, "was terminated at shutdown"),
+            Self::NotLoaded(reason) => write!(f, "succeeded, but {reason}"),
+            Self::NotStarted { program, cause, .. } => {
+                write!(f, "cannot be started: {program}: {cause}")
+            }
+            Self::LacksProgram { code, cause } => write!(f, "exited with code {code}: {cause}"),
+            Self::Lost(reason) => write!(f, "has an unknown result: {reason}"),
+        }
+    }
+}
+
+impl Outcome {
+    /// Describes the outcome in a few words, for a status line.
+    pub(super) fn summary(&self) -> String {
+        match self {
+            Self::Exited(code) => format!("exit {code}"),
+            Self::Signalled(signal) => Signal::try_from(*signal)
+                .map_or_else(|_| format!("signal {signal}"), |signal| signal.to_string()),
+            Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),
+            Self::Stopped => String::from("terminated"),
+            Self::NotLoaded(reason) => reason.clone(),
+            Self::NotStarted { program, cause, .. } => {
+                format!("{program} cannot be started: {cause}")
+            }
+            Self::LacksProgram { code, cause } => format!("exit {code}: {cause}"),
+            Self::Lost(reason) => format!("unknown result: {reason}"),
+        }
+    }
+}
+
+/// Runs a command until it exits, times out or is terminated at shutdown.
+pub(super) async fn run(
+    spec: Arc<CommandSpec>,
+    input: Input,
+    stage: watch::Receiver<Stage>,
+) -> Outcome {
+    let tail = input.tail.clone();
+    let event = input.stdin.clone().unwrap_or_default();
+    let mut child = match spawn(&spec, input) {
+        Ok(child) => child,
+        Err(outcome) => return outcome,
+    };
+
+    let stdout = child.stdout.take();
+    let stderr = child.stderr.take();
+    let waiting = wait(child, &spec, &event, stage);
+    let Some(tail) = tail else {
+        return spec.explain(waiting.await, None);
+    };
+
+    let has_ended = watch::Sender::new(false);
+    let waiting = async {
+        let outcome = waiting.await;
+        has_ended.send_replace(true);
+        outcome
+    };
+
+    let stdout = tail.relay(stdout, io::stdout(), has_ended.subscribe());
+    let stderr = tail.relay(stderr, io::stderr(), has_ended.subscribe());
+    let outcome = Box::pin(async { tokio::join!(waiting, stdout, stderr).0 }).await;
+    spec.explain(outcome, Some(&tail))
+}
+
+async fn wait(
+    mut child: Child,
+    spec: &CommandSpec,
+    event: &[u8],
+    mut stage: watch::Receiver<Stage>,
+) -> Outcome {
+    let group = child
+        .id()
+        .and_then(|id| i32::try_from(id).ok())
+        .map(Pid::from_raw);
+    let stdin = child.stdin.take();
+
+    let outcome = tokio::select! {
+        status = child.wait() => return to_outcome(status),
+        () = write_event(stdin, event) => Outcome::Stopped,
+        () = sleep(spec.timeout) => Outcome::TimedOut(spec.timeout.unwrap_or_default()),
+        _ = stage.wait_for(|stage| *stage >= Stage::Terminating) => Outcome::Stopped,
+    };
+    terminate(&mut child, group, stage).await.unwrap_or(outcome)
+}
+
+fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {
+    let mut words = match &spec.user {
+        Some(user) => user.wrap_command(&spec.words),
+        None => spec.words.clone(),
+    };
+    if let Some(unit) = &input.unit {
+        words = unconfined::wrap_command(unit, &words);
+    }
+
+    let mut words = words.into_iter();
+    let first = words.next().unwrap_or_default();
+    let mut command = Command::new(&first);
+
+    let stdin = match input.stdin {
+        Some(_) => Stdio::piped(),
+        None => Stdio::null(),
+    };
+    command.args(words).stdin(stdin).process_group(0);
+    if input.tail.is_some() {
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    }
+
+    use_own_api(&mut command);
+    for name in NOT_INHERITED {
+        command.env_remove(name);
+    }
+    if let Some(user) = &spec.user {
+        command.envs(user.environment());
+        if user.is_other {
+            for name in CREDENTIALS {
+                command.env_remove(name);
+            }
+        }
+    }
+
+    command.envs(input.context);
+    command.envs(spec.environment.iter().map(|(name, value)| (name, value)));
+    for (name, _) in &input.variables.left_out {
+        command.env_remove(name);
+    }
+    command.envs(input.variables.set);
+
+    with_original_limit(|| command.spawn()).map_err(|error| Outcome::NotStarted {
+        program: first.to_string_lossy().into_owned(),
+        found: error.kind() != io::ErrorKind::NotFound,
+        cause: program::explain_error(&first, spec.find_search_path(), &error),
+    })
+}
+
+/// Writes the event to the command's stdin. Ignores errors, because the command need not read its
+/// input.
+///
+/// Never returns, so that the caller's `select!` keeps waiting for the command after the write.
+async fn write_event(input: Option<ChildStdin>, event: &[u8]) {
+    if let Some(mut input) = input {
+        let _ = input.write_all(event).await;
+        let _ = input.write_all(b"\n").await;
+        drop(input);
+    }
+    std::future::pending().await
+}
+
+async fn sleep(timeout: Option<Duration>) {
+    match timeout {
+        Some(timeout) => tokio::time::sleep(timeout).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Terminates a command and its process group. Returns the outcome if the command exited with code
+/// 0 despite the signal, and `None` otherwise.
+async fn terminate(
+    child: &mut Child,
+    group: Option<Pid>,
+    mut stage: watch::Receiver<Stage>,
+) -> Option<Outcome> {
+    send_signal(group, Signal::SIGTERM);
+    let status = tokio::select! {
+        status = child.wait() => Some(status),
+        () = tokio::time::sleep(KILL_AFTER) => None,
+        _ = stage.wait_for(|stage| *stage >= Stage::Killing) => None,
+    };
+
+    // Kill the group even if the command has exited, because its children may still be running.
+    send_signal(group, Signal::SIGKILL);
+    let status = match status {
+        Some(status) => status,
+        None => child.wait().await,
+    };
+
+    let outcome = to_outcome(status);
+    outcome.is_success().then_some(outcome)
+}
+
+/// Signals a process group. Ignores errors, because the group may already be gone.
+fn send_signal(group: Option<Pid>, signal: Signal) {
+    if let Some(group) = group {
+        let _ = killpg(group, signal);
+    }
+}
+
+fn to_outcome(status: io::Result<ExitStatus>) -> Outcome {
+    match status {
+        Ok(status) => match (status.code(), status.signal()) {
+            (Some(code), _) => Outcome::Exited(code),
+            (None, signal) => Outcome::Signalled(signal.unwrap_or_default()),
+        },
+        Err(error) => Outcome::Lost(error.to_string()),
+    }
+}

@@ -1,0 +1,158 @@
+//! Warns in the log and in the hook's status when a running hook cannot see some keys. The possible
+//! causes are:
+//!
+//! - The hook lacks permission to read the keys.
+//! - The keys have names that the hook cannot use.
+//! - The keys are in the other keyspace (v2 or v3).
+//! - The keys' names have a leading slash and the watched key does not, or vice versa.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use oxetcd_base::util::backoff::Backoff;
+use oxetcd_client::Client;
+use oxetcd_hookfile::schema::directory::PrintLine;
+use oxetcd_template::watched::coverage::Coverage;
+use oxetcd_template::watched::subject::Subject;
+
+use super::elsewhere::find_if_empty;
+use super::notify::{EXEC_WATCH, Notify};
+use super::status::HookStatus;
+
+/// The initial interval at which a hook that finds no keys checks for a misconfigured `key`: the
+/// wrong keyspace, or a missing or extra leading slash.
+const SEARCH_AFTER: Duration = Duration::from_secs(1);
+const SEARCH_AFTER_MAX: Duration = Duration::from_secs(60);
+
+/// A monitor that warns about keys that a hook cannot see, for example because it lacks permission
+/// or watches the wrong keyspace (v2 or v3). Dropping the monitor aborts its background task.
+pub(super) struct Lookout {
+    reporter: Reporter,
+    is_empty: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+#[derive(Clone)]
+struct Reporter {
+    /// The hook's name; `None` for `exec-watch`.
+    name: Option<String>,
+    subjects: Vec<Subject>,
+    notify: Rc<Notify>,
+    print: PrintLine,
+}
+
+impl Lookout {
+    /// Clears earlier warnings, and starts a background check for a misconfigured `key` setting.
+    /// Must be called in a `LocalSet`.
+    pub(super) fn start(
+        name: Option<&str>,
+        subjects: Vec<Subject>,
+        client: &Arc<Client>,
+        notify: &Rc<Notify>,
+        print: PrintLine,
+    ) -> Self {
+        let reporter = Reporter {
+            name: name.map(String::from),
+            subjects,
+            notify: Rc::clone(notify),
+            print,
+        };
+        reporter.update(|status| {
+            status.unknown_services.clear();
+            status.unreadable = None;
+            status.elsewhere = None;
+            status.omitted_keys = 0;
+        });
+
+        let (is_empty, receiver) = watch::channel(false);
+        let search = reporter.clone().search(Arc::clone(client), receiver);
+        Self {
+            task: tokio::task::spawn_local(search),
+            reporter,
+            is_empty,
+        }
+    }
+
+    /// Records whether the hook currently finds no keys. While it finds none, a background task
+    /// searches for similar keys, to warn if the hook's `key` setting seems wrong.
+    pub(super) fn set_empty(&self, is_empty: bool) {
+        self.is_empty
+            .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
+    }
+
+    /// Sets or clears the warning about unreadable keys. `coverage` says which of the watched keys
+    /// the hook may read.
+    pub(super) fn set_coverage(&self, coverage: Coverage) {
+        self.set_unreadable(coverage.describe(&self.reporter.subjects[0]));
+    }
+
+    /// Sets the warning that the hook lacks permission to read some watched keys. `None` clears the
+    /// warning.
+    pub(super) fn set_unreadable(&self, text: Option<String>) {
+        self.reporter.warn(|status| &mut status.unreadable, text);
+    }
+
+    /// Reports the number of v3 keys that the hook skips because their names are unusable.
+    pub(super) fn set_omitted(&self, count: usize) {
+        self.reporter.update(|status| status.omitted_keys = count);
+    }
+}
+
+impl Drop for Lookout {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Reporter {
+    /// Warns if the hook's keys seem to have been written in the wrong place. Searches periodically
+    /// for as long as the hook finds no keys. For a hook on `/app`, tries `app` and the other
+    /// keyspace (v2 or v3).
+    async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
+        while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
+            let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
+            loop {
+                let mut found = Ok(None);
+                for subject in &self.subjects {
+                    if matches!(found, Ok(None)) {
+                        found = find_if_empty(&client, subject).await;
+                    }
+                }
+
+                // Ignore errors, because the hook itself reports an outage.
+                if let Ok(text) = found {
+                    self.warn(|status| &mut status.elsewhere, text);
+                }
+                if timeout(backoff.next_delay(), is_empty.changed())
+                    .await
+                    .is_ok()
+                {
+                    break;
+                }
+            }
+
+            self.warn(|status| &mut status.elsewhere, None);
+            // Rate-limit the searches. One starts each time the watched directory becomes empty,
+            // which happens often with a work queue.
+            sleep(SEARCH_AFTER).await;
+        }
+    }
+
+    /// Stores `text` in the status field that `field` selects, and logs it as a warning if it has changed.
+    fn warn(&self, field: fn(&mut HookStatus) -> &mut Option<String>, text: Option<String>) {
+        let before = self.update(|status| std::mem::replace(field(status), text.clone()));
+        if let Some(text) = text.filter(|text| before.as_ref() != Some(text)) {
+            (self.print)(self.name.as_deref(), &format!("warning: {text}"));
+        }
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut HookStatus) -> T) -> T {
+        self.notify
+            .update(self.name.as_deref().unwrap_or(EXEC_WATCH), change)
+    }
+}

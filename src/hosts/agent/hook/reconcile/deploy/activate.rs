@@ -1,0 +1,486 @@
+//! Executes the actions of a [`Turn`]. It withdraws the services before the files are replaced. Afterwards it runs the
+//! command and `verify`, and waits until the services are healthy and announced again.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use oxetcd_fleet::report::Item;
+use oxetcd_fleet::rollout::{Group, Request, Response, TurnTerms};
+use oxetcd_hookfile::wanted::Rendered;
+use oxetcd_rollout::host::evidence::Durations;
+use oxetcd_rollout::host::turn::{
+    AffectedService, Delay, Turn, TurnAction, TurnEnd, TurnPhase, TurnPlan,
+};
+
+use super::apply::{ApplyError, Attempt};
+use super::observer::Observer;
+use super::process::TurnProcess;
+use crate::announce::withhold::{Selection, is_supported_by};
+use crate::hook::command::Outcome;
+use crate::hook::event::state::{Lock, StateError};
+use crate::hook::reconcile::output::is_in_place;
+use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::rendering::prepare::Prepared;
+use crate::hook::reconcile::storage::drift::is_left_alone;
+use crate::hook::reconcile::storage::record::RenderRecord;
+use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
+use crate::hook::shutdown::Stage;
+use crate::services::list_announced;
+
+/// The timeout for a single run of `verify` that probes whether the service is up.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time after which a site's announcer ends a health check: a third of its TTL.
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(3300);
+
+/// The retry interval for taking the host-wide lock that keeps the commands of different rollouts
+/// from overlapping.
+const LOCK_EVERY: Duration = Duration::from_millis(50);
+
+/// The time for which a turn must be delayed before the reason is logged. Shorter delays are
+/// normal.
+const NOTABLE_DELAY: Duration = Duration::from_secs(2);
+
+/// The parameters for applying one change or rollback.
+#[derive(Clone, Default)]
+pub(crate) struct TrialTerms {
+    pub(crate) is_rollback: bool,
+    /// The time for which `verify` must keep passing.
+    pub(crate) hold: Duration,
+    /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
+    /// from overlapping.
+    pub(crate) is_exclusive: bool,
+    /// A channel of newly rendered files, and the digest of the files that this turn applies. If
+    /// files with a different digest arrive, the turn can stop waiting for `verify`.
+    pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
+    /// The information that the cluster sent when it granted the turn, such as which services may
+    /// be withdrawn. Empty below cluster version 6.
+    pub(crate) granted: TurnTerms,
+    /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
+    /// files.
+    pub(crate) skips_verify: bool,
+    /// The request that asks the cluster whether this host still holds its turn. The `Group`
+    /// identifies the rollout.
+    pub(crate) confirmation: Option<(Group, Request)>,
+}
+
+/// The runtime state of a turn, in which this host applies one change or rollback and verifies its
+/// services.
+pub(crate) struct Activation {
+    pub(crate) turn: Turn,
+    terms: TrialTerms,
+    observer: Observer,
+    process: TurnProcess,
+    /// The host-wide lock that serializes the commands of different rollouts.
+    lock: Option<Lock>,
+    /// The lock that keeps other hooks from reloading the same service while this hook's new files
+    /// are installed but not yet checked. It is held from before the files are installed until
+    /// `command` ends.
+    ///
+    /// Hooks use the same lock if their `check` runs the same program, such as `nginx`.
+    pub(crate) service_lock: Option<Lock>,
+    /// The outcome and output of the last failed command or `verify`. A success clears it.
+    failure: Option<(Outcome, String)>,
+    has_newer_files: bool,
+    /// The time that the steps have taken, or `None` if the turn does not run the command.
+    pub(crate) durations: Option<Durations>,
+    command_ended_at: Instant,
+    delay: Option<Delay>,
+    /// The time at which to log `delay`, if the turn is still delayed by then.
+    log_at: Option<Instant>,
+}
+
+impl Activation {
+    /// Returns whether the hook's command has already succeeded in this turn.
+    pub(crate) fn is_after_command(&self) -> bool {
+        matches!(
+            self.turn.phase(),
+            TurnPhase::Verifying | TurnPhase::Returning
+        )
+    }
+
+    /// Records the time of the process that has just succeeded.
+    fn note_duration(&mut self) {
+        let Some(durations) = &mut self.durations else {
+            return;
+        };
+
+        let elapsed = self.process.started_at.elapsed();
+        if self.turn.phase() == TurnPhase::Command {
+            durations.command = elapsed;
+            self.command_ended_at = Instant::now();
+            return;
+        }
+
+        durations.verify = elapsed;
+        if durations.startup.is_zero() {
+            durations.startup = self.command_ended_at.elapsed();
+        }
+    }
+
+    async fn decide(&mut self, plan: &StatePlan, record: &RenderRecord) -> TurnAction {
+        let is_after_command = self.is_after_command();
+        if is_after_command {
+            self.service_lock = None;
+            self.look_for_newer_files(plan, record);
+        }
+
+        let mut observed = self.observer.observe(is_after_command).await;
+        observed.has_newer_files = self.has_newer_files;
+        if self.turn.has_run_command() {
+            observed.arrival = self.observer.observe_arrivals(self.turn.phase()).await;
+        }
+        self.turn.next(&observed, Instant::now())
+    }
+
+    fn look_for_newer_files(&mut self, plan: &StatePlan, record: &RenderRecord) {
+        let Some((renderings, digest)) = &mut self.terms.renderings else {
+            return;
+        };
+        if !renderings.has_changed().unwrap_or(false) {
+            return;
+        }
+
+        // Do not end the turn early for files that need no write. For example, undoing a key change
+        // during a rollback renders the same files that the rollback has just restored.
+        let needs_no_write =
+            |file: &Rendered| is_in_place(file) || is_left_alone(plan, record, file);
+        let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
+        // If a key change has altered the rendered files, the turn can end early to apply them.
+        self.has_newer_files = renderings
+            .borrow_and_update()
+            .as_ref()
+            .is_some_and(|latest| {
+                latest.digest != *digest
+                    && latest.hold.is_none()
+                    && latest.files.as_ref().is_ok_and(differ)
+            });
+    }
+}
+
+impl Attempt {
+    /// Begins a turn by withdrawing the services' announcements. Returns once the hook's output
+    /// files are allowed to be replaced.
+    ///
+    /// If `is_resumed` is set, the turn skips the withdrawal and the hook's command, and starts at
+    /// `verify`. Use this, for example, if the command has already succeeded with the new files.
+    pub(crate) async fn withdraw(
+        &mut self,
+        terms: &TrialTerms,
+        is_resumed: bool,
+    ) -> Result<Box<Activation>, ApplyError> {
+        let observer = Observer::start(&self.client, &self.record.services);
+        let plan = self.plan_turn(terms, is_resumed, &observer.read_announcers().await);
+        let mut activation = Box::new(Activation {
+            turn: Turn::new(plan, Instant::now()),
+            terms: terms.clone(),
+            observer,
+            process: TurnProcess::idle(),
+            lock: None,
+            service_lock: None,
+            failure: None,
+            has_newer_files: false,
+            durations: (!is_resumed).then(Durations::default),
+            command_ended_at: Instant::now(),
+            delay: None,
+            log_at: None,
+        });
+
+        let before = self.recovery.withheld.selection.clone();
+        self.begin_withholding(&activation.turn, terms).await?;
+        if !is_resumed && let Err(error) = Box::pin(self.drive(&mut activation)).await {
+            if self.plan.withholds() && self.withhold(before).is_err() {
+                self.release_services();
+            }
+            return Err(error);
+        }
+        Ok(activation)
+    }
+
+    /// Runs the hook's command, and waits until the services are healthy and announced again. The
+    /// caller must already have installed the new files.
+    pub(crate) async fn activate(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        if activation.terms.is_exclusive
+            && !activation.is_after_command()
+            && !self.plan.spec.words.is_empty()
+        {
+            activation.lock = self.lock_commands().await?;
+        }
+        activation
+            .observer
+            .note_units(self.plan.hook.site_unit())
+            .await;
+        // A rollback cannot repair an announcement that was already missing before the change.
+        if !activation.terms.is_rollback {
+            activation
+                .observer
+                .expect_services(&self.plan.list_arriving_services())
+                .await;
+        }
+
+        match Box::pin(self.drive(activation)).await {
+            // If the hook is being stopped, report an interruption instead of a failure. The error
+            // may only mean that the host is shutting down its services.
+            Err(_) if self.is_stopping() && self.plan.is_guarded() => Err(ApplyError::Interrupted),
+            result => result,
+        }
+    }
+
+    /// Runs `verify` once, and returns whether it passes. Returns `None` if the hook has no
+    /// `verify`, or if `verify` times out or is stopped.
+    pub(crate) async fn probe_service(&self) -> Option<bool> {
+        // If the hook's definition has changed but the old files are still in place, run the old
+        // definition's `verify`. The new `verify` may not work with those files.
+        let previous = self.plan.find_previous(&self.record);
+        let mut spec = match previous {
+            Some(previous) if !self.record.is_command_pending => previous.verify.clone()?,
+            Some(_) | None => self.plan.verify.clone()?,
+        };
+
+        spec.timeout = spec.timeout.min(Some(PROBE_TIMEOUT));
+        let outcome = self.execute(Arc::new(spec)).await;
+        (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
+    }
+
+    /// Returns whether the service works again, judging by one run of `verify`. If the hook has no
+    /// `verify`, checks instead whether any service that it affects is announced.
+    pub(crate) async fn has_recovered(&self) -> bool {
+        if self.plan.verify.is_some() {
+            return self.probe_service().await == Some(true);
+        }
+
+        let announced = list_announced(&self.client).await;
+        let services = &self.record.services;
+
+        // Count the host as recovered if any of the services is announced, because another hook
+        // could be keeping the rest down. Requiring all of them would repeat the rollback, which
+        // could restart a service's last healthy instance.
+        services.is_empty() || services.iter().any(|service| announced.contains(service))
+    }
+
+    fn plan_turn(&self, terms: &TrialTerms, is_resumed: bool, announcers: &[Item]) -> TurnPlan {
+        let withdrawn = &self.recovery.withheld.selection.keys;
+        let services = self.record.services.iter().map(|service| AffectedService {
+            key: service.name.clone(),
+            is_replaceable: service.is_among(&terms.granted.replaceable),
+            can_withdraw: service.select(announcers).all(is_supported_by)
+                && !withdrawn.contains(&service.name),
+        });
+
+        let hook = &self.plan.hook;
+        let command_timeout = self.plan.spec.timeout.unwrap_or_default();
+        TurnPlan {
+            is_rollback: terms.is_rollback,
+            is_resumed,
+            has_verify: self.plan.verify.is_some() && !terms.skips_verify,
+            command_timeout,
+            verify_timeout: self.plan.verify_timeout(),
+            hold: terms.hold,
+            verifies_once: hook.site.is_some() && hook.healthy_for == Some(Duration::ZERO),
+            withholds: self.plan.withholds(),
+            is_overridden: terms.granted.is_overridden,
+            services: services.collect(),
+        }
+    }
+
+    async fn begin_withholding(
+        &mut self,
+        turn: &Turn,
+        terms: &TrialTerms,
+    ) -> Result<(), ApplyError> {
+        if !turn.is_withholding() {
+            if !self.record.services.is_empty() {
+                // Tell the announcers that a turn is running, without withdrawing any service. A
+                // stopping announcer then tries for longer to remove its key. Ignore an error,
+                // because this is only a hint.
+                let _ = self.withhold(Selection::default());
+            }
+            return Ok(());
+        }
+
+        let mut keys = turn.list_withdrawn();
+        let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
+        if !keys.is_empty() {
+            self.log(&format!("withdrawing {}", keys.join(", ")));
+            // Save the list of services before withdrawing them, because a restarted hook cannot
+            // rediscover withdrawn services. Ignore an error here: if it persists, a later save
+            // reports it.
+            let _ = self.save().await;
+        }
+
+        keys.extend_from_slice(&self.recovery.withheld.selection.keys);
+        let names = self.plan.named_services().to_vec();
+        if let Err(error) = self.withhold(Selection { keys, names }) {
+            let reason = format!("cannot withhold the services: {error}");
+            if may_postpone {
+                return Err(ApplyError::Postponed(reason));
+            }
+            self.log(&format!("warning: {reason}"));
+        }
+        Ok(())
+    }
+
+    /// Executes the actions that the turn's state machine requests. Returns when the turn ends, or
+    /// when the caller must replace the files (`TurnAction::Replace`).
+    async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        loop {
+            Box::pin(self.run_site_steps(activation)).await?;
+            let action = activation.decide(&self.plan, &self.record).await;
+            self.log_delay(activation);
+            if activation.is_after_command() && !activation.turn.is_withholding() {
+                self.release_services();
+            }
+
+            match action {
+                TurnAction::Replace => return Ok(()),
+                TurnAction::End(end) => {
+                    activation.process.terminate().await;
+                    if matches!(end, TurnEnd::Postponed(_)) {
+                        self.recovery.postponed_by =
+                            activation.observer.find_failing_follower().await;
+                    }
+                    return self.conclude(end, activation.failure.take());
+                }
+                TurnAction::Confirm => {
+                    let response = self.confirm(&mut activation.terms).await;
+                    activation.turn.confirmed(response.as_ref(), Instant::now());
+                }
+                TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
+                TurnAction::Verify => match &self.plan.verify {
+                    Some(verify) => activation.process = TurnProcess::start(self, verify),
+                    None => activation.turn.finished(true),
+                },
+                TurnAction::Terminate => {
+                    activation.process.time_out();
+                    self.wait_for_process(activation).await;
+                }
+                TurnAction::Wait if self.is_stopping() && !activation.process.is_running() => {
+                    return Err(ApplyError::Interrupted);
+                }
+                TurnAction::Wait => self.wait_for_process(activation).await,
+            }
+        }
+    }
+
+    /// Starts a site's announcer right after the command, and follows between the runs of `verify`.
+    async fn run_site_steps(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        if !activation.turn.has_run_command() || activation.process.is_running() {
+            return Ok(());
+        }
+
+        activation.service_lock = None;
+        if activation.turn.phase() == TurnPhase::Command {
+            self.load_announcer().await?;
+        }
+        self.follow_backends().await;
+        Ok(())
+    }
+
+    /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome
+    /// to the turn's state machine.
+    async fn wait_for_process(&self, activation: &mut Activation) {
+        // A health check that is too slow for the announcer must not pass here either.
+        let has_announcer = self.plan.hook.site_unit().is_some();
+        if has_announcer && activation.turn.phase() == TurnPhase::Verifying {
+            activation.process.enforce(HEALTH_TIMEOUT);
+        }
+
+        let shutdown = *self.stage.borrow();
+        let Some(outcome) = activation.process.wait(shutdown).await else {
+            return;
+        };
+
+        activation.lock = None;
+        activation.turn.finished(outcome.is_success());
+        if outcome.is_success() {
+            activation.failure = None;
+            activation.note_duration();
+            return;
+        }
+
+        // Do not let a timeout overwrite an earlier failure, because the earlier output is more
+        // informative.
+        let is_too_slow = has_announcer && outcome == Outcome::TimedOut(HEALTH_TIMEOUT);
+        if activation.failure.is_none() || is_too_slow || !matches!(outcome, Outcome::TimedOut(_)) {
+            activation.failure = Some((outcome, self.output.take()));
+        }
+
+        // `verify` passed earlier in this turn, but has now failed. Check that the cluster is
+        // reachable, so that the service is not blamed for a cluster outage.
+        if activation.turn.phase() == TurnPhase::Returning {
+            activation.observer.probe_cluster().await;
+        }
+    }
+
+    async fn confirm(&self, terms: &mut TrialTerms) -> Option<Response> {
+        let (group, request) = terms.confirmation.as_mut()?;
+        let Ok(Ok(response)) =
+            timeout(REQUEST_TIMEOUT, self.client.send_step(group, request)).await
+        else {
+            self.client.reload_credentials();
+            return None;
+        };
+
+        request.seen = response.revision;
+        Some(response)
+    }
+
+    fn conclude(&self, end: TurnEnd, failure: Option<(Outcome, String)>) -> Result<(), ApplyError> {
+        let limit = self.plan.verify_timeout();
+        let (outcome, output) = failure.unwrap_or((Outcome::TimedOut(limit), String::new()));
+        self.output.take();
+        self.output.push(output.as_bytes());
+
+        match end {
+            TurnEnd::Passed => Ok(()),
+            TurnEnd::PassedWithout(missing) => {
+                self.log(&format!(
+                    "warning: the rollback has passed verify, but {missing}"
+                ));
+                Ok(())
+            }
+            TurnEnd::Postponed(reason) => Err(ApplyError::Postponed(reason)),
+            TurnEnd::Superseded => Err(ApplyError::Superseded),
+            TurnEnd::CommandFailed => Err(ApplyError::Command(self.plan.spec.name(), outcome)),
+            TurnEnd::VerifyFailed => Err(ApplyError::Verify(limit, outcome)),
+            TurnEnd::Relapsed(after) => Err(ApplyError::Relapse(after.as_secs(), outcome)),
+            TurnEnd::NotBack(loss) => Err(ApplyError::Return(loss)),
+        }
+    }
+
+    fn log_delay(&self, activation: &mut Activation) {
+        if activation.turn.delay() != activation.delay.as_ref() {
+            activation.delay = activation.turn.delay().cloned();
+            activation.log_at = Some(Instant::now() + NOTABLE_DELAY);
+        }
+
+        if let Some(delay) = &activation.delay
+            && activation.log_at.is_some_and(|due| due <= Instant::now())
+        {
+            self.log(&format!("the turn is {delay}"));
+            activation.log_at = None;
+        }
+    }
+
+    /// Takes the host-wide lock that keeps the commands of different rollouts from overlapping.
+    /// Turns alone do not ensure this, because some commands run without a turn.
+    async fn lock_commands(&self) -> Result<Option<Lock>, ApplyError> {
+        loop {
+            match Lock::take(&self.plan.state.with_file_name(".commands")) {
+                Err(StateError::InUse(_)) if self.is_stopping() => {
+                    return Err(ApplyError::Interrupted);
+                }
+                Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
+                // Continue without the lock after other errors, because a full disk must not prevent a rollback.
+                taken => return Ok(taken.ok()),
+            }
+        }
+    }
+
+    fn is_stopping(&self) -> bool {
+        *self.stage.borrow() >= Stage::Stopping
+    }
+}

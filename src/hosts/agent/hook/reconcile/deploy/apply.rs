@@ -1,0 +1,645 @@
+//! Applies a hook's rendered files to the host: checks all of them, replaces the old files, and
+//! runs the hook's command once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use oxetcd_client::Client;
+use oxetcd_fleet::rollout::state::FollowerName;
+use oxetcd_fleet::site_names::REFUSAL;
+use oxetcd_hookfile::render::PrepareError;
+use oxetcd_hookfile::schema::directory::PrintLine;
+use oxetcd_hookfile::wanted::{Content, Rendered};
+use oxetcd_rollout::host::turn::Loss;
+use oxetcd_system::host::systemd::UnitFault;
+
+use super::deferred::{DeferredWork, open_replaced};
+use super::stage::{StagedPaths, overlaps_disk_work, prepare_commit, stage};
+use crate::announce::withhold::{Selection, Withholding};
+use crate::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::hook::elsewhere;
+use crate::hook::event::state::Lock;
+use crate::hook::reconcile::output::{NewFile, WriteError, is_atomic, sync_each};
+use crate::hook::reconcile::owned_units::{list_owned_units, unload_pruned};
+use crate::hook::reconcile::plan::{FilePlan, StatePlan};
+use crate::hook::reconcile::rendering::prepare::Prepared;
+use crate::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::hook::reconcile::site::inputs::BalancerInputs;
+use crate::hook::reconcile::storage::backup;
+use crate::hook::reconcile::storage::good::FileSet;
+use crate::hook::reconcile::storage::owned::OwnedPaths;
+use crate::hook::reconcile::storage::record::{RecordFile, RenderRecord};
+use crate::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all};
+use crate::hook::shutdown::Stage;
+use crate::hook::tail::OutputTail;
+use crate::hook::user::UserError;
+
+/// The context that a hook needs to apply a change on this host: its settings, client and state
+/// file.
+pub(crate) struct Attempt {
+    pub(crate) plan: Arc<StatePlan>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) file: Arc<RecordFile>,
+    /// The content of the state file.
+    pub(crate) record: RenderRecord,
+    /// The environment variables that every command receives.
+    pub(crate) context: Vec<(&'static str, String)>,
+    pub(crate) stage: watch::Receiver<Stage>,
+    pub(crate) print: PrintLine,
+    /// A log line for each file that was replaced, whether the command succeeded or not.
+    pub(crate) written: Vec<String>,
+    /// The output of the last command.
+    pub(crate) output: OutputTail,
+    pub(crate) recovery: TrialRecovery,
+    /// The state of following, if the hook lists the instances of a site's services.
+    pub(crate) balancer: Option<Balancer>,
+}
+
+/// In-memory state that a hook keeps between attempts, to recover from a failed change. It includes
+/// the files to roll back to, and the disk space reserved for them.
+#[derive(Default)]
+pub(crate) struct TrialRecovery {
+    /// The last successfully applied files, if they have yet to be saved to disk for a future
+    /// rollback.
+    pub(crate) unsaved: Option<FileSet>,
+    /// The files that last succeeded on all hosts. Set once a rollback chooses to restore them. If
+    /// `None`, the rollback restores the files that last succeeded on this host.
+    pub(crate) proven: Option<FileSet>,
+    /// Open handles to the replaced files, which keep their disk space allocated. A rollback closes
+    /// the handles first, so that it has room even on a full disk.
+    pub(crate) replaced: Vec<File>,
+    pub(crate) withheld: Withheld,
+    /// The failing hook that has postponed this attempt, because it did not confirm a withdrawal.
+    pub(crate) postponed_by: Option<FollowerName>,
+}
+
+/// The services that the hook is keeping unannounced.
+#[derive(Default)]
+pub(crate) struct Withheld {
+    /// The guard for the local file that tells announcers to keep the services withdrawn. It is
+    /// not an etcd lease. Dropping the guard removes the file.
+    pub(crate) lease: Option<Withholding>,
+    pub(crate) selection: Selection,
+}
+
+/// A change whose new files are ready to be installed. They have been written beside the old files,
+/// and have passed their templates' `check` commands.
+pub(crate) struct Change {
+    index: u64,
+    /// The digest of the watched keys. Empty for a hook with templates.
+    tree: String,
+    /// The digest of each rendered file, by destination.
+    pub(crate) digests: BTreeMap<PathBuf, String>,
+    /// The paths that are removed because the hook no longer names them.
+    pruned: BTreeSet<PathBuf>,
+    /// The pruned paths at which an undo restores what the hook has displaced.
+    pub(crate) restored: BTreeSet<PathBuf>,
+    is_partial: bool,
+    /// Whether the watched keys have changed. Used only for a hook without templates.
+    has_key_changes: bool,
+    pub(crate) new: Vec<NewFile>,
+    /// A log line for each file whose content changes.
+    lines: Vec<String>,
+    /// Whether the service must load a changed path. A site's announcers are no part of the service.
+    alters_service: bool,
+    inputs: Option<Arc<BalancerInputs>>,
+    /// Whether the hook's command runs even if no file or key has changed.
+    pub(crate) is_forced: bool,
+    /// The rendered files that are not written, because another program has edited them on disk and
+    /// the hook sets `drift: report`.
+    pub(crate) edited: Vec<Rendered>,
+    /// The new files, once they are in place and have passed the hook's `check`. Until they are
+    /// committed, dropping this field restores the old files.
+    pub(crate) installed: Option<UncheckedFiles>,
+    /// The lock that keeps other hooks from reloading the same service while this hook's new files
+    /// are in place but unchecked.
+    ///
+    /// This field must be declared after `installed`, so that dropping the change restores the old
+    /// files before it releases the lock.
+    pub(crate) service_lock: Option<Lock>,
+    /// The units and announcers whose files are pruned, and which would otherwise keep running.
+    pub(crate) obsolete_units: Vec<String>,
+    deferred: Option<DeferredWork>,
+}
+
+impl Change {
+    /// Waits until the file replacements are synced to disk.
+    pub(crate) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
+        let Some(work) = self.deferred.take() else {
+            return Ok(());
+        };
+        let finished = work
+            .finish()
+            .await
+            .map_err(|error| ApplyError::Lost(error.to_string()))?;
+        finished.map_err(ApplyError::Write)
+    }
+
+    pub(crate) fn needs_command(&self) -> bool {
+        self.is_forced || self.has_key_changes || self.alters_service
+    }
+
+    /// Returns whether the content of any path changes.
+    pub(crate) fn has_new_content(&self) -> bool {
+        !self.lines.is_empty()
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    #[error("{0}")]
+    Prepare(Arc<PrepareError>),
+    #[error("{0}")]
+    Write(WriteError),
+    /// The files were left unchanged, because the hook's keys may be incomplete, for example after
+    /// it has lost permission to read some of them. Holds the reason.
+    #[error("nothing was changed: {0}")]
+    Held(String),
+    #[error("cannot write the state file {0}: {1}")]
+    Record(PathBuf, std::io::Error),
+    /// A template's check command rejected the new file. Holds the file's destination path, and how
+    /// the command ended.
+    #[error("the check of the new {0} {1}; no file was replaced")]
+    Check(String, Outcome),
+    #[error("the check of the new files {0}; restored the old files, and ran no command")]
+    HookCheck(Outcome),
+    #[error(
+        "{0}; correct that line, or create what it names in `prepare`; restored the old files, and ran no command"
+    )]
+    Unit(Box<UnitFault>),
+    /// A site would replace a file that no hook has written. `diff` may contain secrets.
+    #[error(
+        "{path} {refusal}; correct the site's copy, or set `overwrite: true`", refusal = REFUSAL
+    )]
+    Foreign { path: PathBuf, diff: String },
+    #[error("prepare {0}; no file was replaced")]
+    PrepareCommand(Outcome),
+    #[error("{0}, although prepare has succeeded; create it there, or correct `owner`")]
+    MissingOwner(UserError),
+    #[error("prepare has created the owners of the files; starting again")]
+    NewOwner,
+    /// The hook's command failed. Holds the command's name and how it ended.
+    #[error("{0} {1}")]
+    Command(String, Outcome),
+    /// `verify` did not pass in time. Holds the timeout, and how the last run of `verify` ended.
+    #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
+    Verify(Duration, Outcome),
+    /// `verify` passed at first, but failed after this many seconds.
+    #[error("verify passed for only {0} s: then it {1}")]
+    Relapse(u64, Outcome),
+    #[error("{0}")]
+    Return(Loss),
+    /// The hook's command was not started, for a reason unrelated to the change. For example, the
+    /// service's announcement could not be withdrawn.
+    #[error("postponed: {0}")]
+    Postponed(String),
+    #[error("stopped waiting for the service, because a key change alters the rendered files")]
+    Superseded,
+    #[error("stopped before the files had passed; going on at the next start")]
+    Interrupted,
+    /// The thread that writes the files panicked.
+    #[error("cannot write the files: {0}")]
+    Lost(String),
+}
+
+impl ApplyError {
+    /// Returns the error in a few words, for a status line.
+    pub(crate) fn summary(&self) -> String {
+        match self {
+            Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
+            Self::Prepare(error) if matches!(**error, PrepareError::MissingKey(_)) => {
+                String::from("template not rendered: its source-key has no value")
+            }
+            Self::Prepare(error) if matches!(**error, PrepareError::Copy(_)) => {
+                String::from("keys not copied")
+            }
+            Self::Prepare(error) => match error.fail_message() {
+                Some(message) => format!("template: {message}"),
+                None => String::from("template not rendered"),
+            },
+            Self::Write(error) => format!("file not written: {error}"),
+            Self::Record(..) | Self::Postponed(_) | Self::Superseded => self.to_string(),
+            Self::Relapse(seconds, outcome) => format!(
+                "verify: {} after passing for {seconds} s",
+                outcome.summary()
+            ),
+            Self::Return(Loss::Died(_)) => String::from("a service has died"),
+            Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
+            Self::Return(Loss::NotArrived(_)) => String::from("a service is not announced"),
+            Self::Return(loss @ Loss::Refused(_)) => loss.to_string(),
+            Self::Lost(_) => String::from("file not written"),
+            Self::Held(_) => String::from("files kept, because keys are missing"),
+            Self::Check(_, outcome) | Self::HookCheck(outcome) => {
+                format!("check: {}", outcome.summary())
+            }
+            Self::Unit(fault) => fault.to_string(),
+            Self::PrepareCommand(outcome) => format!("prepare: {}", outcome.summary()),
+            Self::Foreign { .. } | Self::MissingOwner(_) | Self::NewOwner => self.to_string(),
+            Self::Command(_, outcome) => outcome.summary(),
+            Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
+            Self::Interrupted => String::from("interrupted"),
+        }
+    }
+
+    /// Returns the name of the failed step and its output. For a step without output, returns the error message instead.
+    pub(crate) fn explain(&self, output: &OutputTail) -> (&'static str, String) {
+        let (step, has_output) = match self {
+            Self::Prepare(_) | Self::Held(_) => ("template", false),
+            Self::Write(_) | Self::Record(..) | Self::Lost(_) => ("write", false),
+            Self::Check(..) | Self::HookCheck(_) => ("check", true),
+            Self::Command(..) | Self::Interrupted => ("command", true),
+            Self::Verify(..) | Self::Superseded => ("verify", true),
+            Self::PrepareCommand(_) => ("prepare", true),
+            Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
+            Self::Foreign { .. } | Self::Unit(_) => ("check", false),
+            Self::Relapse(..) => ("hold", true),
+            Self::Return(_) => ("return", false),
+            Self::Postponed(_) => ("withdraw", false),
+        };
+
+        if !has_output {
+            output.take();
+            output.push(self.to_string().as_bytes());
+        }
+        (step, output.take())
+    }
+
+    /// Returns whether the error is a local disk problem: a full disk, or a state file that cannot be written.
+    pub(crate) fn is_of_disk(&self) -> bool {
+        matches!(self, Self::Record(..))
+            || matches!(self, Self::Write(error) if error.is_disk_full())
+    }
+
+    /// Returns whether a command was terminated because the process that runs the hooks is shutting
+    /// down.
+    pub(crate) fn is_shutdown(&self) -> bool {
+        matches!(
+            self,
+            Self::Check(_, Outcome::Stopped)
+                | Self::HookCheck(Outcome::Stopped)
+                | Self::PrepareCommand(Outcome::Stopped)
+                | Self::Command(_, Outcome::Stopped)
+                | Self::Interrupted
+        )
+    }
+
+    /// Returns the exit code of a hook that ends with this error.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Check(_, outcome)
+            | Self::HookCheck(outcome)
+            | Self::Command(_, outcome)
+            | Self::PrepareCommand(outcome)
+            | Self::Verify(_, outcome)
+            | Self::Relapse(_, outcome) => outcome.code(),
+            Self::Prepare(_)
+            | Self::Write(_)
+            | Self::Held(_)
+            | Self::Record(..)
+            | Self::Foreign { .. }
+            | Self::Unit(_)
+            | Self::MissingOwner(_)
+            | Self::NewOwner
+            | Self::Return(_)
+            | Self::Postponed(_)
+            | Self::Superseded
+            | Self::Interrupted
+            | Self::Lost(_) => 1,
+        }
+    }
+}
+
+impl Attempt {
+    /// Writes the newly rendered files beside the files that they will replace. Validates each new
+    /// file with its template's `check` command.
+    pub(crate) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        let Prepared {
+            index,
+            tree,
+            files,
+            is_missing,
+            is_partial,
+            removals,
+            inputs,
+            ..
+        } = prepared;
+
+        let files = files.map_err(ApplyError::Prepare)?;
+        let has_key_changes = files.is_empty() && tree != self.record.tree;
+
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        let StagedPaths {
+            digests,
+            changed,
+            pruned,
+            restored,
+            new,
+            edited,
+        } = in_thread(move || stage(&plan, &record, files, &removals)).await?;
+        let changed: Vec<&Path> = changed.iter().map(PathBuf::as_path).collect();
+
+        let has_lost_access = is_partial && self.record.was_whole;
+        if has_lost_access && (has_key_changes || !changed.is_empty()) {
+            return Err(ApplyError::Held(format!(
+                "the user may read only a part of the keys that the hook last acted on; grant the permission again, or, to go \
+                 on with that part, remove {} and restart the hook",
+                self.plan.state.display()
+            )));
+        }
+
+        if is_missing {
+            self.refuse_unmanaged_overwrite(&changed).await?;
+        }
+        self.check_each(&new).await?;
+
+        let lines = changed.iter().map(|dest| {
+            let path = dest.display();
+            if digests.get(*dest) == Some(&Content::Absent.to_digest()) {
+                self.describe_removal(dest)
+            } else if restored.contains(*dest) {
+                format!("restored {path} as it was before the undone change")
+            } else if self.record.files.get(*dest) == digests.get(*dest) {
+                format!("{path} was changed or removed by another program; restored")
+            } else {
+                format!("wrote {path} for index {index}")
+            }
+        });
+        Ok(Change {
+            lines: lines.collect(),
+            alters_service: self.alters_service(&changed, &new),
+            inputs,
+            obsolete_units: self.list_obsolete_units(&pruned, &restored, &changed),
+            index,
+            tree,
+            is_forced: false,
+            is_partial,
+            has_key_changes,
+            digests,
+            pruned,
+            restored,
+            new,
+            edited,
+            installed: None,
+            service_lock: None,
+            deferred: None,
+        })
+    }
+
+    fn alters_service(&self, changed: &[&Path], new: &[NewFile]) -> bool {
+        let is_of_service = |dest: &Path| !self.plan.is_announcer_file(&self.record, dest);
+
+        // An adoption has no earlier settings to compare, so a new mode or owner shows only here.
+        if self.plan.is_adopting(&self.record) {
+            return new.iter().any(|file| is_of_service(&file.dest));
+        }
+        changed.iter().copied().any(is_of_service)
+    }
+
+    fn list_obsolete_units(
+        &self,
+        pruned: &BTreeSet<PathBuf>,
+        restored: &BTreeSet<PathBuf>,
+        changed: &[&Path],
+    ) -> Vec<String> {
+        let mut removed = Vec::from_iter(pruned.difference(restored).cloned());
+        for dest in changed {
+            if self.plan.is_announcer_file(&self.record, dest) && self.plan.hook.wants_absent(dest)
+            {
+                removed.push(dest.to_path_buf());
+            }
+        }
+        list_owned_units(&removed)
+    }
+
+    fn describe_removal(&self, dest: &Path) -> String {
+        match backup::locate_removed(&self.plan, dest) {
+            Some(saved) if !dest.is_dir() => {
+                format!("removed {}; saved as {}", dest.display(), saved.display())
+            }
+            Some(_) | None => format!("removed {}", dest.display()),
+        }
+    }
+
+    /// Replaces the old files with the new files. If the hook has a `check`, runs it with the new
+    /// files in place, and restores the old files if it fails.
+    pub(crate) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
+        Box::pin(self.check_together(change)).await?;
+        for warning in change.new.iter().flat_map(|file| &file.link_warning) {
+            self.log(&format!("warning: {warning}"));
+        }
+
+        let mut replaced = Vec::new();
+        let is_overlapped = overlaps_disk_work(&self.plan) && is_atomic(&change.new);
+        if is_overlapped {
+            replaced = open_replaced(&self.plan, &change.new);
+        }
+
+        let before = self.record.clone();
+        Box::pin(self.note_stopping_announcers(&change.new)).await;
+        let new = self.begin_replacing(change).await;
+        // On an error, undo the edits that `begin_replacing` made to `self.record`. The new files
+        // were never committed, so the record must not show an unfinished change to roll back.
+        let new = new.inspect_err(|_| self.record = before)?;
+        self.note_installed(Installed::Unusable);
+        Box::pin(self.stop_units(&change.obsolete_units)).await?;
+
+        match change.installed.take() {
+            Some(installed) => in_thread(move || installed.commit()).await?,
+            None if is_overlapped => {
+                change.deferred =
+                    Some(in_thread(move || DeferredWork::replace(&new, replaced)).await?);
+            }
+            None => {
+                let plan = Arc::clone(&self.plan);
+                in_thread(move || install_all(plan, &new)).await?;
+            }
+        }
+
+        Box::pin(unload_pruned(&change.pruned)).await;
+
+        self.written = std::mem::take(&mut change.lines);
+        self.record.files = std::mem::take(&mut change.digests);
+        self.note_installed(Installed::OnTrial(change.inputs.clone()));
+        Ok(())
+    }
+
+    /// Backs up the old files, and records that the hook's command has yet to run. Returns the new
+    /// files, ready to be moved into place.
+    async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
+        let mut new = std::mem::take(&mut change.new);
+        self.select_backups(&mut new);
+        let unsynced = new
+            .iter_mut()
+            .filter_map(|file| Some((file.dest.clone(), file.unsynced.take()?)))
+            .collect();
+
+        let plan = Arc::clone(&self.plan);
+        let is_installed = change.installed.is_some();
+        let index = change.index;
+        let backing_up =
+            in_thread(move || prepare_commit(&plan, &new, index, is_installed).map(|()| new));
+        let writing = async {
+            let (new, synced) = tokio::join!(backing_up, in_thread(move || sync_each(unsynced)));
+            synced.and(new)
+        };
+
+        let before = self.record.clone();
+        self.record.forget_replaced(&change.digests);
+        self.record.is_command_pending |= change.needs_command();
+        if !change.is_forced && change.lines.is_empty() {
+            return writing.await;
+        }
+
+        // Save `is_command_pending` before replacing files, so that the command still runs after a
+        // crash.
+        if !overlaps_disk_work(&self.plan) {
+            let new = writing.await?;
+            self.save().await?;
+            return Ok(new);
+        }
+
+        // Sync the state file and the new files concurrently. Their order does not matter, since nothing is replaced yet.
+        let (new, saved) = tokio::join!(writing, self.save());
+        if new.is_err() && saved.is_ok() {
+            self.record = before;
+            // The new files could not be written, so save the previous state again. Ignore an
+            // error: the command then stays marked as pending, which only causes one extra run.
+            let _ = self.save().await;
+        }
+        let new = new?;
+        saved.map(|()| new)
+    }
+
+    /// Waits until the change's files are durable, and then records the change as applied.
+    pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
+        change.wait_until_durable().await?;
+        self.pass_in_site(change.index, change.inputs.take()).await;
+
+        let cluster = self
+            .context
+            .iter()
+            .find(|(name, _)| *name == "ETCD_CLUSTER_ID");
+        let cluster = cluster
+            .map(|(_, id)| id.clone())
+            .filter(|id| !id.is_empty());
+
+        // In a rebuilt or restored cluster, the unit has run before the change that adds the service.
+        let is_other_cluster = self.record.cluster.is_some() && self.record.cluster != cluster;
+        if is_other_cluster || change.index < self.record.index {
+            self.record.site.was_unit_off = false;
+        }
+        self.record.cluster = cluster;
+
+        self.record.index = change.index;
+        self.record.tree = change.tree;
+        self.record.was_whole = !change.is_partial;
+        self.record.hook.clone_from(&self.plan.hook.source);
+        self.record
+            .files
+            .retain(|dest, _| !change.pruned.contains(dest));
+        self.record.end_command();
+        self.save().await?;
+
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        in_thread(move || OwnedPaths::update(&plan, |owned| owned.finish(&record)).map(drop)).await
+    }
+
+    /// Decides which files to back up. Skips a file that was already replaced since the command
+    /// last succeeded, because a new backup would overwrite the last working version.
+    fn select_backups(&mut self, new: &mut [NewFile]) {
+        if self.record.is_command_pending && self.record.working.is_empty() {
+            // `record.working` holds each file's digest from before the pending change. Older
+            // releases kept those digests in `record.files` instead, so copy them from there.
+            for FilePlan { dest, .. } in &self.plan.files {
+                let before = self.record.files.get(dest).cloned();
+                let before = before.unwrap_or_else(|| String::from("unknown"));
+                self.record.working.insert(dest.clone(), before);
+            }
+        }
+
+        for file in new {
+            let found = file
+                .old_digest
+                .clone()
+                .unwrap_or_else(|| String::from("none"));
+            let working = self.record.working.entry(file.dest.clone());
+            file.is_backed_up &= *working.or_insert_with(|| found.clone()) == found;
+        }
+    }
+
+    /// Prevents a hook that uses the wrong API (v2 or v3) from overwriting another program's file
+    /// with content rendered from no keys.
+    ///
+    /// Call this when the hook has found none of its keys.
+    async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
+        // Protect only non-empty files that this hook did not write.
+        let is_foreign = |dest: &&&Path| {
+            !self.record.files.contains_key(**dest)
+                && dest.metadata().is_ok_and(|found| found.len() > 0)
+        };
+        let Some(dest) = changed.iter().find(is_foreign) else {
+            return Ok(());
+        };
+
+        // Look for the hook's keys elsewhere, such as in the other keyspace. If they exist there,
+        // the hook is probably misconfigured, so refuse to overwrite the file. Also refuse if the
+        // cluster is unavailable.
+        let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(warning)) => warning,
+            Err(error) => {
+                format!("the hook has no keys, and cannot look into the other keyspace ({error})")
+            }
+        };
+        Err(ApplyError::Held(format!(
+            "{reason}; to render {} without keys, remove it",
+            dest.display()
+        )))
+    }
+
+    pub(crate) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
+        Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
+    }
+
+    /// Returns the `Input` for the next command. The commands share one buffer for captured output,
+    /// so this first clears that buffer.
+    pub(crate) fn begin_input(&self) -> Input {
+        self.output.take();
+        Input {
+            tail: Some(self.output.clone()),
+            context: self.context.clone(),
+            ..Input::default()
+        }
+    }
+
+    pub(crate) fn log(&self, text: &str) {
+        (self.print)(Some(&self.plan.name), text);
+    }
+
+    pub(crate) async fn save(&self) -> Result<(), ApplyError> {
+        let file = Arc::clone(&self.file);
+        let record = self.record.clone();
+        let saving = tokio::task::spawn_blocking(move || file.save(&record));
+        match saving.await {
+            Ok(saved) => saved.map_err(|error| ApplyError::Record(self.plan.state.clone(), error)),
+            Err(error) => Err(ApplyError::Lost(error.to_string())),
+        }
+    }
+}
+
+/// Runs disk I/O on a blocking thread.
+pub(crate) async fn in_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
+) -> Result<T, ApplyError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done.map_err(ApplyError::Write),
+        Err(error) => Err(ApplyError::Lost(error.to_string())),
+    }
+}

@@ -1,0 +1,200 @@
+//! Checks new files. A template's check runs before its file is installed, and the hook's check runs with all files in place.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use oxetcd_base::util::digest::digest;
+use oxetcd_hookfile::wanted::Rendered;
+
+use super::apply::{ApplyError, Attempt, Change, in_thread};
+use crate::hook::event::state::{Lock, StateError};
+use crate::hook::reconcile::output::{NewFile, write_new};
+use crate::hook::reconcile::plan::FilePlan;
+use crate::hook::reconcile::storage::unchecked::UncheckedFiles;
+use crate::hook::shutdown::Stage;
+
+/// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After
+/// this time, a hook proceeds without the lock, to avoid a deadlock.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The polling interval while another hook holds a service's lock.
+const LOCK_EVERY: Duration = Duration::from_millis(50);
+
+/// The extra delay in `lock_service` after it has waited for another hook to release the lock.
+///
+/// The service could still be reloading, because the other hook's command can return right after
+/// sending a reload signal. Without the delay, that reload could read this hook's new files before
+/// they are checked.
+const RELOAD_GRACE: Duration = Duration::from_secs(1);
+
+impl Attempt {
+    /// Validates each file in `new` with its template's `check` command, if the template has one.
+    pub(crate) async fn check_each(&self, new: &[NewFile]) -> Result<(), ApplyError> {
+        for file in new {
+            let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
+            let Some(FilePlan {
+                check: Some(check),
+                check_dir,
+                ..
+            }) = plan
+            else {
+                continue;
+            };
+
+            let failed = |error| ApplyError::Write(file.error(error));
+            let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
+            let spec = Arc::new(self.plan.check_spec(check, &checked.path));
+            let outcome = self.execute(spec).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
+            }
+            file.end_check(checked).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether `change` has run the `check` of every template that has one.
+    pub(crate) fn has_checked_every_file(&self, change: &Change) -> bool {
+        let mut checked = self.plan.files.iter().filter(|file| file.check.is_some());
+        checked.all(|file| change.new.iter().any(|new| new.dest == file.dest))
+    }
+
+    /// Runs the templates' `check` commands on copies of the files that `change` does not touch.
+    /// This is needed after an edit of the hook, which may have added or changed checks.
+    pub(crate) async fn check_unchanged(
+        &self,
+        mut files: Vec<Rendered>,
+        change: &Change,
+    ) -> Result<(), ApplyError> {
+        files.retain(|file| {
+            let has_check = self
+                .plan
+                .files
+                .iter()
+                .any(|plan| plan.dest == file.dest && plan.check.is_some());
+            has_check && change.new.iter().all(|new| new.dest != file.dest)
+        });
+
+        let copies: Vec<NewFile> = in_thread(move || files.iter().map(write_new).collect()).await?;
+        self.check_each(&copies).await
+    }
+
+    /// Runs the hook's `check`, if it has one, against the files already on disk.
+    pub(crate) async fn check_in_place(&self) -> Result<(), ApplyError> {
+        if let Some(check) = self.plan.hook_check() {
+            let outcome = self.execute(Arc::new(check)).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::HookCheck(outcome));
+            }
+        }
+        Ok(())
+    }
+
+    /// Installs the new files provisionally, and runs the hook's `check`, which needs all files in
+    /// place. Does nothing if the check has already passed, or if the hook's command does not need
+    /// to run.
+    ///
+    /// The old files are restored if the check fails. They are also restored if `change` is dropped
+    /// without a call to [`Attempt::replace`].
+    pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
+        match &change.installed {
+            Some(installed) if installed.is_intact() => return Ok(()),
+            // Postpone the change, because a new file was modified after its check. For example,
+            // the running service may have saved its old settings over the file.
+            Some(_) => {
+                let reason = "another program has changed a new file after its check";
+                return Err(ApplyError::Postponed(reason.to_owned()));
+            }
+            None => {}
+        }
+
+        let Some(check) = self.plan.hook_check() else {
+            return Ok(());
+        };
+
+        let is_command_due = change.needs_command() || self.record.is_command_pending;
+        if !is_command_due {
+            return Ok(());
+        }
+
+        change.service_lock = self.lock_service().await?;
+        let mut installed = self.install_provisionally(change).await?;
+
+        let outcome = self.execute(Arc::new(check)).await;
+        if outcome.is_success() {
+            installed.mark_passed();
+            change.installed = Some(installed);
+            return Ok(());
+        }
+
+        if let Err(error) = in_thread(move || installed.revert()).await {
+            self.log(&format!("the check of the new files {outcome}"));
+            return Err(error);
+        }
+        Err(ApplyError::HookCheck(outcome))
+    }
+
+    /// Puts the new files in place. Dropping the result restores the old files.
+    pub(crate) async fn install_provisionally(
+        &self,
+        change: &mut Change,
+    ) -> Result<UncheckedFiles, ApplyError> {
+        let plan = Arc::clone(&self.plan);
+        let new = std::mem::take(&mut change.new);
+        let (installed, new) =
+            in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
+        change.new = new;
+        Ok(installed)
+    }
+
+    /// Takes an exclusive lock that serializes all hooks whose `check` runs the same program, such
+    /// as `nginx`.
+    ///
+    /// New files are installed before they are checked. Without the lock, another hook could make
+    /// that program load the unchecked files.
+    pub(crate) async fn lock_service(&self) -> Result<Option<Lock>, ApplyError> {
+        let Some(check) = &self.plan.hook.files.check else {
+            return Ok(None);
+        };
+
+        let program = digest([find_program(check).as_bytes()]);
+        let path = self
+            .plan
+            .state
+            .with_file_name(format!(".{program:.16}.check"));
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+
+        let mut has_waited = false;
+        loop {
+            match Lock::take(&path) {
+                Err(StateError::InUse(_)) if *self.stage.borrow() >= Stage::Stopping => {
+                    return Err(ApplyError::Interrupted);
+                }
+                Err(StateError::InUse(_)) if Instant::now() < deadline => {
+                    has_waited = true;
+                    sleep(LOCK_EVERY).await;
+                }
+                Ok(lock) if has_waited => {
+                    sleep(RELOAD_GRACE).await;
+                    return Ok(Some(lock));
+                }
+                taken => return Ok(taken.ok()),
+            }
+        }
+    }
+}
+
+/// Returns the file name of the program that a command runs. For a shell command line, uses the
+/// line's first word.
+fn find_program(words: &[String]) -> &str {
+    let start = match words {
+        [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => Some(line),
+        _ => words.first(),
+    };
+
+    let path = start.and_then(|text| text.split_whitespace().next());
+    path.and_then(|path| path.rsplit('/').next())
+        .unwrap_or_default()
+}

@@ -1,0 +1,174 @@
+//! Collects the details of a hook's last failure for the host's status report: the failed step, its
+//! output, and the systemd journal of the affected units.
+
+use std::collections::BTreeSet;
+
+use oxetcd_client::report::read_own_report;
+use oxetcd_fleet::report::{StepFailure, StepOutput, bound_output};
+use oxetcd_fleet::rollout::{ListedHalt, View, matches_service_name};
+use oxetcd_hookfile::schema::turn::ShowOutput;
+
+use super::Guard;
+use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::status;
+use crate::journal::read_last_lines;
+use crate::services::to_unit;
+
+/// The steps whose failure report includes the service's systemd journal. The other steps run
+/// before the service reads the new files, so its journal would not explain their failure.
+const STEPS_WITH_JOURNAL: [&str; 5] = [
+    "command",
+    "verify",
+    "hold",
+    "return",
+    ListedHalt::OBSERVATION,
+];
+
+pub(super) struct CauseContext {
+    /// The Unix time, in seconds, from which a failure report quotes the systemd journal. It is set
+    /// when the hook starts, and again when a change begins.
+    pub(super) since: u64,
+    /// The version of the keys that was last applied successfully.
+    pub(super) passed: Option<View>,
+    /// Whether the current service outage has already been reported.
+    has_reported_loss: bool,
+}
+
+impl CauseContext {
+    pub(super) fn new() -> Self {
+        Self {
+            since: status::now(),
+            passed: None,
+            has_reported_loss: false,
+        }
+    }
+}
+
+impl Guard {
+    /// Reports why applying the current keys failed. The report quotes the end of the systemd
+    /// journal, so call this before a rollback adds its own lines there.
+    pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
+        let (step, text) = error.explain(&self.attempt.output);
+        self.report_failure(step, error.summary(), text).await
+    }
+
+    /// Records in the hook's status that applying the current keys has failed at `step`, such as
+    /// `verify`. Returns the recorded details.
+    pub(super) async fn report_failure(
+        &self,
+        step: &str,
+        reason: String,
+        text: String,
+    ) -> StepFailure {
+        let mut failure = self.capture_failure(step, reason, text).await;
+        if let Some(prepared) = &self.prepared {
+            failure.index = prepared.index;
+            failure.output.state.clone_from(&prepared.state);
+        }
+
+        self.update(|status| status.failure = Some(failure.clone()));
+        failure
+    }
+
+    /// Records a failure in the hook's status if a service went down after this host's successful
+    /// turn. The hook learns of the outage from the cluster, and records it only once.
+    pub(super) async fn report_lost_service(&mut self) {
+        let queue_status = self.deployer.machine().queue_status();
+        let is_lost =
+            queue_status.is_some_and(|queue_status| queue_status.has_lost_service == Some(true));
+        let was_reported = std::mem::replace(&mut self.cause.has_reported_loss, is_lost);
+        if !is_lost || was_reported {
+            return;
+        }
+        let Some(passed) = &self.cause.passed else {
+            return;
+        };
+
+        let reason = String::from("a service went down after the host had passed");
+        let mut failure = self
+            .capture_failure(ListedHalt::OBSERVATION, reason, String::new())
+            .await;
+        failure.index = passed.index;
+        failure.output.state.clone_from(&passed.state);
+        self.update(|status| status.failure = Some(failure));
+    }
+
+    /// Restricts who may read the output of the last failure, if a reload has made `show-output`
+    /// stricter. A more permissive setting is not applied retroactively.
+    pub(super) fn restrict_last_failure(&self) {
+        self.update(|status| {
+            let Some(failure) = &mut status.failure else {
+                return;
+            };
+            match self.attempt.plan.hook.turn.show_output {
+                ShowOutput::Readers => {}
+                ShowOutput::Root => failure.output.is_for_readers = false,
+                ShowOutput::Nobody => failure.output = StepOutput::default(),
+            }
+        });
+    }
+
+    async fn capture_failure(&self, step: &str, reason: String, text: String) -> StepFailure {
+        let plan = &self.attempt.plan;
+        let audience = plan.hook.turn.show_output;
+
+        let mut output = StepOutput::default();
+        if audience != ShowOutput::Nobody {
+            output.is_for_readers = audience == ShowOutput::Readers;
+            output.text = text;
+            if STEPS_WITH_JOURNAL.contains(&step) {
+                output.journal = Box::pin(self.read_journal()).await;
+            }
+            bound_output(&mut output);
+        }
+
+        StepFailure {
+            step: step.to_owned(),
+            reason,
+            time: status::now(),
+            index: 0,
+            api: plan.subject.api,
+            keys: plan
+                .subjects()
+                .into_iter()
+                .map(|subject| subject.key)
+                .collect(),
+            output,
+        }
+    }
+
+    /// Reads recent systemd journal lines of the hook's services, for a failure report.
+    ///
+    /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
+    /// announced service, that service's unit is read too.
+    async fn read_journal(&self) -> String {
+        let names = self
+            .attempt
+            .plan
+            .hook
+            .turn
+            .services
+            .as_deref()
+            .unwrap_or_default();
+        if names.is_empty() {
+            return String::new();
+        }
+
+        let report = read_own_report(&self.attempt.client).await;
+        let mut units = Vec::from_iter(names.iter().map(String::as_str));
+        for announcer in report.iter().flat_map(|report| &report.items.services) {
+            let key = announcer.key_or_name();
+            if names
+                .iter()
+                .any(|name| matches_service_name(name, key, None))
+            {
+                units.extend(to_unit(announcer));
+            }
+        }
+
+        let units = units
+            .iter()
+            .map(|unit| unit.trim_end_matches(".service").to_owned());
+        read_last_lines(&BTreeSet::from_iter(units), self.cause.since).await
+    }
+}

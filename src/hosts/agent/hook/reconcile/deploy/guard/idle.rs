@@ -1,0 +1,134 @@
+//! Avoids needless requests while a hook with `rollout` has nothing to apply.
+//!
+//! A hook normally reports its state to the cluster periodically, and learns the rollout's status
+//! from the response. An idle hook long-polls instead, and reports again only when the response may
+//! have changed.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+
+use oxetcd_client::report::read_own_report;
+use oxetcd_fleet::rollout::{Gap, QueueStatus, to_idle_interval};
+
+use super::Guard;
+use crate::hook::sleep_until;
+use crate::services::list_reported;
+
+/// The time by which the timeout of an idle hook's long poll exceeds the member's own limit.
+const WATCH_MARGIN: Duration = Duration::from_secs(5);
+
+/// The interval for checking whether this host's services have changed since the hook last reported them.
+const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The minimum time from the start of a failed long poll until the hook's next request. It prevents
+/// a busy loop if the poll fails immediately.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The reason why an idle hook stopped waiting for an update from the rollout queue.
+enum Wakeup {
+    Due,
+    StatusChanged(Box<QueueStatus>),
+    Failed,
+}
+
+impl Guard {
+    /// Waits until the deadline `until`, or until this host's status in the rollout queue changes.
+    /// Passes any new status to the state machine. This is cancel-safe.
+    pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>) {
+        let services = self.turn.reported_services.take();
+        let wakeup = match services {
+            Some(services) if self.is_idle_until(until) => tokio::select! {
+                wakeup = self.watch_while_idle() => wakeup,
+                () = self.wait_for_other_services(&services) => Wakeup::Due,
+            },
+            Some(_) | None => tokio::select! {
+                () = sleep_until(until) => Wakeup::Due,
+                status = self.watch_turn() => status.map(Box::new).map_or(Wakeup::Failed, Wakeup::StatusChanged),
+            },
+        };
+
+        match wakeup {
+            Wakeup::Due => {}
+            Wakeup::StatusChanged(queue_status) => {
+                self.deployer.hear(Some(*queue_status), Instant::now())
+            }
+            Wakeup::Failed => self.deployer.hear(None, Instant::now()),
+        }
+    }
+
+    fn is_idle_until(&self, until: Option<Instant>) -> bool {
+        // An idle hook relies on a long poll, which could hang if the member that serves it fails.
+        // Require a connection through the local daemon, because the daemon ends the poll in that
+        // case.
+        let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
+
+        // Do not go idle if the hook could miss key changes for lack of read permission. Such a
+        // hook must keep reporting its state periodically, because each report makes the member
+        // check for keys that the hook cannot see.
+        let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
+        let reads_all = matches!(gap, None | Some(Gap::Key));
+
+        has_daemon
+            && reads_all
+            && until.is_some_and(|time| self.deployer.machine().is_only_resend_due_at(time))
+    }
+
+    /// Long-polls until the hook's status in the rollout queue changes.
+    ///
+    /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
+    /// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
+    async fn watch_while_idle(&self) -> Wakeup {
+        let Some((registration, known)) = self
+            .registration
+            .as_ref()
+            .zip(self.deployer.machine().queue_status())
+        else {
+            return Wakeup::Due;
+        };
+
+        // Omit `proven`, a digest of possibly secret values. The status is sent in the URL, which a
+        // proxy could log.
+        let known = QueueStatus {
+            proven: None,
+            ..known.clone()
+        };
+        let earliest = Instant::now() + FAILURE_PAUSE;
+        let watching = self
+            .attempt
+            .client
+            .watch_idle_turn(&registration.group, &known);
+
+        let limit = to_idle_interval(self.notify.count_hooks()) + WATCH_MARGIN;
+        match timeout(limit, Box::pin(watching)).await {
+            Ok(Ok(queue_status)) if queue_status.differs_from(&known) => {
+                Wakeup::StatusChanged(Box::new(queue_status))
+            }
+            Ok(Ok(_)) => Wakeup::Due,
+            Ok(Err(_)) | Err(_) => {
+                sleep_until(Some(earliest)).await;
+                Wakeup::Failed
+            }
+        }
+    }
+
+    async fn wait_for_other_services(&self, reported: &[String]) {
+        loop {
+            sleep(SERVICES_INTERVAL).await;
+            if Box::pin(self.list_own_services())
+                .await
+                .is_some_and(|keys| keys != reported)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Returns the keys of the services that the local daemon reports, or `None` if the daemon does
+    /// not respond.
+    pub(super) async fn list_own_services(&self) -> Option<Vec<String>> {
+        let report = read_own_report(&self.attempt.client).await.ok()?;
+        let services = list_reported(&report).into_iter();
+        Some(services.map(|service| service.key).collect())
+    }
+}

@@ -1,0 +1,364 @@
+//! Implements the *guard*: the only task that changes a state hook's files or runs its command. The
+//! hook's state machine ([`Deployer`]) chooses the tasks, and the guard executes them one at a
+//! time.
+
+mod cause;
+mod drift;
+mod edited_verify;
+mod facts;
+mod idle;
+mod minimum;
+mod order;
+mod prepare;
+mod progress;
+mod repair;
+mod show;
+mod site;
+mod steps;
+mod trials;
+mod turn;
+
+use std::cell::{Cell, OnceCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+
+use oxetcd_base::util::file_lock::FileLock;
+use oxetcd_fleet::rollout::View;
+use oxetcd_rollout::host::deployer::{Comparison, Deployer, Task};
+use oxetcd_rollout::host::{Progress, Status};
+
+use self::cause::CauseContext;
+use self::order::OrderContext;
+use self::turn::TurnContext;
+use super::apply::{ApplyError, Attempt};
+use crate::hook::notify::Notify;
+use crate::hook::reconcile::keys::feed::FeedState;
+use crate::hook::reconcile::output::Signature;
+use crate::hook::reconcile::rendering::prepare::Prepared;
+use crate::hook::reconcile::site::balancer::Balancer;
+use crate::hook::reconcile::storage::drift::DriftDetector;
+use crate::hook::reconcile::storage::registration::Registration;
+use crate::hook::status::{self, HookStatus};
+
+/// The pause between two attempts to save the last good files.
+const SAVE_PAUSE: Duration = Duration::from_secs(5);
+
+/// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
+pub(crate) struct Guard {
+    deployer: Deployer,
+    attempt: Attempt,
+    /// Tells the hook service whether a rollback must finish before the hook is replaced.
+    is_rolling_back: Rc<Cell<bool>>,
+    notify: Rc<Notify>,
+    claims: Rc<OnceCell<Vec<FileLock>>>,
+    /// The metadata of the output files as the hook's last change left them. It is used to tell the
+    /// hook's own writes from another program's edits. `None` while the hook is applying a change.
+    pub(crate) own_writes: watch::Sender<Option<Signature>>,
+    /// The hook's membership in its rollout; `None` without `rollout`.
+    registration: Option<Registration>,
+    turn: TurnContext,
+    cause: CauseContext,
+    order: OrderContext,
+    targets: watch::Receiver<Option<Prepared>>,
+    /// Tells the render loop to reread the hook file and keys when the cluster asks for that. The
+    /// value is the ID of the cluster's latest request.
+    probe: watch::Sender<u64>,
+    /// The most recently rendered files, or `None` before the first rendering.
+    ///
+    /// Also `None` while `is_held` is set. In that case the cluster has been replaced, and the hook
+    /// is paused because the new cluster lacks the hook's keys.
+    prepared: Option<Prepared>,
+    is_held: bool,
+    /// The metadata of the output files, used as the baseline for detecting edits by other
+    /// programs. It is recorded after the hook's command succeeds, so that the command's own edits
+    /// are not reverted.
+    passed: Option<Passed>,
+    drift: DriftDetector,
+    /// The status that was last reported.
+    shown: Option<Status>,
+    /// The exit code, once the hook has to exit. It is the error's code after a failure with
+    /// `on-failure: stop`. It is 0 if a shutdown has interrupted a change or rollback.
+    code: Option<u8>,
+}
+
+struct Passed {
+    /// The digest of the rendered output that was applied, or `None` if a rollback restored the
+    /// files.
+    digest: Option<String>,
+    signature: Signature,
+}
+
+impl Guard {
+    pub(crate) fn new(
+        mut attempt: Attempt,
+        notify: Rc<Notify>,
+        claims: Rc<OnceCell<Vec<FileLock>>>,
+        registration: Option<Registration>,
+        targets: watch::Receiver<Option<Prepared>>,
+        probe: watch::Sender<u64>,
+        is_rolling_back: Rc<Cell<bool>>,
+    ) -> Self {
+        let deployer = attempt.start_deployer();
+        attempt.record.evidence.clone_from(deployer.evidence());
+
+        let mut guard = Self {
+            deployer,
+            is_rolling_back,
+            turn: TurnContext::new(&attempt.plan),
+            cause: CauseContext::new(),
+            order: OrderContext::default(),
+            targets,
+            probe,
+            attempt,
+            notify,
+            claims,
+            registration,
+            own_writes: watch::Sender::new(Some(Signature::new())),
+            drift: DriftDetector::default(),
+            prepared: None,
+            is_held: false,
+            passed: None,
+            shown: None,
+            code: None,
+        };
+
+        guard.restrict_last_failure();
+        guard.describe_hook();
+        guard
+    }
+
+    /// Applies each new set of rendered files, until shutdown or until a failure stops the hook.
+    /// Returns the exit code.
+    pub(crate) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
+        let mut stage = self.attempt.stage.clone();
+        let mut targets = self.targets.clone();
+        self.attempt.inherit_lease();
+
+        loop {
+            Box::pin(self.catch_up(&mut targets)).await;
+            Box::pin(self.follow_backends()).await;
+            Box::pin(self.keep_order()).await;
+            let facts = self.gather_facts(&feed.borrow_and_update(), *stage.borrow_and_update());
+            let task = self.deployer.next(&facts, Instant::now());
+            self.is_rolling_back.set(self.deployer.is_rolling_back());
+            self.save_evidence(&task).await;
+
+            match task {
+                Task::Save(progress) => self.save(progress).await,
+                Task::Send(request) => {
+                    self.show(true);
+                    Box::pin(self.take_step(*request)).await;
+                }
+                Task::Run(mut trial) => Box::pin(self.run_trial(&mut trial)).await,
+                Task::TestVerify => Box::pin(self.try_edited_verify()).await,
+                Task::ProbeService => {
+                    let probe = Box::pin(self.probe_liveness()).await;
+                    self.deployer.probed(probe, Instant::now());
+                }
+
+                Task::CompareFiles => self
+                    .deployer
+                    .compared(self.attempt.lacks_good_files().await),
+                Task::RestoreFiles => Box::pin(self.restore_files()).await,
+                Task::RewriteFiles => Box::pin(self.rewrite_files()).await,
+
+                Task::Wait(until) => {
+                    let until = self.prepare_wait(until).await;
+                    let backends = Balancer::wait(self.find_following());
+                    tokio::select! {
+                        () = self.wait_for_queue_status(until) => {}
+                        () = backends => {}
+                        Ok(()) = targets.changed() => targets.mark_changed(),
+                        Ok(()) = feed.changed(), if self.prepared.is_none() => {}
+                        Ok(()) = stage.changed() => {}
+                    }
+                }
+                Task::Exit => {
+                    self.prepare_wait(None).await;
+                    self.attempt.abandon_lease();
+                    return self.code.unwrap_or(0);
+                }
+            }
+        }
+    }
+
+    /// Takes in what has happened since the last task: new renderings, drift and lost services.
+    async fn catch_up(&mut self, targets: &mut watch::Receiver<Option<Prepared>>) {
+        self.note_drift().await;
+        if let Some(queue_status) = self.deployer.machine().queue_status() {
+            self.probe.send_if_modified(|probe| {
+                std::mem::replace(probe, queue_status.probe) != queue_status.probe
+            });
+        }
+
+        if targets.has_changed().unwrap_or(false) {
+            let latest = targets.borrow_and_update().clone();
+            if let Some(latest) = latest {
+                self.accept(latest);
+            }
+            self.observe().await;
+        } else if self.turn.deferred.is_some() && !self.attempt.record.has_never_passed() {
+            self.prepared = self.turn.deferred.take();
+            self.observe().await;
+        }
+
+        self.note_drift().await;
+        self.attempt.release_unless_pending();
+        self.report_lost_service().await;
+    }
+
+    /// Saves the last good files and publishes the status. Returns the end of the wait, which is
+    /// before `until` if the save or the query about the order must be repeated.
+    async fn prepare_wait(&mut self, mut until: Option<Instant>) -> Option<Instant> {
+        if let Err(error) = self.attempt.save_good_files().await {
+            self.update(|status| status.fail(error.summary(), status::now()));
+            until = until.into_iter().chain([Instant::now() + SAVE_PAUSE]).min();
+        }
+
+        self.show(true);
+        until.into_iter().chain(self.find_order_poll()).min()
+    }
+
+    /// Saves the settings that have passed, if they have changed and `task` does not save them anyway.
+    async fn save_evidence(&mut self, task: &Task) {
+        let evidence = self.deployer.evidence();
+        if self.attempt.record.evidence == *evidence {
+            return;
+        }
+
+        self.attempt.record.evidence.clone_from(evidence);
+        if !matches!(task, Task::Save(_)) || !self.attempt.plan.is_guarded() {
+            // Ignore an error, because the evidence stays in memory and is written with the next save.
+            let _ = self.attempt.save().await;
+        }
+    }
+
+    /// Stores the newly rendered files `latest` as the next files to apply, with two exceptions:
+    ///
+    /// - If identical files were deferred because the rollout is halted, `latest` is deferred too.
+    /// - Otherwise, if the cluster was replaced by one that lacks the hook's keys, `latest` is
+    ///   discarded.
+    fn accept(&mut self, latest: Prepared) {
+        // The rendering has looked up the host's address, which a site's probe needs.
+        if self.attempt.plan.hook.site.is_some() {
+            self.attempt.refresh_context();
+        }
+
+        self.turn.sources.clone_from(&latest.sources);
+        self.is_held = latest.hold.is_some();
+        if !self.is_held
+            && let Some(balancer) = &mut self.attempt.balancer
+        {
+            balancer.accept_cluster(latest.removals.cluster.as_ref());
+        }
+
+        let deferred = self.turn.deferred.take();
+        if deferred.is_some_and(|old| old.state == latest.state && old.digest == latest.digest) {
+            self.turn.deferred = Some(latest);
+        } else {
+            // Apply nothing while `is_held`: the cluster was replaced by one that lacks the hook's
+            // keys.
+            self.prepared = (!self.is_held).then_some(latest);
+        }
+    }
+
+    /// Passes the latest rendering to the rollout state machine, and tells the machine whether
+    /// those files are already applied.
+    async fn observe(&mut self) {
+        if self.is_held {
+            self.describe_hook();
+            self.deployer.hold();
+        }
+
+        if let Some(prepared) = &mut self.prepared {
+            self.attempt.refresh_backends(prepared).await;
+        }
+        let Some(prepared) = self.prepared.clone() else {
+            return;
+        };
+
+        // A site's files contain the host's name. Identify them by their keys, so that only the
+        // first host has to stay healthy for the default time.
+        let version = if self.attempt.plan.hook.site.is_some() && prepared.files.is_ok() {
+            &prepared.state
+        } else {
+            &prepared.digest
+        };
+        let view = View {
+            index: prepared.index,
+            state: prepared.state.clone(),
+            content: self.attempt.plan.digest_try(version),
+            gap: prepared.gap,
+        };
+
+        let has_passed =
+            self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
+        let mut comparison = if self.attempt.plan.is_guarded() {
+            self.attempt.compare(&prepared).await
+        } else {
+            // Skip comparing the new files with those on disk if the hook has no `verify`, rollback
+            // or `rollout`. Such a hook takes no rollout turn, and applying unchanged files is a
+            // no-op.
+            Comparison::default()
+        };
+
+        if comparison.is_current || has_passed {
+            self.cause.passed = Some(view.clone());
+        }
+        if comparison.is_current
+            && let Err(error) = self.attempt.adopt(prepared).await
+        {
+            self.print(&format!("warning: {error}"));
+        }
+
+        self.describe_hook();
+        comparison.is_current |= has_passed;
+        self.deployer.observe(view, comparison);
+
+        if std::fs::remove_file(self.attempt.plan.retry_path()).is_ok() {
+            self.deployer.retry();
+        }
+    }
+
+    /// Returns the record of the last successful command, or `None` if the output files have
+    /// changed on disk since then.
+    fn find_intact(&self) -> Option<&Passed> {
+        let passed = self.passed.as_ref();
+        passed.filter(|passed| passed.signature == self.attempt.plan.signature_of_files())
+    }
+
+    async fn save(&mut self, progress: Progress) {
+        if !self.attempt.plan.is_guarded() {
+            // A hook without `verify`, rollback or `rollout` does not need `progress` after a
+            // crash, so skip the write and report success. Such a hook needs only
+            // `is_command_pending`, which is saved separately.
+            return self.deployer.saved(Ok::<_, String>(()), Instant::now());
+        }
+
+        self.attempt.record.progress = Some(progress);
+        let saved = self.attempt.save().await.map_err(|error| self.fail(&error));
+        self.deployer.saved(saved, Instant::now());
+    }
+
+    /// Prints `error`, records the failure in the hook's status, and returns the error's summary.
+    fn fail(&self, error: &ApplyError) -> String {
+        if self.attempt.plan.is_guarded() || self.code.is_some() {
+            self.print(&error.to_string());
+        } else {
+            let seconds = self.deployer.machine().retry_delay().as_secs();
+            self.print(&format!("{error}; trying again in {seconds} s"));
+        }
+        self.update(|status| status.fail(error.summary(), status::now()));
+        error.summary()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut HookStatus)) {
+        self.notify.update(&self.attempt.plan.name, change);
+    }
+
+    fn print(&self, text: &str) {
+        (self.attempt.print)(Some(&self.attempt.plan.name), text);
+    }
+}

@@ -1,0 +1,123 @@
+//! Fits the steps that only a site's hook has between the guard's tasks and the steps of a trial.
+
+use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_hookfile::render::PrepareError;
+use oxetcd_rollout::host::deployer::Step;
+
+use super::Guard;
+use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::hook::reconcile::storage::refusal::Refusal;
+
+impl Guard {
+    /// Follows a balancer's backends between two tasks.
+    pub(super) async fn follow_backends(&mut self) {
+        if self.find_following().is_none() {
+            return;
+        }
+
+        let was_intact = self.find_intact().is_some();
+        if !self.attempt.follow_backends().await {
+            return;
+        }
+        if was_intact && let Some(passed) = &mut self.passed {
+            passed.signature = self.attempt.plan.signature_of_files();
+        }
+        self.observe().await;
+    }
+
+    /// Awaits `task`, and follows a balancer's backends meanwhile.
+    pub(super) async fn follow_during<T>(&mut self, task: impl Future<Output = T>) -> T {
+        if self.find_following().is_none() {
+            return task.await;
+        }
+        Box::pin(self.attempt.follow_during(task)).await
+    }
+
+    /// Returns the balancer, if it may follow between tasks.
+    pub(super) fn find_following(&self) -> Option<&Balancer> {
+        // A replaced cluster has only some of the instances, and a rollback follows by itself.
+        if self.is_held || self.claims.get().is_none() || self.deployer.is_rolling_back() {
+            return None;
+        }
+        self.attempt.balancer.as_ref()
+    }
+
+    /// Does what must precede `step` in a site, or in a rollback that leaves one.
+    pub(super) async fn precede_in_site(&mut self, step: Step) -> Result<(), ApplyError> {
+        if step == Step::Restore {
+            // Put the present instances into the last good files, without loading the failed ones.
+            self.attempt.note_installed(Installed::Unusable);
+            self.attempt.follow_backends().await;
+        } else if step == Step::Withdraw {
+            self.attempt.forget_ending_announcements(&[]);
+        } else if matches!(step, Step::Prepare | Step::Stage)
+            && self.attempt.plan.hook.site.is_some()
+        {
+            if self.find_following().is_some() {
+                self.attempt.follow_backends().await;
+            }
+            self.refresh_edit().await?;
+            self.refuse_overwrite(step).await?;
+            Box::pin(self.attempt.note_unit_baseline()).await?;
+            Box::pin(self.attempt.note_switch()).await?;
+        }
+        Ok(())
+    }
+
+    /// Renders a balancer's edit with the recorded instances.
+    pub(super) async fn refresh_edit(&mut self) -> Result<(), ApplyError> {
+        if let Some(reason) = self.attempt.find_backend_wait() {
+            return Err(ApplyError::Postponed(reason));
+        }
+        let Some(prepared) = &mut self.prepared else {
+            return Ok(());
+        };
+
+        self.attempt.refresh_backends(prepared).await;
+        match &prepared.files {
+            // A failure of the host must not halt the rollout.
+            Err(error) if matches!(**error, PrepareError::Lost(_)) => {
+                Err(ApplyError::Postponed(error.to_string()))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    async fn refuse_overwrite(&self, step: Step) -> Result<(), ApplyError> {
+        let files = self
+            .prepared
+            .as_ref()
+            .and_then(|prepared| prepared.files.clone().ok());
+        let result = self
+            .attempt
+            .refuse_overwrite(files.unwrap_or_default(), step == Step::Prepare)
+            .await;
+
+        if let Err(ApplyError::Foreign { path, diff }) = &result {
+            let saved = Refusal::save(&self.attempt.plan.state, path, diff);
+            self.publish_refusal(Some(diff.clone()), saved);
+        }
+        result
+    }
+
+    /// Forgets the last refusal if the hook has now passed with its path.
+    pub(super) fn forget_refusal(&self) {
+        let plan = &self.attempt.plan;
+        if plan.hook.site.is_some()
+            && let Some(refusal) = Refusal::load(&plan.state)
+            && plan.find_item(&refusal.path).is_some()
+        {
+            self.publish_refusal(None, Refusal::remove(&plan.state));
+        }
+    }
+
+    fn publish_refusal(&self, diff: Option<String>, saved: std::io::Result<()>) {
+        if let Err(error) = saved {
+            self.print(&format!("warning: cannot update the saved diff: {error}"));
+        }
+        self.notify
+            .update(SOURCE_NAME, |status| status.refused_diff = diff);
+        self.notify.report_soon();
+    }
+}

@@ -1,0 +1,292 @@
+//! Carries out the steps of a trial, in the order that the deployer chooses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind};
+
+use super::Guard;
+use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
+use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
+use crate::hook::reconcile::storage::good::FileSet;
+use crate::hook::status;
+
+/// The intermediate results of the steps. Dropping it discards the files that are not yet in place.
+#[derive(Default)]
+struct Work {
+    activation: Option<Box<Activation>>,
+    staged: Option<Staged>,
+}
+
+struct Staged {
+    change: Change,
+    /// The digest of the keys.
+    state: String,
+    /// The digest of the files and settings.
+    digest: String,
+    /// A copy of the new files for a later rollback.
+    files: Option<FileSet>,
+}
+
+impl Work {
+    fn staged(&mut self) -> &mut Staged {
+        self.staged.as_mut().expect("the files are staged first")
+    }
+}
+
+impl Guard {
+    /// Shows the hook as running, and runs the steps of `trial` until one fails.
+    pub(super) async fn run_steps(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+        self.update(|status| status.running_since = Some(status::now()));
+        let present = Arc::clone(&self.attempt.plan);
+        if trial.kind.is_return() {
+            self.attempt.plan = present.for_rollback(&self.attempt.record);
+        }
+
+        let mut work = Work::default();
+        let mut result = Ok(());
+        while result.is_ok()
+            && let Some(step) = self
+                .deployer
+                .advance(trial, &self.attempt.to_recorded_facts())
+        {
+            // Switch only now, because staging computes a digest of the configured limits.
+            if step == Step::Withdraw
+                && !trial.kind.is_return()
+                && let Some(plan) = present.with_earlier_limits(&self.attempt.record)
+            {
+                self.print("warning: keeping the earlier `timeout` and `verify-timeout` until a change has met the shorter limits");
+                self.attempt.plan = plan;
+            }
+            result = Box::pin(self.run_step(step, trial, &mut work)).await;
+        }
+
+        self.attempt.plan = present;
+        result
+    }
+
+    async fn run_step(
+        &mut self,
+        step: Step,
+        trial: &mut Trial,
+        work: &mut Work,
+    ) -> Result<(), ApplyError> {
+        Box::pin(self.precede_in_site(step)).await?;
+
+        let attempt = &mut self.attempt;
+        match step {
+            Step::NoteServices => self.note_services(trial.terms.must_withdraw).await?,
+            Step::ProbeBefore | Step::ProbeInterrupted => {
+                trial.findings.passes = attempt.probe_service().await
+            }
+            Step::Prepare => {
+                let result = Box::pin(self.run_prepare(trial)).await;
+                result.and(self.attempt.note_prepared_files().await)?;
+            }
+            Step::Stage => work.staged = Some(self.stage(trial).await?),
+            Step::KeepGoodFiles => {
+                let proven = trial.terms.proven.as_deref();
+                attempt
+                    .keep_good_files(&work.staged().change, proven)
+                    .await?;
+            }
+            Step::Check => {
+                let change = &mut work.staged().change;
+                change.is_forced = trial.terms.is_forced;
+                attempt.check_together(change).await?;
+                if let Some(prepared) = &self.prepared
+                    && let Ok(files) = &prepared.files
+                {
+                    Box::pin(attempt.check_unit(change, files)).await?;
+                }
+            }
+            Step::CheckInPlace => attempt.check_in_place().await?,
+
+            Step::Withdraw => {
+                let terms = self.to_terms(trial);
+                let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
+                work.activation = Some(withdrawing.await?);
+            }
+            Step::Replace if trial.kind == TrialKind::Checks => {
+                Box::pin(self.replace_after_checks(trial, work)).await?
+            }
+            Step::Replace => self.replace(work).await?,
+            Step::Activate => self.activate(trial, work).await?,
+            Step::Commit => self.commit(trial, work).await?,
+
+            Step::MarkPending => attempt.mark_pending().await,
+            Step::ProbeRecovery => {
+                trial.findings.has_recovered =
+                    !attempt.lacks_good_files().await && attempt.has_recovered().await;
+            }
+            Step::ChooseFiles => {
+                attempt
+                    .choose_rollback_files(trial.terms.prefers_proven)
+                    .await
+            }
+            Step::Restore => {
+                Box::pin(attempt.stop_added_units()).await?;
+                attempt.restore().await?;
+            }
+            Step::CommitRollback => attempt.commit_rollback().await,
+        }
+        Ok(())
+    }
+
+    async fn stage(&mut self, trial: &mut Trial) -> Result<Staged, ApplyError> {
+        let prepared = self.prepared.clone().expect("a change has rendered files");
+        let attempt = &mut self.attempt;
+        // A command that ran before a restart was requested does not count for that restart.
+        let restart = trial.terms.restart.as_deref().unwrap_or_default();
+        let digest = attempt.plan.digest_try(&prepared.digest) + restart;
+        let state = prepared.state.clone();
+
+        let holding = attempt.record.holding.take();
+        attempt.recovery.proven = None;
+        attempt.save_good_files().await?;
+        let change = attempt.check_version(prepared).await?;
+        attempt.forget_ending_announcements(&change.obsolete_units);
+
+        let found = &mut trial.findings;
+        found.untried = attempt.plan.find_untried_steps(&attempt.record);
+        found.has_changes = change.needs_command();
+        if change.has_new_content() && !found.has_changes {
+            // Only the files of announcers change.
+            found.untried = found.untried.max(UntriedSteps::Checks);
+        }
+        let only_adopts = !found.has_changes && attempt.plan.is_adopting(&attempt.record);
+        if only_adopts && Box::pin(attempt.is_unit_down()).await? {
+            // A new service must start its unit, even if no file changes.
+            found.untried = UntriedSteps::Command;
+        }
+        found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
+        found.has_checked_all = attempt.has_checked_every_file(&change);
+        Ok(Staged {
+            change,
+            state,
+            digest,
+            files: None,
+        })
+    }
+
+    async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {
+        let staged = work.staged();
+        self.attempt.replace(&mut staged.change).await?;
+        self.attempt.print_lines();
+
+        // Copy the files for a later rollback now, because other programs may change them while the
+        // command runs.
+        staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
+
+        let service_lock = staged.change.service_lock.take();
+        if let Some(activation) = &mut work.activation {
+            activation.service_lock = service_lock;
+        }
+        Ok(())
+    }
+
+    /// Installs what needs no command. A site's announcer changes only now, so that a wrong health
+    /// check never withdraws a working instance.
+    async fn replace_after_checks(
+        &mut self,
+        trial: &mut Trial,
+        work: &mut Work,
+    ) -> Result<(), ApplyError> {
+        // A balancer may have followed its backends since the files were staged.
+        if self.attempt.balancer.is_some() {
+            work.staged = None;
+            self.refresh_edit().await?;
+            work.staged = Some(self.stage(trial).await?);
+            if trial.findings.has_changes {
+                return Err(ApplyError::Postponed(String::from(
+                    "the files have changed during the checks",
+                )));
+            }
+        }
+
+        self.replace(work).await?;
+        if !self.attempt.plan.has_stale_announcer(&self.attempt.record) {
+            return Ok(());
+        }
+
+        // Keep the turn until the instance is announced again.
+        self.attempt.load_announcer().await?;
+        let terms = TrialTerms {
+            hold: Duration::ZERO,
+            ..self.to_terms(trial)
+        };
+        work.activation = Some(self.attempt.withdraw(&terms, true).await?);
+        self.activate(trial, work).await
+    }
+
+    async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
+        let activation = work.activation.as_mut().expect("the turn has begun");
+        if !trial.terms.is_resumed && self.attempt.record.is_command_pending {
+            let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
+            Box::pin(self.attempt.reverse_switches(index)).await?;
+        }
+
+        let result = self.attempt.activate(activation).await;
+        trial.findings.is_after_command = activation.is_after_command();
+        trial.findings.durations = activation.durations;
+
+        if matches!(result, Err(ApplyError::Interrupted)) && trial.can_resume(&activation.turn) {
+            self.attempt.record.holding = Some(work.staged().digest.clone());
+            // Ignore a failed save. At worst, the command runs again when the hook restarts.
+            let _ = self.attempt.save().await;
+        }
+        result
+    }
+
+    async fn commit(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
+        if trial.kind == TrialKind::Checks {
+            self.print(
+                "the files are in place and have passed the new hook's checks; ran no command",
+            );
+        }
+
+        if let Some(command) = self.attempt.plan.digest_prepare() {
+            self.attempt.record.preparation.note_pass(command);
+        }
+
+        let mut staged = work.staged.take().expect("the files are staged first");
+        if self.attempt.balancer.is_some() {
+            // The files may list other instances than when they were installed.
+            staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
+        }
+
+        match self.attempt.pass(staged.change, staged.files).await {
+            // If the hook's state cannot be saved, log a warning instead of failing the change. The
+            // service is healthy, and the save is retried later.
+            Err(error) if self.attempt.plan.is_guarded() => {
+                self.print(&format!("warning: {error}"));
+                Ok(())
+            }
+            saved => saved,
+        }
+    }
+
+    fn to_terms(&self, trial: &Trial) -> TrialTerms {
+        let terms = &trial.terms;
+        let group = self
+            .registration
+            .as_ref()
+            .map(|registration| registration.group.clone());
+        let present = if terms.can_be_superseded {
+            self.turn.deferred.as_ref().or(self.prepared.as_ref())
+        } else {
+            None
+        };
+
+        TrialTerms {
+            is_rollback: trial.kind.is_return(),
+            hold: terms.hold,
+            is_exclusive: terms.is_exclusive,
+            renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),
+            granted: terms.granted.clone(),
+            skips_verify: terms.skips_verify,
+            confirmation: group.zip(terms.confirmation.clone()),
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Runs a trial, and passes its result to the deployer, the hook's status and the log.
+
+use std::time::Instant;
+
+use oxetcd_rollout::host::Outcome;
+use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
+
+use super::{Guard, Passed};
+use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::writable::find_read_only;
+use crate::hook::status;
+
+impl Guard {
+    pub(super) async fn run_trial(&mut self, trial: &mut Trial) {
+        self.passed = None;
+        self.attempt.refresh_context();
+
+        match trial.kind {
+            TrialKind::Change | TrialKind::Checks => self.apply(trial).await,
+            TrialKind::Rollback => self.roll_back(trial).await,
+            TrialKind::Recreate => self.recreate(trial).await,
+            TrialKind::Restart => self.restart(trial).await,
+        }
+
+        let follower = self.attempt.recovery.postponed_by.take();
+        self.update_progress(|progress| progress.postponed_by = follower);
+    }
+
+    async fn apply(&mut self, trial: &mut Trial) {
+        self.show(false);
+        let Some(prepared) = &self.prepared else {
+            return;
+        };
+        let digest = prepared.digest.clone();
+        let index = prepared.index;
+
+        // Record the start time, so that a failure report can quote the systemd journal from that
+        // point. Do not reset the time on a retry, because a retry might log only that systemd
+        // refused another start.
+        if !self.attempt.record.is_command_pending {
+            self.cause.since = status::now();
+        }
+        self.update_progress(|progress| progress.attempt = Some(index));
+
+        self.own_writes.send_replace(None);
+        let result = self.run_steps(trial).await;
+        let has_written =
+            result.is_ok() && trial.has_acted || self.attempt.record.is_command_pending;
+        let written = has_written.then(|| self.attempt.plan.signature_of_files());
+        self.own_writes
+            .send_replace(Some(written.unwrap_or_default()));
+
+        let result = match result {
+            Ok(()) => {
+                self.keep_passed(Some(digest));
+                self.forget_refusal();
+                self.turn.has_only_checked =
+                    self.attempt.plan.hook.site.is_some() && trial.kind == TrialKind::Checks;
+                self.update(|status| {
+                    if trial.has_acted || status.failing.is_some() {
+                        status.succeed(status::now());
+                    }
+                });
+                Ok(())
+            }
+            Err(error @ ApplyError::NewOwner) => {
+                self.print(&error.to_string());
+                self.update(|status| status.running_since = None);
+                self.code = Some(0);
+                return;
+            }
+            Err(error) if error.is_shutdown() => return self.interrupt(),
+            Err(error) => Err(self.fail_change(&error).await),
+        };
+
+        if let Some(outcome) = self.finish(trial, result) {
+            self.update_progress(|progress| end_attempt(progress, index, &outcome));
+        }
+        if self.attempt.plan.is_guarded() {
+            self.observe().await;
+        }
+    }
+
+    async fn fail_change(&mut self, error: &ApplyError) -> Fault {
+        let mut fault = to_fault(error);
+        if fault.kind == FaultKind::Superseded {
+            self.print(&error.to_string());
+            return fault;
+        }
+
+        if self.attempt.plan.hook.site.is_some() && self.is_of_broken_disk(error) {
+            fault.kind = FaultKind::Disk;
+        }
+
+        if fault.kind != FaultKind::Postponed {
+            if self.attempt.plan.stops && fault.kind != FaultKind::MissingKeys {
+                self.code = Some(error.code());
+            }
+            let failure = self.report_error(error).await;
+            fault.step.clone_from(&failure.step);
+            self.turn.failure = Some(failure);
+        }
+
+        self.fail(error);
+        if !self.attempt.record.is_command_pending {
+            self.attempt.record.services.clear();
+        }
+        fault
+    }
+
+    /// Returns whether a fault of this host's disk explains `error`, so that the change may be good.
+    fn is_of_broken_disk(&self, error: &ApplyError) -> bool {
+        let ApplyError::Write(error) = error else {
+            return false;
+        };
+
+        let has_become_read_only = error.has_errno(nix::Error::EROFS)
+            && find_read_only(&self.attempt.plan, &self.attempt.record).is_some();
+        has_become_read_only || error.has_errno(nix::Error::EIO)
+    }
+
+    async fn roll_back(&mut self, trial: &mut Trial) {
+        self.show(false);
+        let result = if self.claims.get().is_none() {
+            Err(Fault::new(
+                FaultKind::Failure,
+                "another hook writes its files",
+            ))
+        } else {
+            match self.run_steps(trial).await {
+                Ok(()) => Ok(()),
+                Err(error) if error.is_shutdown() => return self.interrupt(),
+                Err(error) => {
+                    self.fail(&error);
+                    Err(to_fault(&error))
+                }
+            }
+        };
+
+        if result.is_ok() {
+            self.keep_passed(None);
+        }
+        self.finish(trial, result);
+        self.observe().await;
+    }
+
+    async fn recreate(&mut self, trial: &mut Trial) {
+        let result = self.run_steps(trial).await;
+        let result = result.and(self.attempt.save().await);
+        if let Err(error) = &result {
+            self.fail(error);
+        }
+        self.finish(trial, result.map_err(|error| to_fault(&error)));
+    }
+
+    async fn restart(&mut self, trial: &mut Trial) {
+        let result = self.run_steps(trial).await;
+        self.finish(trial, result.as_ref().copied().map_err(to_fault));
+
+        match result {
+            Ok(()) => self.observe().await,
+            Err(error) => self.print(&format!("warning: {error}")),
+        }
+    }
+
+    fn finish(&mut self, trial: &Trial, result: Result<(), Fault>) -> Option<Outcome> {
+        self.update(|status| status.running_since = None);
+        let facts = self.attempt.to_recorded_facts();
+        let outcome = self.deployer.finish(trial, result, &facts, Instant::now());
+
+        self.is_rolling_back.set(self.deployer.is_rolling_back());
+        outcome
+    }
+
+    fn keep_passed(&mut self, digest: Option<String>) {
+        if self.attempt.plan.is_guarded() {
+            let signature = self.attempt.plan.signature_of_files();
+            self.passed = Some(Passed { digest, signature });
+        }
+    }
+
+    /// Makes the hook exit without finishing its current change. The next start resumes the change,
+    /// as after a crash.
+    fn interrupt(&mut self) {
+        self.print(&ApplyError::Interrupted.to_string());
+        self.update(|status| status.running_since = None);
+        self.code = Some(0);
+    }
+}
+
+fn to_fault(error: &ApplyError) -> Fault {
+    let kind = if error.is_of_disk() {
+        FaultKind::Disk
+    } else if matches!(error, ApplyError::Held(_)) {
+        FaultKind::MissingKeys
+    } else if matches!(error, ApplyError::Postponed(_)) {
+        FaultKind::Postponed
+    } else if matches!(error, ApplyError::Superseded) {
+        FaultKind::Superseded
+    } else {
+        FaultKind::Failure
+    };
+    Fault::new(kind, &error.summary())
+}

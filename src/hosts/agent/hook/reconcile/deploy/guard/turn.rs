@@ -1,0 +1,378 @@
+//! Connects a hook to its rollout: asks for a turn, waits for the turn, and reports progress to the
+//! cluster. Also checks whether the hook's service is running before a change.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::Semaphore;
+use tokio::time::{sleep_until, timeout};
+
+use oxetcd_client::Fault;
+use oxetcd_fleet::report::StepFailure;
+use oxetcd_fleet::rollout::{HookFacts, Obstacle, QueuePlace, QueueStatus, Request, RolloutStep};
+use oxetcd_rollout::host::Status;
+use oxetcd_rollout::host::deployer::ServiceProbe;
+
+use super::Guard;
+use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::keys::rewind::read_past;
+use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::rendering::prepare::{Prepared, SourceCheck, look_up_host, prepare};
+use crate::hook::reconcile::rendering::secrecy::hide_secrets;
+use crate::hook::reconcile::service_names::ServiceNames;
+use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
+use crate::services::{list_announced, list_reported, read_complete_report};
+
+/// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
+/// rollback waits for the response.
+const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout of a long poll for this host's turn. It must exceed 30 s, because a member waits
+/// that long before responding that nothing has changed.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The minimum interval between long polls for this host's turn. It applies only after a poll that
+/// returned no update.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The slots for the concurrent rollout requests of this process. The leader decides one request at
+/// a time. Without a limit, the requests of many hooks could all time out in its queue, again and
+/// again.
+static REQUEST_SLOTS: Semaphore = Semaphore::const_new(8);
+
+/// The slots for the requests of hooks that the cluster has told to wait. They are separate, so that
+/// these hooks do not delay the hook that they are waiting for.
+static WAITER_SLOTS: Semaphore = Semaphore::const_new(4);
+
+/// A hook's in-memory state for taking part in its rollout.
+#[derive(Default)]
+pub(super) struct TurnContext {
+    pub(super) sources: SourceCheck,
+    service_names: ServiceNames,
+    /// This host's services, as they were sent to the cluster in the hook's last `Applied` report.
+    /// An idle hook uses this list to notice that the services have changed.
+    pub(super) reported_services: Option<Vec<String>>,
+    /// The step that failed during the last change, such as `verify`, and that step's output.
+    pub(super) failure: Option<StepFailure>,
+    /// The files rendered from the latest keys, saved for later because their rollout is halted.
+    ///
+    /// A new host that joins a halted rollout first applies the last values that rolled out
+    /// successfully. This field is set only during that fallback.
+    pub(super) deferred: Option<Prepared>,
+    /// Whether this host joined a halted rollout, and could not fall back to the last good key
+    /// values. This happens if those values cannot be read, or if they include a different
+    /// definition of this hook.
+    pub(super) lacks_last_good: bool,
+    /// Whether the last trial of a site's hook ran only checks, which proves no change for others.
+    pub(super) has_only_checked: bool,
+}
+
+impl TurnContext {
+    /// Creates the context for a hook that is starting.
+    ///
+    /// If the hook uses rollouts, this also computes the digest of its settings and templates.
+    /// Failure reports need that digest, and the hook can fail before its first rendering.
+    pub(super) fn new(plan: &StatePlan) -> Self {
+        Self {
+            sources: plan
+                .at_once
+                .map(|_| SourceCheck::run(plan, 0, 0))
+                .unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Guard {
+    pub(super) fn describe_hook(&mut self) {
+        let is_outdated = self.turn.sources.is_outdated;
+        self.deployer
+            .describe(self.to_facts(), is_outdated, Instant::now());
+    }
+
+    fn to_facts(&self) -> HookFacts {
+        HookFacts {
+            keys: self
+                .attempt
+                .plan
+                .watched_subjects()
+                .into_iter()
+                .map(|subject| subject.key)
+                .collect(),
+            source_keys: self.attempt.plan.hook.list_source_keys(),
+            file: self.turn.sources.digest.clone(),
+            confirmed: if self.turn.deferred.is_some() {
+                0
+            } else {
+                self.turn.sources.confirmed
+            },
+            min_healthy: self.attempt.plan.hook.min_healthy,
+            has_command: Some(!self.attempt.plan.spec.words.is_empty()),
+            must_prepare: self.attempt.plan.must_prepare(&self.attempt.record),
+            has_never_passed: self.attempt.record.has_never_passed(),
+            affected: self.attempt.plan.list_affected_services(),
+            ..HookFacts::default()
+        }
+    }
+
+    /// Records which of the services that the hook affects are announced now. After the change, the
+    /// hook waits until these services are announced again.
+    pub(super) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
+        let plan = &self.attempt.plan;
+        let report = match read_complete_report(&self.attempt.client).await {
+            Ok(report) => report,
+            Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
+                return Err(ApplyError::Postponed(format!(
+                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
+                )));
+            }
+            Err(error) => {
+                if !plan.named_services().is_empty() {
+                    self.print(&format!(
+                        "warning: cannot withdraw the services, or wait for their return: {error}"
+                    ));
+                }
+                return Ok(());
+            }
+        };
+
+        let names = plan.list_affected_services();
+        let announcers = &report.items.services;
+        let services = &mut self.attempt.record.services;
+        services.extend(list_reported(&report));
+        services.retain(|service| service.is_affected(names.as_deref(), announcers));
+        services.sort();
+        services.dedup();
+        Ok(())
+    }
+
+    /// Returns whether this host announces a service that the hook affects.
+    pub(super) async fn has_announced_service(&self) -> bool {
+        let Ok(report) = read_complete_report(&self.attempt.client).await else {
+            return false;
+        };
+
+        let names = self.attempt.plan.list_affected_services();
+        list_reported(&report)
+            .iter()
+            .any(|service| service.is_affected(names.as_deref(), &report.items.services))
+    }
+
+    /// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
+    /// has no shared queue.
+    pub(super) async fn probe_liveness(&self) -> Option<ServiceProbe> {
+        if self.deployer.machine().queue_status().is_none() {
+            let records = timeout(REQUEST_TIMEOUT, self.attempt.client.fetch_own_records()).await;
+            if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
+                return None;
+            }
+        }
+
+        let passes = self.attempt.probe_service().await;
+        let is_announced = passes != Some(true) && self.has_announced_service().await;
+        Some(ServiceProbe {
+            passes,
+            is_announced,
+        })
+    }
+
+    /// Waits until this host's status in the rollout queue changes, and returns the new status.
+    /// Returns `None` if the watch fails.
+    ///
+    /// The caller needs its own timeout, because this waits forever if the hook has not received a
+    /// status yet. Below cluster version 5, hooks never receive one.
+    pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
+        let Some((registration, known)) = self
+            .registration
+            .as_ref()
+            .zip(self.deployer.machine().queue_status())
+        else {
+            return std::future::pending().await;
+        };
+
+        // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
+        let known = &QueueStatus {
+            proven: None,
+            ..known.clone()
+        };
+        loop {
+            let earliest = Instant::now() + WATCH_PAUSE;
+            let watching = self
+                .attempt
+                .client
+                .watch_turn(Some(&registration.group), known);
+            let queue_status = timeout(WATCH_TIMEOUT, watching)
+                .await
+                .ok()
+                .and_then(Result::ok);
+            if queue_status
+                .as_ref()
+                .is_some_and(|queue_status| queue_status.differs_from(known))
+            {
+                return queue_status;
+            }
+
+            sleep_until(earliest.into()).await;
+            queue_status?;
+        }
+    }
+
+    /// Sends a request for a turn, or a progress report, to the cluster. First adds details that
+    /// the state machine does not know, such as this host's announced services.
+    pub(super) async fn take_step(&mut self, mut request: Request) {
+        let facts = request.hook.get_or_insert_default();
+        let is_ask = matches!(request.step, RolloutStep::Ask { .. });
+        match &request.step {
+            // List this host's announced services in a request for a turn, so that the cluster
+            // knows what the turn may take down. The host's periodic status report lists them too,
+            // but may arrive after the request.
+            RolloutStep::Ask { .. } => {
+                let services = list_announced(&self.attempt.client).await;
+                facts.services = services.into_iter().map(|service| service.key).collect();
+            }
+            RolloutStep::Failed { .. } => {
+                let failure = self.turn.failure.as_ref();
+                facts.step_output = failure.map(|failure| failure.output.clone());
+            }
+            RolloutStep::Applied { .. } => {
+                // Omit the services if the local daemon is still starting. There is no need to wait
+                // for the daemon, because the hook repeats its `Applied` report later.
+                if let Some(services) = self.list_own_services().await {
+                    facts.services = services;
+                }
+                self.turn.reported_services = Some(facts.services.clone());
+                facts.has_held &= !self.turn.has_only_checked;
+            }
+            RolloutStep::Unable { .. } | RolloutStep::Leave => {}
+        }
+
+        Box::pin(self.check_service_names(facts)).await;
+        self.send(&request).await;
+        if is_ask
+            && matches!(
+                self.deployer.machine().status(),
+                Status::Waiting(Obstacle::Halted { .. })
+            )
+        {
+            Box::pin(self.fall_back()).await;
+        }
+    }
+
+    /// Warns of names in `services` that match nothing, and then declares all services as affected.
+    pub(super) async fn check_service_names(&mut self, facts: &mut HookFacts) {
+        let names = &mut self.turn.service_names;
+        let has_changed = names.check(&self.attempt.plan, &self.attempt.client).await;
+
+        let warnings = &self.turn.service_names.warnings;
+        if has_changed {
+            for warning in warnings {
+                self.print(&format!("warning: {warning}"));
+            }
+            self.update(|status| status.unknown_services.clone_from(warnings));
+        }
+        if !warnings.is_empty() {
+            facts.affected = None;
+        }
+    }
+
+    async fn send(&mut self, request: &Request) {
+        let queue_status = self.deployer.machine().queue_status();
+        let slots = match queue_status.map(|status| status.place) {
+            Some(QueuePlace::Blocked | QueuePlace::Preceded | QueuePlace::Halted) => &WAITER_SLOTS,
+            Some(QueuePlace::Absent | QueuePlace::Ready) | None => &REQUEST_SLOTS,
+        };
+
+        // An urgent request needs no slot, because a rollback is waiting for it.
+        let (limit, _slot) = if request.is_urgent() {
+            (URGENT_TIMEOUT, None)
+        } else if let Ok(slot) = timeout(REQUEST_TIMEOUT, slots.acquire()).await {
+            (REQUEST_TIMEOUT, slot.ok())
+        } else {
+            let reason = "the cluster has not yet responded to the other hooks of this host";
+            self.deployer
+                .responded(Err(reason.to_owned()), Instant::now());
+            return;
+        };
+
+        let client = &self.attempt.client;
+        let response = match &self.registration {
+            Some(Registration { group, .. }) => {
+                match timeout(limit, client.send_step(group, request)).await {
+                    Ok(response) => response.map_err(|error| {
+                        if error.fault() == Fault::Refused {
+                            self.deployer.refused();
+                        }
+                        error.to_string()
+                    }),
+                    Err(_) => Err(String::from(
+                        "the cluster does not respond; it may have no quorum",
+                    )),
+                }
+            }
+            None => Err(String::from("the hook has no `rollout`")),
+        };
+
+        if response.is_err() {
+            client.reload_credentials();
+        }
+        if let Ok(response) = &response {
+            self.check_minimum(request, response);
+        }
+        self.deployer.responded(response, Instant::now());
+    }
+
+    /// Falls back to the last key values that rolled out successfully. A new host does this while
+    /// the rollout of the current values is halted.
+    async fn fall_back(&mut self) {
+        self.turn.lacks_last_good = false;
+        if let Some(present) = self.turn.deferred.take() {
+            // An earlier call switched to the last good values, but the halt blocks those too.
+            // Switch back to the current values.
+            self.prepared = Some(present);
+            // Pause, so that the hook does not switch between the two versions in a busy loop.
+            tokio::time::sleep(WATCH_PAUSE).await;
+            return self.observe().await;
+        }
+
+        let good = self
+            .deployer
+            .machine()
+            .queue_status()
+            .and_then(|queue_status| queue_status.last_good.clone());
+        let plan = &self.attempt.plan;
+        let client = &self.attempt.client;
+        let Some(good) = good else {
+            return;
+        };
+        // Do not fall back to the last good values if the hook has no templates. Its command reads
+        // the keys itself, so it would still get the values that halted the rollout.
+        if !plan.has_templates() || self.claims.get().is_none() {
+            return;
+        }
+
+        let Some(tree) = read_past(client, &plan.watched_subjects(), &good).await else {
+            self.turn.lacks_last_good = true;
+            return;
+        };
+        if plan.is_outdated_in(&tree) {
+            self.turn.lacks_last_good = true;
+            return;
+        }
+
+        // Ignore a failed lookup of the host's name and address, because `prepare` reports it when
+        // rendering.
+        let _ = look_up_host(plan, &tree, client).await;
+        let tree = Arc::new(tree);
+        let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
+        hide_secrets(plan, &tree, client, &mut prepared).await;
+        if prepared.files.is_ok() && prepared.hold.is_none() {
+            self.print(&format!(
+                "the present state is halted; applying that of index {}",
+                good.index
+            ));
+            self.turn.deferred = self.prepared.replace(prepared);
+            self.observe().await;
+        }
+    }
+}

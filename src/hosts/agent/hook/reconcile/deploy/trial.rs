@@ -1,0 +1,383 @@
+//! The file operations of a trial: compares the rendered files, and keeps and restores the last good files.
+
+use std::sync::Arc;
+
+use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_hookfile::wanted::{Content, Rendered, to_digests};
+use oxetcd_rollout::host::deployer::Comparison;
+
+use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
+use super::stage::save_old_files;
+use crate::hook::environment::hook_variables;
+use crate::hook::reconcile::output::{is_in_place, open_file};
+use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
+use crate::hook::reconcile::rendering::prepare::Prepared;
+use crate::hook::reconcile::site::balancer::Installed;
+use crate::hook::reconcile::storage::drift::is_left_alone;
+use crate::hook::reconcile::storage::good::FileSet;
+use crate::hook::reconcile::storage::owned::OwnedPaths;
+use crate::hook::reconcile::storage::unchecked::{
+    has_unchecked_files, install_all, restore_old_files,
+};
+
+impl Attempt {
+    /// Compares the files on disk with the rendered files. An unreadable file counts as different,
+    /// so that the hook tries to replace it and reports the error.
+    pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        let mut files = prepared.files.clone().ok();
+        let removals = prepared.removals.clone();
+        let tree = prepared.tree.clone();
+        let unsaved = self.recovery.unsaved.clone();
+
+        let comparing = in_thread(move || {
+            if let Some(files) = &mut files {
+                let owned = OwnedPaths::peek(&plan.state);
+                let pruned = owned.list_removals(&plan, files, &removals);
+                if !removals.is_deferred {
+                    let due = owned.list_restorations(&plan, files, &removals);
+                    files.extend(due.into_iter().map(|restoration| restoration.original));
+                }
+                files.extend(
+                    pruned
+                        .into_iter()
+                        .map(|dest| Rendered::new(dest, Content::Absent)),
+                );
+            }
+
+            let needs_no_write =
+                |file: &Rendered| is_in_place(file) || is_left_alone(&plan, &record, file);
+            let is_same = files
+                .as_ref()
+                .is_some_and(|files| files.iter().all(needs_no_write))
+                && !has_unchecked_files(&plan);
+
+            let digests = to_digests(files.as_deref().unwrap_or_default());
+            let good = unsaved.or_else(|| {
+                plan.rolls_back.then(|| {
+                    FileSet::load_with(&plan, &record, digests.keys().cloned().collect()).ok()
+                })?
+            });
+
+            // If the hook's definition was edited, allow a rollback even if the rendered files are
+            // unchanged. The rollback still has an effect, because it runs the previous
+            // definition's commands.
+            let has_previous = good.is_some() && plan.find_previous(&record).is_some();
+            Ok(Comparison {
+                is_current: is_same
+                    && plan.find_untried_steps(&record) == UntriedSteps::None
+                    && !record.is_command_pending
+                    && (plan.has_templates() || tree == record.tree),
+                is_new: record.index == 0 && plan.lacks_all_files(),
+                can_remove: good.as_ref().is_some_and(FileSet::is_empty),
+                can_roll_back: has_previous
+                    || good.is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
+            })
+        });
+        comparing.await.unwrap_or_default()
+    }
+
+    /// Marks `prepared` as applied when its files already match those on disk. Corrects their modes
+    /// and owners, but does not run the hook's command.
+    pub(crate) async fn adopt(&mut self, prepared: Prepared) -> Result<(), ApplyError> {
+        self.refresh_context();
+        let state = prepared.state.clone();
+        let mut change = self.write_and_check(prepared).await?;
+        if change.needs_command() || change.has_new_content() {
+            // A file now differs from `prepared`, although it matched a moment ago, so another
+            // program must have edited it. Do not mark `prepared` as applied. The hook will detect
+            // the edit the next time that it checks its files.
+            return Ok(());
+        }
+
+        self.replace(&mut change).await?;
+        let files = self.capture(&change, &state).await?;
+        self.pass(change, files).await
+    }
+
+    /// Saves the files that a rollback of `change` would restore, and reserves their disk space.
+    /// `proven` is the digest of the key values that last succeeded on all hosts.
+    pub(crate) async fn keep_good_files(
+        &mut self,
+        change: &Change,
+        proven: Option<&str>,
+    ) -> Result<(), ApplyError> {
+        let mut good = self.load_good_files().await?;
+        good.keep_proven(proven, &change.digests);
+        let plan = Arc::clone(&self.plan);
+        in_thread(move || good.save(&plan)).await?;
+
+        if !self.record.is_command_pending {
+            self.recovery.replaced = change
+                .new
+                .iter()
+                .flat_map(|file| open_file(&file.old))
+                .collect();
+        }
+        Ok(())
+    }
+
+    /// Writes the new files beside the old ones, and runs their checks.
+    pub(crate) async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        if !self.plan.is_untried(&self.record) {
+            return self.write_and_check(prepared).await;
+        }
+
+        // The hook has a new definition that has not succeeded on this host yet. Its checks might
+        // be different, so run them on the unchanged files too.
+        let files = prepared.files.clone().unwrap_or_default();
+        let change = self.write_and_check(prepared).await?;
+        Box::pin(self.check_unchanged(files, &change)).await?;
+        Ok(change)
+    }
+
+    pub(crate) async fn pass(
+        &mut self,
+        change: Change,
+        files: Option<FileSet>,
+    ) -> Result<(), ApplyError> {
+        self.recovery = TrialRecovery {
+            unsaved: files.filter(|files| files.is_recorded_in(&self.record)),
+            ..TrialRecovery::default()
+        };
+        let saved = self.save_good_files().await;
+        self.finish(change).await.and(saved)
+    }
+
+    /// Saves the last successfully applied files to disk for a future rollback, unless they are
+    /// already saved.
+    pub(crate) async fn save_good_files(&mut self) -> Result<(), ApplyError> {
+        if let Some(files) = self.recovery.unsaved.clone() {
+            let plan = Arc::clone(&self.plan);
+            in_thread(move || files.save(&plan)).await?;
+            self.recovery.unsaved = None;
+        }
+        Ok(())
+    }
+
+    /// Recreates lost output files from the rendered files in `prepared`, without running the
+    /// hook's command. Returns whether the files were written.
+    ///
+    /// Writes the files only if they are the same as those that the hook last applied. Writing
+    /// different files would apply a new change.
+    pub(crate) async fn rewrite(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
+        let change = self.write_and_check(prepared).await?;
+        if change.digests != self.record.files {
+            return Ok(false);
+        }
+
+        // A repair is no new version, so it keeps the backups and saves only what it removes.
+        let mut new = change.new;
+        for file in &mut new {
+            file.is_backed_up = false;
+        }
+
+        let plan = Arc::clone(&self.plan);
+        in_thread(move || {
+            save_old_files(&plan, &new, false)?;
+            install_all(plan, &new)
+        })
+        .await?;
+        (self.print)(Some(&self.plan.name), "restored the last good files");
+        Ok(true)
+    }
+
+    /// Reads the current output files, to keep them for a later rollback. Returns `None` if
+    /// rollback is disabled.
+    pub(crate) async fn capture(
+        &self,
+        change: &Change,
+        state: &str,
+    ) -> Result<Option<FileSet>, ApplyError> {
+        if !self.plan.rolls_back {
+            return Ok(None);
+        }
+
+        let plan = Arc::clone(&self.plan);
+        let mut files = in_thread(move || FileSet::capture(&plan)).await?;
+        files.forget(&change.restored);
+        // If another program has edited a file, use the template's output as the rollback copy, so
+        // that a rollback does not restore the edit.
+        for file in &change.edited {
+            files.set_content(file);
+        }
+
+        if self.plan.at_once.is_some() {
+            // If the hook is defined in a key and its definition has changed, discard the older
+            // files that were saved for rollback. Restoring them would require the old definition's
+            // commands, which are not kept.
+            let previous = if self.plan.is_untried(&self.record) {
+                FileSet::default()
+            } else {
+                self.load_good_files().await.unwrap_or_default()
+            };
+            // A balancer keeps no older files, because they list instances that may be gone.
+            if self.balancer.is_none() {
+                files.follow(previous, state);
+            }
+        }
+        Ok(Some(files))
+    }
+
+    /// Returns the files that a rollback restores.
+    async fn load_good_files(&self) -> Result<FileSet, ApplyError> {
+        if let Some(files) = self.find_unsaved_files() {
+            return Ok(files);
+        }
+
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        in_thread(move || FileSet::load(&plan, &record)).await
+    }
+
+    /// Returns the in-memory copy of the files to roll back to, if any. It takes precedence over
+    /// the copy on disk.
+    fn find_unsaved_files(&self) -> Option<FileSet> {
+        let TrialRecovery {
+            proven, unsaved, ..
+        } = &self.recovery;
+        proven.as_ref().or(unsaved.as_ref()).cloned()
+    }
+
+    /// Selects the files for a rollback: those that last succeeded on all hosts if they are preferred
+    /// and were kept, and otherwise those that last succeeded on this host.
+    pub(crate) async fn choose_rollback_files(&mut self, prefers_proven: bool) {
+        self.recovery.proven = None;
+        if !prefers_proven {
+            return;
+        }
+
+        self.recovery.proven = self
+            .load_good_files()
+            .await
+            .ok()
+            .and_then(FileSet::into_earlier);
+        if self.recovery.proven.is_some() {
+            self.log("returning to the files that last succeeded on the whole rollout");
+        }
+    }
+
+    /// Returns whether any output file is missing or differs from its last good version.
+    pub(crate) async fn lacks_good_files(&self) -> bool {
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        let unsaved = self.find_unsaved_files();
+
+        let comparing = in_thread(move || {
+            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
+            let good = good.without_edited(&plan, &record).without_taken(&plan);
+            Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
+        });
+        comparing.await.unwrap_or(true)
+    }
+
+    /// Stops the units whose files a rollback is about to remove. They would keep running, possibly
+    /// on the port of a restored unit.
+    pub(crate) async fn stop_added_units(&self) -> Result<(), ApplyError> {
+        // Without `prune`, a hook leaves its units to its own command.
+        if !self.plan.prunes() {
+            return Ok(());
+        }
+
+        // Ignore an error, because `restore` reads the same files and reports it.
+        let good = self.load_good_files().await.unwrap_or_default();
+        let added = good.without_taken(&self.plan).list_added(&self.plan);
+
+        // Keep the announcers, because the turn may wait for them. It stops a site's announcer itself.
+        let mut units = list_owned_units(&added);
+        units.retain(|unit| !unit.starts_with(ANNOUNCER));
+
+        for unit in units {
+            match self.stop_units(&[unit]).await {
+                Ok(()) => {}
+                Err(error) if error.is_shutdown() => return Err(error),
+                // A unit that cannot be stopped must not prevent the rollback.
+                Err(error) => self.log(&format!("warning: {error}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores the last good files, without running the hook's command.
+    pub(crate) async fn restore(&mut self) -> Result<(), ApplyError> {
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        let unsaved = self.find_unsaved_files();
+        let good = in_thread(move || {
+            // The hook's `check` might have left temporarily installed files in place. Revert them
+            // first, because doing so later would overwrite the restored files.
+            restore_old_files(&plan)?;
+            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
+            Ok(good.without_edited(&plan, &record).without_taken(&plan))
+        })
+        .await?;
+
+        let mut digests = good.to_digests();
+        digests.retain(|dest, _| self.record.files.contains_key(dest));
+        let before = self.record.clone();
+        self.record.forget_replaced(&digests);
+        // Ignore an error, because a full disk must not prevent the rollback.
+        let _ = self.save().await;
+
+        let plan = Arc::clone(&self.plan);
+        self.recovery.replaced.clear();
+        in_thread(move || {
+            good.save_displaced(&plan, &before);
+            plan.create_directories().and(good.restore())
+        })
+        .await?;
+
+        self.record.files.extend(digests);
+        self.note_installed(Installed::Passed);
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        // Ignore an error here too. The hook's next start repeats the update.
+        let _ =
+            in_thread(move || OwnedPaths::update(&plan, |owned| owned.forget_reverted(&record)))
+                .await;
+
+        self.written
+            .push(String::from("restored the last good files"));
+        self.print_lines();
+        Ok(())
+    }
+
+    pub(crate) async fn mark_pending(&mut self) {
+        self.record.is_command_pending = true;
+        // Ignore an error, because a full disk must not prevent the rollback.
+        let _ = self.save().await;
+    }
+
+    /// Records that the restored files have passed. The caller must save the state file afterwards.
+    pub(crate) async fn commit_rollback(&mut self) {
+        if let Some(proven) = self.recovery.proven.take() {
+            self.recovery.unsaved = Some(proven);
+            // Ignore an error, because `Guard::run` retries the save.
+            let _ = self.save_good_files().await;
+        }
+        self.forget_other_switches();
+        self.record.end_command();
+    }
+
+    /// Recomputes the environment variables for the hook's commands. The variables include the
+    /// members' URLs, which may have changed.
+    pub(crate) fn refresh_context(&mut self) {
+        self.context = hook_variables(&self.plan.name, &self.client);
+
+        if self.plan.hook.site.is_some()
+            && let Some(address) = self.plan.host.facts().address
+        {
+            self.record.site.address = Some(address);
+        }
+        if let Some(address) = &self.record.site.address {
+            self.context.push(("ETCD_HOST_ADDRESS", address.clone()));
+        }
+    }
+
+    pub(crate) fn print_lines(&mut self) {
+        for line in self.written.drain(..) {
+            (self.print)(Some(&self.plan.name), &line);
+        }
+    }
+}

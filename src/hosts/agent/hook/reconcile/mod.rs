@@ -1,0 +1,63 @@
+//! State hooks, which render files from keys and run one command for any number of changes.
+//!
+//! These modules control a hook:
+//!
+//! - `run` has the main loop.
+//! - `plan` has the hook's settings.
+//! - `schedule` decides when the hook acts.
+//! - `edits` has the digests that reveal edited settings.
+//! - `versions` handles edits to a hook that is defined in a key.
+//! - `site` has what only the hooks of a site do.
+//! - `retirement` stops and prunes what a removed hook has created.
+//! - `commands` supports one-off commands such as `etcdctl hook write`.
+//!
+//! A change passes through these modules:
+//!
+//! 1. `keys` provides a consistent snapshot of the hook's keys.
+//! 2. `rendering` turns that snapshot into file contents, using the engine in `oxetcd_template`.
+//! 3. `deploy` checks the files, replaces them through `output`, runs the command, and rolls back
+//!    after a failure. `loading` checks that the command has put the files in force.
+//! 4. `storage` records the result in the state directory.
+//!
+//! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. A guarded hook
+//! also saves its progress between steps.
+
+mod commands;
+mod deploy;
+mod edits;
+mod effective;
+pub(super) mod keys;
+mod link;
+mod loading;
+mod output;
+mod owned_units;
+mod owners;
+mod plan;
+mod plan_warnings;
+pub(super) mod rendering;
+mod retirement;
+mod run;
+mod schedule;
+mod secrecy_cache;
+mod service_names;
+mod signature;
+mod site;
+pub(super) mod storage;
+mod undo;
+mod versions;
+mod writable;
+
+pub use commands::once::{OnceError, write_once};
+pub use commands::preview::{KeyChange, Previewer};
+pub(super) use deploy::apply::ApplyError;
+pub(super) use keys::feed::{Feeds, Relisting};
+pub(super) use keys::prefix_watch::PrefixWatch;
+pub use keys::state::{read_part, read_state};
+pub use plan::StatePlan;
+pub use rendering::installed::{check_templates, guess_type_mistakes};
+pub use rendering::secrecy::SecretTemplates;
+pub(super) use retirement::Retirement;
+pub(super) use run::{run, to_progress};
+pub(super) use site::leaving::follow_while_leaving;
+pub use storage::record::request_retry;
+pub(super) use undo::{Undo, fetch_last_change, find_undo, find_undo_in_site};

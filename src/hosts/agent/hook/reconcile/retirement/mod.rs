@@ -1,0 +1,331 @@
+//! Takes the service and the files of a removed hook off this host. Every step can be repeated, so
+//! a retirement starts over after a crash.
+//!
+//! - `withdrawal` withdraws the services.
+//! - `units` stops the units and announcers that the hook has created.
+//! - `reload` chooses what to reload.
+//! - `site` has the rules for a unit that outlasts the service of a site.
+
+mod reload;
+mod site;
+mod units;
+mod withdrawal;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use oxetcd_client::Client;
+use oxetcd_fleet::report::StepFailure;
+use oxetcd_hookfile::schema::directory::PrintLine;
+use oxetcd_system::host::atomic_file::remove_if_exists;
+
+use self::reload::Reload;
+use self::units::{has_property, to_systemctl};
+use super::deploy::apply::{ApplyError, Attempt, Change, TrialRecovery};
+use super::deploy::process::TurnProcess;
+use super::output::Signature;
+use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
+use super::plan::StatePlan;
+use super::rendering::prepare::{Prepared, SourceCheck};
+use super::site::replaceable::ReplaceableFiles;
+use super::storage::owned;
+use super::storage::record::RecordFile;
+use super::storage::unchecked::restore_old_files;
+use crate::hook::command::CommandSpec;
+use crate::hook::environment::hook_variables;
+use crate::hook::event::state::StateError;
+use crate::hook::shutdown::Stage;
+use crate::hook::tail::OutputTail;
+
+/// The retirement of one hook. It holds the lock of the hook's state file.
+pub(in crate::hook) struct Retirement {
+    attempt: Attempt,
+    /// The hook's settings, but without files.
+    plan: StatePlan,
+    /// The empty set of files that the hook now wants.
+    target: Prepared,
+    reload: Reload,
+    has_unit_files: bool,
+    /// Whether the change that is undone has restarted the unit of a site's service.
+    has_undone_restart: bool,
+    /// Whether this retirement has restarted that unit, so that a retry only awaits its health.
+    has_restarted: bool,
+    /// The reason why a program may still use the removed files.
+    pub(in crate::hook) missed_reload: Option<String>,
+}
+
+impl Retirement {
+    /// Prepares the retirement of a hook. `plan` must name no files, and `dests` are those that the
+    /// hook had. Without `prune`, only files that were created from `undone_since` on are removed.
+    pub(in crate::hook) fn open(
+        plan: StatePlan,
+        dests: &[PathBuf],
+        undone_since: Option<u64>,
+        client: &Arc<Client>,
+        stage: watch::Receiver<Stage>,
+        print: PrintLine,
+    ) -> Result<Self, StateError> {
+        let (file, record) = RecordFile::open(&plan.state, &plan.subject.label())?;
+
+        let mut target = Prepared {
+            index: record.index,
+            tree: record.tree.clone(),
+            state: String::new(),
+            is_missing: false,
+            is_partial: false,
+            gap: None,
+            hold: None,
+            is_outdated: false,
+            files: Ok(Vec::new()),
+            warnings: Vec::new(),
+            skipped_keys: Default::default(),
+            digest: String::new(),
+            signature: Signature::new(),
+            sources: SourceCheck::default(),
+            inputs: None,
+            removals: Default::default(),
+        };
+        target.removals.undone_since = undone_since;
+
+        let has_acted =
+            record.site.acted_at > 0 || record.has_never_passed() && record.is_command_pending;
+        let attempt = Attempt {
+            plan: Arc::new(plan.clone()),
+            context: hook_variables(&plan.name, client),
+            client: Arc::clone(client),
+            file: Arc::new(file),
+            record,
+            stage,
+            print,
+            written: Vec::new(),
+            output: OutputTail::default(),
+            recovery: TrialRecovery::default(),
+            balancer: None,
+        };
+        Ok(Self {
+            attempt,
+            reload: Reload::infer(&plan.hook.words, dests),
+            has_unit_files: dests.iter().flatten().any(|part| part == "systemd"),
+            has_undone_restart: has_acted && plan.withholds(),
+            has_restarted: false,
+            missed_reload: None,
+            plan,
+            target,
+        })
+    }
+
+    /// Lets a site's service replace the files that stay, if it returns and finds them unedited.
+    pub(in crate::hook) fn note_remaining_files(&self) -> Result<(), ApplyError> {
+        let noted = ReplaceableFiles::update(&self.plan.state, |files| {
+            files.end_prepare();
+            // After the rollback of a first version, the record has the host's own files.
+            if !self.attempt.record.has_never_passed() {
+                files.retired.extend(self.attempt.record.files.clone());
+            }
+        });
+        noted.map_err(ApplyError::Write)
+    }
+
+    /// Gives up the hook's paths, if there is no work that would do so.
+    pub(in crate::hook) fn leave_paths(&self) -> Result<(), ApplyError> {
+        let left = owned::OwnedPaths::update(&self.plan, |paths| {
+            paths.begin(&self.plan, &self.attempt.record, &[], &self.target.removals);
+            paths.finish(&self.attempt.record);
+        });
+        left.map(drop).map_err(ApplyError::Write)
+    }
+
+    /// Lists the units to stop. Returns `None` if no file is to change, as after a rename.
+    pub(in crate::hook) fn find_work(&self) -> Result<Option<Vec<String>>, ApplyError> {
+        restore_old_files(&self.plan).map_err(ApplyError::Write)?;
+
+        let pruned = owned::list_prunable(&self.plan, &self.target);
+        if pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(list_owned_units(&pruned)))
+    }
+
+    /// Lists the services that may go down with `units` and the files. `None` means all services.
+    pub(in crate::hook) fn list_affected(&self, units: &[String]) -> Option<Vec<String>> {
+        let hook = &self.plan.hook;
+        let mut services = list_services(units);
+        match &hook.turn.services {
+            Some(named) => services.extend_from_slice(named),
+            None if services.is_empty() && hook.at_once.is_some() => return None,
+            None => {}
+        }
+        Some(services)
+    }
+
+    /// Withdraws the services of `units`, and waits for their followers.
+    pub(in crate::hook) async fn withdraw(&mut self, units: &[String]) -> Result<(), ApplyError> {
+        self.attempt.withdraw_for_good(&list_services(units)).await
+    }
+
+    /// Lets the withdrawn services be announced again.
+    pub(in crate::hook) fn release(&mut self) {
+        self.attempt.release_services();
+    }
+
+    /// Stops the withdrawn `units`, prunes, and reloads. `stopped` also has the units that an
+    /// earlier attempt has removed.
+    pub(in crate::hook) async fn run(
+        &mut self,
+        units: &[String],
+        stopped: &[String],
+    ) -> Result<(), ApplyError> {
+        if !units.is_empty() {
+            // If the hook is added again from here on, its command must start the service.
+            self.attempt.record.is_command_pending = true;
+            // Mark the announcer as not started, because the command does not start a disabled unit.
+            if let Some(announcer) = &mut self.attempt.record.site.announcer {
+                announcer.digest.clear();
+            }
+            self.attempt.save().await?;
+            self.attempt.stop_units(units).await?;
+        }
+
+        // The check protects the reload. Without a reload, it would only miss the removed files.
+        // Commands that have never passed may be the very reason for the removal, and the check
+        // of an undone service need not fit the files that the host had before.
+        let starts = self.must_start(stopped).await?;
+        let restarts = starts || self.must_restart(stopped);
+        let reload = match self.attempt.site_unit().cloned() {
+            Some(unit) if starts => Some(to_systemctl(&["restart", unit.as_str()])),
+            Some(_) | None => self.choose_reload(stopped).await?,
+        };
+        let has_passed = !self.attempt.record.has_never_passed();
+        let mut plan = self.plan.clone();
+        if reload.is_none() || !has_passed || self.is_undone_in_site() {
+            Arc::make_mut(&mut plan.hook).files.check = None;
+        }
+
+        // A unit that the undone change has installed may be unable to run without its files.
+        let may_lack_files =
+            self.is_undone_in_site() && owned::list_restorable(&self.plan, &self.target).is_empty();
+        let must_load = has_passed && !may_lack_files || restarts && self.was_running();
+
+        let mut change = self.replace_files(plan).await?;
+        change.wait_until_durable().await?;
+        for line in std::mem::take(&mut self.attempt.written) {
+            self.attempt.log(&line);
+        }
+
+        if self.has_unit_files && has_systemd() {
+            self.attempt.call_systemctl(&["daemon-reload"]).await?;
+        }
+        if let Some(spec) = reload {
+            match self.run_reload(spec).await {
+                Err(error) if must_load || error.is_shutdown() => return Err(error),
+                Err(error) => self.missed_reload = Some(error.summary()),
+                Ok(()) => self.has_restarted |= restarts,
+            }
+        }
+        Box::pin(self.attempt.revive_announcers()).await?;
+        if self.has_restarted {
+            Box::pin(self.wait_for_startup()).await?;
+        }
+        Box::pin(self.attempt.finish(change)).await
+    }
+
+    /// Deletes the hook's state, so that a later hook of this name starts as a first version.
+    pub(in crate::hook) fn forget(&self) -> std::io::Result<()> {
+        remove_if_exists(&self.plan.good_path())?;
+        remove_if_exists(&self.plan.state.with_extension("inputs"))?;
+        remove_if_exists(&self.plan.state)
+    }
+
+    /// Describes a failure for the host's report.
+    pub(in crate::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
+        let mut failure = self.attempt.explain(error, index);
+        if let Some(advice) = self.advise(error) {
+            failure.reason = advice;
+        }
+        failure
+    }
+
+    /// Prunes and restores as `plan` says.
+    async fn replace_files(&mut self, plan: StatePlan) -> Result<Change, ApplyError> {
+        self.attempt.plan = Arc::new(plan);
+
+        let mut change = Box::pin(self.attempt.write_and_check(self.target.clone())).await?;
+        change.obsolete_units.clear();
+        Box::pin(self.attempt.replace(&mut change)).await?;
+        Ok(change)
+    }
+
+    /// Returns the command that reloads the programs which keep running, and notes any that it misses.
+    async fn choose_reload(
+        &mut self,
+        stopped: &[String],
+    ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
+        self.missed_reload = None;
+        if self.has_restarted || self.changes_only_announcers() {
+            return Ok(None);
+        }
+        if let Some(words) = &self.plan.hook.retire_command {
+            return Ok(Some(Arc::new(CommandSpec {
+                words: words.iter().map(OsString::from).collect(),
+                ..CommandSpec::clone(&self.plan.spec)
+            })));
+        }
+
+        if self.reload.units.is_empty() || !has_systemd() {
+            let has_stopped_program = stopped.iter().any(|unit| !unit.starts_with(ANNOUNCER));
+            if self.reload.is_command_safe && !has_stopped_program {
+                return Ok(Some(Arc::clone(&self.plan.spec)));
+            }
+            if !has_stopped_program && !self.plan.hook.words.is_empty() {
+                self.missed_reload = Some(String::from("it had no `retire-command`"));
+            }
+            return Ok(None);
+        }
+
+        let mut reloaded = Vec::new();
+        for unit in &self.reload.units {
+            let is_down = has_property(unit, "ActiveState=inactive").await?
+                || has_property(unit, "ActiveState=failed").await?;
+            if is_down {
+                // A misread name also looks inactive, so only a known unit is evidence.
+                let was_stopped = !stopped.is_empty();
+                if !was_stopped && has_property(unit, "LoadState=not-found").await? {
+                    self.missed_reload = Some(format!("there is no unit {unit}"));
+                }
+                continue;
+            }
+
+            if self.must_restart(stopped) {
+                return Ok(Some(to_systemctl(&["restart", unit.as_str()])));
+            }
+            if has_property(unit, "CanReload=yes").await? {
+                reloaded.push(unit.as_str());
+                if self.plan.hook.site.is_some() && self.plan.withholds() {
+                    self.missed_reload = Some(format!("{unit} needs a restart"));
+                }
+            } else {
+                self.missed_reload = Some(format!("{unit} cannot reload"));
+            }
+        }
+
+        if reloaded.is_empty() {
+            return Ok(None);
+        }
+        reloaded.insert(0, "reload");
+        Ok(Some(to_systemctl(&reloaded)))
+    }
+
+    /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
+    async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
+        Arc::make_mut(&mut self.attempt.plan).spec = spec;
+        TurnProcess::reload(&self.attempt).await
+    }
+}
+
+fn list_services(units: &[String]) -> Vec<String> {
+    let services = units.iter().filter_map(|unit| to_service(unit));
+    services.map(String::from).collect()
+}

@@ -1,0 +1,168 @@
+//! Leaves a unit in working order if it outlasts the service of a site, as a package's unit does.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use oxetcd_hookfile::schema::site::is_announcer_path;
+
+use super::Retirement;
+use super::units::has_any_property;
+use crate::hook::command::Outcome;
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::owned_units::has_systemd;
+use crate::hook::reconcile::storage::owned;
+use crate::hook::reconcile::storage::site::UnitBaseline;
+use crate::hook::shutdown::Stage;
+use crate::unit::run_systemctl;
+
+/// The time that a restarted unit gets if the health check may not fit its restored files.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Attempt {
+    /// Records the state in which a new service finds its unit.
+    pub(crate) async fn note_unit_baseline(&mut self) -> Result<(), ApplyError> {
+        let is_untouched = self.record.has_never_passed() && !self.record.is_command_pending;
+        if !is_untouched || self.record.site.unit_before.is_some() || self.site_unit().is_none() {
+            return Ok(());
+        }
+
+        let baseline = if self.is_unit_down().await? {
+            UnitBaseline::Stopped
+        } else if self.plan.withholds() && self.probe_service().await == Some(true) {
+            UnitBaseline::Healthy
+        } else {
+            UnitBaseline::Running
+        };
+        self.record.site.was_unit_off =
+            baseline == UnitBaseline::Stopped && self.is_unit_off().await?;
+        self.record.site.unit_before = Some(baseline);
+        self.save().await
+    }
+
+    /// Returns whether the service's unit neither runs, nor is starting, nor would start at boot.
+    async fn is_unit_off(&self) -> Result<bool, ApplyError> {
+        let Some(unit) = self.site_unit() else {
+            return Ok(false);
+        };
+        let is_stopped =
+            has_any_property(unit, &["ActiveState=inactive", "ActiveState=failed"]).await?;
+        Ok(is_stopped && run_systemctl(&["is-enabled", "--", unit]).await.is_none())
+    }
+
+    /// Returns whether a site's service has a unit that is not running.
+    pub(crate) async fn is_unit_down(&self) -> Result<bool, ApplyError> {
+        let Some(unit) = self.site_unit() else {
+            return Ok(false);
+        };
+        let running = ["ActiveState=active", "ActiveState=reloading"];
+        Ok(!has_any_property(unit, &running).await?)
+    }
+
+    pub(super) fn site_unit(&self) -> Option<&String> {
+        let unit = self.plan.hook.site.as_ref()?.unit.as_ref();
+        if has_systemd() { unit } else { None }
+    }
+}
+
+impl Retirement {
+    /// Returns whether an undone change has restarted a unit that is not among the `stopped` ones.
+    pub(in crate::hook) fn must_restart(&self, stopped: &[String]) -> bool {
+        self.has_undone_restart
+            && !self.has_restarted
+            && self.outlasts_undo(stopped)
+            && !self.changes_only_announcers()
+    }
+
+    /// Returns whether a unit that ran before the undone change is down.
+    pub(in crate::hook) async fn must_start(&self, stopped: &[String]) -> Result<bool, ApplyError> {
+        Ok(
+            self.outlasts_undo(stopped)
+                && self.was_running()
+                && self.attempt.is_unit_down().await?,
+        )
+    }
+
+    /// Returns the service's unit if it is known to run.
+    pub(in crate::hook) async fn find_running_unit(&self) -> Option<String> {
+        if self.attempt.is_unit_down().await.ok()? {
+            return None;
+        }
+        self.attempt.site_unit().cloned()
+    }
+
+    pub(in crate::hook) fn was_unit_off(&self) -> bool {
+        self.attempt.record.site.was_unit_off
+    }
+
+    /// Returns what the operator can do about a failure that retries alone may not end.
+    pub(in crate::hook) fn advise(&self, error: &ApplyError) -> Option<String> {
+        let unit = self.attempt.site_unit()?;
+        if matches!(error, ApplyError::HookCheck(_)) {
+            Some(format!(
+                "`check` fails without the service's files, and {unit} keeps running; first apply the service with a `check` that passes without them"
+            ))
+        } else if matches!(error, ApplyError::Verify(..)) {
+            Some(format!(
+                "{unit} is unhealthy with its restored files; repair it, or drain this host to let the others restart"
+            ))
+        } else {
+            None
+        }
+    }
+
+    fn outlasts_undo(&self, stopped: &[String]) -> bool {
+        let unit = self.attempt.site_unit();
+        self.is_undone_in_site() && unit.is_some_and(|unit| !stopped.contains(unit))
+    }
+
+    pub(super) fn was_running(&self) -> bool {
+        matches!(
+            self.attempt.record.site.unit_before,
+            Some(UnitBaseline::Running | UnitBaseline::Healthy)
+        )
+    }
+
+    pub(super) fn is_undone_in_site(&self) -> bool {
+        self.plan.hook.site.is_some() && self.target.removals.undone_since.is_some()
+    }
+
+    /// Returns whether a site's service keeps all of its own files, as after an adoption or a rename.
+    pub(super) fn changes_only_announcers(&self) -> bool {
+        if self.plan.hook.site.is_none() {
+            return false;
+        }
+        let mut changed = owned::list_prunable(&self.plan, &self.target);
+        changed.extend(owned::list_restorable(&self.plan, &self.target));
+        !changed.is_empty() && changed.iter().all(|path| is_announcer_path(path))
+    }
+
+    /// Waits for the restarted unit, and fails if it is worse off than before the undone change.
+    pub(super) async fn wait_for_startup(&mut self) -> Result<(), ApplyError> {
+        self.attempt.refresh_context();
+        let was_healthy = self.attempt.record.site.unit_before == Some(UnitBaseline::Healthy);
+        let mut limit = self.plan.verify_timeout();
+        if !was_healthy {
+            limit = limit.min(STARTUP_TIMEOUT);
+        }
+
+        let started_at = Instant::now();
+        while started_at.elapsed() < limit {
+            if self.attempt.probe_service().await == Some(true) {
+                return Ok(());
+            }
+            if *self.attempt.stage.borrow() > Stage::Running {
+                return Err(ApplyError::Interrupted);
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+
+        if was_healthy || self.was_running() && self.attempt.is_unit_down().await? {
+            return Err(ApplyError::Verify(limit, Outcome::TimedOut(limit)));
+        }
+        self.attempt.log("warning: the restarted unit fails the health check, which it had not passed before the undone change either");
+        Ok(())
+    }
+}

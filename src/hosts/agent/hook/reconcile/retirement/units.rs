@@ -1,0 +1,89 @@
+//! Stops the systemd units and announcers whose files are pruned.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+
+use oxetcd_client::report::report_retirement;
+
+use crate::hook::command::CommandSpec;
+use crate::hook::plan::TIMEOUT;
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
+use crate::unit::run_systemctl;
+
+/// Returns whether systemd shows `unit` with a property, such as `CanReload=yes`.
+pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, ApplyError> {
+    has_any_property(unit, &[property]).await
+}
+
+/// Returns whether `unit` has one of `properties`. It asks once, so the state cannot change in between.
+pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<bool, ApplyError> {
+    let names = "--property=LoadState,ActiveState,CanReload";
+    match run_systemctl(&["show", names, "--", unit]).await {
+        Some(shown) => Ok(shown.lines().any(|line| properties.contains(&line))),
+        None => Err(ApplyError::Postponed(format!(
+            "systemctl does not show the state of {unit}"
+        ))),
+    }
+}
+
+/// Returns a call of `systemctl`. It runs as the user that writes the files, not as the hook's `user`.
+pub(super) fn to_systemctl(arguments: &[&str]) -> Arc<CommandSpec> {
+    let words = ["systemctl", "--no-ask-password"].iter().chain(arguments);
+    Arc::new(CommandSpec {
+        words: words.map(OsString::from).collect(),
+        environment: Vec::new(),
+        user: None,
+        json: false,
+        timeout: Some(TIMEOUT),
+    })
+}
+
+impl Attempt {
+    /// Stops and disables `units`, which may already be stopped or removed.
+    pub(in crate::hook::reconcile) async fn stop_units(
+        &self,
+        units: &[String],
+    ) -> Result<(), ApplyError> {
+        if !has_systemd() {
+            return Ok(());
+        }
+
+        for unit in units {
+            // Use a pattern, because it may match nothing, and also covers a template's instances.
+            let (stem, kind) = unit.rsplit_once('.').unwrap_or_default();
+            let instances = if stem.ends_with('@') { "*" } else { "" };
+            let pattern = format!("{stem}{instances}[.]{kind}");
+
+            self.call_systemctl(&["stop", "--", &pattern]).await?;
+            self.call_systemctl(&["reset-failed", "--", &pattern])
+                .await?;
+
+            // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
+            let disabled = self.call_systemctl(&["disable", "--", unit]).await;
+            if unit.starts_with(ANNOUNCER) {
+                disabled?;
+                if self.plan.hook.site.is_some()
+                    && let Some(service) = to_service(unit)
+                {
+                    // Ignore an error, which only leaves a warning in the host's report for an hour.
+                    let _ = Box::pin(report_retirement(&self.client, service)).await;
+                }
+            }
+            self.log(&format!("stopped {unit}"));
+        }
+        Ok(())
+    }
+
+    pub(in crate::hook::reconcile) async fn call_systemctl(
+        &self,
+        arguments: &[&str],
+    ) -> Result<(), ApplyError> {
+        let outcome = self.execute(to_systemctl(arguments)).await;
+        if outcome.is_success() {
+            return Ok(());
+        }
+        let name = format!("systemctl {}", arguments.join(" "));
+        Err(ApplyError::Command(name, outcome))
+    }
+}

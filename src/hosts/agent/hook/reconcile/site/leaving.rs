@@ -1,0 +1,79 @@
+//! Keeps a removed balancer following its backends, because it gets requests until it is retired.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use oxetcd_client::Client;
+use oxetcd_hookfile::schema::directory::PrintLine;
+
+use super::balancer::Balancer;
+use crate::hook::environment::hook_variables;
+use crate::hook::notify::Notify;
+use crate::hook::reconcile::deploy::apply::{Attempt, TrialRecovery};
+use crate::hook::reconcile::keys::feed::Feeds;
+use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::storage::claim::find_declaring_hook;
+use crate::hook::reconcile::storage::record::RecordFile;
+use crate::hook::shutdown::Stage;
+use crate::hook::tail::OutputTail;
+
+/// Follows with the last good inputs until `stage` rises, or another hook takes one of the files.
+/// Returns at once if the hook is no working balancer. Holds the lock of the state file meanwhile.
+///
+/// A balancer that cannot follow stays a follower, and so blocks withdrawals until its retirement
+/// begins. It may still send requests to every backend in its files.
+pub(in crate::hook) async fn follow_while_leaving(
+    plan: StatePlan,
+    client: Arc<Client>,
+    mut stage: watch::Receiver<Stage>,
+    notify: Rc<Notify>,
+    print: PrintLine,
+) {
+    let (file, record) = match RecordFile::open(&plan.state, &plan.subject.label()) {
+        Ok(opened) => opened,
+        Err(error) => {
+            return print(
+                Some(&plan.name),
+                &format!("warning: cannot follow the backends: {error}"),
+            );
+        }
+    };
+    if record.site.inputs.is_none() || record.is_command_pending {
+        return;
+    }
+
+    let mut attempt = Attempt {
+        balancer: Balancer::start(&plan, &record, &Feeds::default(), &client, &notify),
+        context: hook_variables(&plan.name, &client),
+        plan: Arc::new(plan),
+        client,
+        file: Arc::new(file),
+        record,
+        stage: stage.clone(),
+        print,
+        written: Vec::new(),
+        output: OutputTail::default(),
+        recovery: TrialRecovery::default(),
+    };
+    while *stage.borrow() == Stage::Running && !has_lost_file(&attempt.plan) {
+        attempt.follow_backends().await;
+        tokio::select! {
+            () = Balancer::wait(attempt.balancer.as_ref()) => {}
+            _ = stage.wait_for(|stage| *stage > Stage::Running) => break,
+        }
+    }
+
+    notify.update(&attempt.plan.name, |status| {
+        status.follower = None;
+        status.following = None;
+    });
+}
+
+fn has_lost_file(plan: &StatePlan) -> bool {
+    let dests = plan.resolved_dests();
+    dests
+        .iter()
+        .any(|dest| find_declaring_hook(&plan.state, dest).is_some())
+}

@@ -1,0 +1,156 @@
+//! Keeps a site from replacing a differing file that no hook has written.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use similar::TextDiff;
+
+use oxetcd_hookfile::wanted::{Content, Rendered};
+
+use super::replaceable::ReplaceableFiles;
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::output::{self, WriteError, is_in_place};
+use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::storage::owned::OwnedPaths;
+
+/// The size of the largest file that is compared line by line.
+const COMPARED_BYTES_MAX: u64 = 1 << 20;
+
+/// The size at which the differences are cut, because they travel in the host's report.
+const DIFF_BYTES_MAX: usize = 8 << 10;
+
+/// The time after which a diff need not be minimal.
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Attempt {
+    /// Fails with [`ApplyError::Foreign`] if writing `paths` needs `overwrite`.
+    pub(crate) async fn refuse_overwrite(
+        &self,
+        mut paths: Vec<Rendered>,
+        precedes_prepare: bool,
+    ) -> Result<(), ApplyError> {
+        if self
+            .plan
+            .hook
+            .site
+            .as_ref()
+            .is_none_or(|site| site.overwrites)
+        {
+            return Ok(());
+        }
+        paths.retain(|path| {
+            matches!(path.content, Content::File(_) | Content::Link(_))
+                && !self.record.files.contains_key(&path.dest)
+        });
+        if paths.is_empty() {
+            return Ok(());
+        }
+
+        let plan = Arc::clone(&self.plan);
+        match in_thread(move || find_refusal(&plan, &paths, precedes_prepare)).await? {
+            Some(refusal) => Err(refusal),
+            None => Ok(()),
+        }
+    }
+
+    /// Records the files that `prepare` has installed, even if it has failed.
+    pub(crate) async fn note_prepared_files(&self) -> Result<(), ApplyError> {
+        if self.plan.hook.site.is_none() {
+            return Ok(());
+        }
+        let state = self.plan.state.clone();
+        in_thread(move || ReplaceableFiles::update(&state, ReplaceableFiles::end_prepare)).await
+    }
+}
+
+fn find_refusal(
+    plan: &StatePlan,
+    paths: &[Rendered],
+    precedes_prepare: bool,
+) -> Result<Option<ApplyError>, WriteError> {
+    let replaceable = ReplaceableFiles::load(&plan.state);
+    let (vacant, refused): (Vec<&Rendered>, Vec<&Rendered>) =
+        OwnedPaths::select_foreign(&plan.state, paths)
+            .into_iter()
+            .partition(|path| replaceable.allows(&path.dest) || is_in_place(path));
+
+    if let Some(first) = refused.first() {
+        return Ok(Some(ApplyError::Foreign {
+            path: first.dest.clone(),
+            diff: describe_all(&refused),
+        }));
+    }
+    if precedes_prepare {
+        ReplaceableFiles::update(&plan.state, |files| {
+            files
+                .vacant
+                .extend(vacant.iter().map(|path| path.dest.clone()));
+        })?;
+    }
+    Ok(None)
+}
+
+fn describe_all(refused: &[&Rendered]) -> String {
+    let mut text = String::new();
+    for path in refused {
+        let diff = describe(&path.dest, read_content(&path.dest).as_ref(), &path.content);
+        for line in diff.split_inclusive('\n') {
+            if text.len() + line.len() > DIFF_BYTES_MAX {
+                return text + "(more differences follow)\n";
+            }
+            text.push_str(line);
+        }
+    }
+    text
+}
+
+fn describe(dest: &Path, found: Option<&Content>, wanted: &Content) -> String {
+    let dest = dest.display();
+    let (Some(old), Some(new)) = (found.and_then(to_text), to_text(wanted)) else {
+        return format!("{dest} differs, and cannot be compared as text\n");
+    };
+
+    let diff = TextDiff::configure()
+        .timeout(DIFF_TIMEOUT)
+        .diff_lines(old.as_str(), new.as_str());
+    format!(
+        "--- {dest} (host)\n+++ {dest} (site)\n{}",
+        diff.unified_diff()
+    )
+}
+
+fn read_content(dest: &Path) -> Option<Content> {
+    let path = output::open(dest).ok()??;
+    if let Ok(target) = fs::read_link(&*path) {
+        return Some(Content::Link(target));
+    }
+    if path.symlink_metadata().ok()?.len() > COMPARED_BYTES_MAX {
+        return None;
+    }
+    Some(Content::File(output::read_file(&path).ok()?.into()))
+}
+
+fn to_text(content: &Content) -> Option<String> {
+    match content {
+        Content::File(bytes) if !bytes.contains(&0) => String::from_utf8(bytes.to_vec()).ok(),
+        Content::Link(target) => Some(format!("(a link to {})\n", target.display())),
+        Content::File(_) | Content::Directory | Content::Absent => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_diff_leads_from_the_host_to_the_site() {
+        let found = Content::File("a\nb\n".into());
+        let wanted = Content::File("a\nc\n".into());
+        assert_eq!(
+            describe(Path::new("/x"), Some(&found), &wanted),
+            "--- /x (host)\n+++ /x (site)\n@@ -1,2 +1,2 @@\n a\n-b\n+c\n"
+        );
+    }
+}

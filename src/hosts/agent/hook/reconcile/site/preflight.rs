@@ -1,0 +1,83 @@
+//! Refuses a changed unit that cannot start, while the service still runs with the old one.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use oxetcd_hookfile::wanted::{Content, Rendered};
+use oxetcd_system::host::systemd::{find_unit_fault, has_unmet_need};
+
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, Change, in_thread};
+use crate::hook::reconcile::undo::fetch_last_of_hook;
+
+/// The time after which a lookup is abandoned, and the unit counts as valid.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Attempt {
+    /// Checks the unit of a site's service with the new `files` in place. Restores the old files if it cannot start.
+    pub(crate) async fn check_unit(
+        &self,
+        change: &mut Change,
+        files: &[Rendered],
+    ) -> Result<(), ApplyError> {
+        let site = self.plan.hook.site.as_ref();
+        let Some(unit) = site.and_then(|site| site.unit.clone()) else {
+            return Ok(());
+        };
+
+        // Install files early only for a suspect unit, because the running service may read them.
+        let suspects = list_suspects(&unit, change, files).await;
+        if suspects.is_empty() || !change.needs_command() || self.may_be_undo().await {
+            return Ok(());
+        }
+        let mut installed = match change.installed.take() {
+            Some(installed) => installed,
+            // An obsolete unit may need its files in order to stop.
+            None if !change.obsolete_units.is_empty() => return Ok(()),
+            None => self.install_provisionally(change).await?,
+        };
+
+        let search = spawn_blocking(move || find_unit_fault(Path::new("/"), &unit, &suspects));
+        if let Ok(Ok(Some(fault))) = timeout(LOOKUP_TIMEOUT, search).await {
+            in_thread(move || installed.revert()).await?;
+            return Err(ApplyError::Unit(Box::new(fault)));
+        }
+
+        installed.mark_passed();
+        change.installed = Some(installed);
+        Ok(())
+    }
+
+    async fn may_be_undo(&self) -> bool {
+        match timeout(LOOKUP_TIMEOUT, fetch_last_of_hook(&self.client, &self.plan)).await {
+            Ok(Ok(Some(last))) => last.undoes.is_some(),
+            Ok(_) | Err(_) => true,
+        }
+    }
+}
+
+/// Lists the changed files of `unit` that name something which the host lacks so far.
+async fn list_suspects(unit: &str, change: &Change, files: &[Rendered]) -> Vec<PathBuf> {
+    let drop_ins = format!("{unit}.d");
+    let mut suspects = Vec::new();
+
+    for file in files {
+        let is_drop_in = file
+            .dest
+            .parent()
+            .is_some_and(|parent| parent.ends_with(&drop_ins));
+        if (is_drop_in || file.dest.ends_with(unit))
+            && change.new.iter().any(|new| new.dest == file.dest)
+            && let Content::File(bytes) = &file.content
+        {
+            let text = String::from_utf8_lossy(bytes).into_owned();
+            let search = spawn_blocking(move || has_unmet_need(&text));
+            if matches!(timeout(LOOKUP_TIMEOUT, search).await, Ok(Ok(true))) {
+                suspects.push(file.dest.clone());
+            }
+        }
+    }
+    suspects
+}

@@ -1,0 +1,122 @@
+//! Reverses a service's failed switch to another unit, which could otherwise keep the service's port.
+
+use std::fs;
+use std::path::Path;
+
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::owned_units::has_systemd;
+use crate::hook::reconcile::storage::record::RenderRecord;
+use crate::hook::reconcile::storage::site::UnitReversal;
+use crate::hook::reconcile::undo;
+use crate::unit::{reload_daemon, run_systemctl};
+
+impl Attempt {
+    /// Records how to reverse an edit of the service's unit. Call this before `prepare`, because
+    /// installing a package may start its unit.
+    pub(crate) async fn note_switch(&mut self) -> Result<(), ApplyError> {
+        let Some(unit) = self.plan.hook.site_unit().map(String::from) else {
+            return Ok(());
+        };
+        let previous = self.plan.find_previous(&self.record);
+        let is_switch = previous.is_some_and(|previous| {
+            previous.hook.site.is_some() && previous.hook.site_unit() != Some(unit.as_str())
+        });
+        if !is_switch || !has_systemd() || self.record.site.reversals.contains_key(&unit) {
+            return Ok(());
+        }
+
+        let is_running = !self.is_unit_down().await?;
+        let reversal = if is_running && self.plan.withholds() {
+            UnitReversal::Restart
+        } else if is_running {
+            UnitReversal::Reload
+        } else if run_systemctl(&["is-enabled", "--", &unit]).await.is_some() {
+            UnitReversal::Stop
+        } else {
+            UnitReversal::Disable
+        };
+        self.record.site.reversals.insert(unit, reversal);
+        self.save().await
+    }
+
+    /// Returns the units of failed switches to their earlier state. Call this between the
+    /// replacement of the files and the command. `index` is that of the latest keys.
+    pub(crate) async fn reverse_switches(&self, index: u64) -> Result<(), ApplyError> {
+        for (unit, &reversal) in &self.record.site.reversals {
+            if self.plan.hook.site_unit() == Some(unit.as_str()) {
+                continue;
+            }
+            // A deliberate change leaves the earlier unit running, as its plan has said.
+            if has_passed_with(&self.record, unit) && !self.is_last_change_undone(index).await {
+                continue;
+            }
+
+            // A unit that another service uses must keep running, but not with the failed files.
+            let stops = matches!(reversal, UnitReversal::Stop | UnitReversal::Disable);
+            let reversal = if stops && is_shared(&self.plan.state, unit) {
+                UnitReversal::Restart
+            } else {
+                reversal
+            };
+
+            match self.reverse_switch(unit, reversal).await {
+                Ok(()) => {}
+                Err(error) if error.is_shutdown() => return Err(error),
+                // The service's own unit may work nevertheless.
+                Err(error) => self.log(&format!("warning: {error}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps only what an undo of the present unit needs, once a change or a rollback has passed.
+    pub(crate) fn forget_other_switches(&mut self) {
+        let present = self.plan.hook.site_unit();
+        let reversals = &mut self.record.site.reversals;
+        reversals.retain(|unit, _| present == Some(unit.as_str()));
+    }
+
+    async fn is_last_change_undone(&self, index: u64) -> bool {
+        let last = Box::pin(undo::find_for_hook(&self.client, &self.plan, index)).await;
+        last.is_some_and(|last| last.is_automatic && last.since <= self.record.index)
+    }
+
+    async fn reverse_switch(&self, unit: &str, reversal: UnitReversal) -> Result<(), ApplyError> {
+        let verb = match reversal {
+            UnitReversal::Disable => return self.stop_units(&[unit.to_owned()]).await,
+            UnitReversal::Stop => "stop",
+            UnitReversal::Restart => "restart",
+            UnitReversal::Reload => "reload-or-restart",
+        };
+
+        if reversal != UnitReversal::Stop {
+            // The failed change may have had a drop-in, or have reached the unit's start limit.
+            reload_daemon().await;
+            run_systemctl(&["reset-failed", "--", unit]).await;
+        }
+        self.call_systemctl(&[verb, "--", unit]).await?;
+        self.log(&format!(
+            "ran `systemctl {verb} {unit}`, because the switch to that unit has failed"
+        ));
+        Ok(())
+    }
+}
+
+fn has_passed_with(record: &RenderRecord, unit: &str) -> bool {
+    let passed = record.hook.as_ref().and_then(|source| source.parse().ok());
+    passed.is_some_and(|hook| hook.site_unit() == Some(unit))
+}
+
+/// Returns whether another service than the one with the state file `state` uses `unit`.
+fn is_shared(state: &Path, unit: &str) -> bool {
+    let Ok(entries) = fs::read_dir(state.with_file_name(".")) else {
+        return false;
+    };
+
+    entries.flatten().any(|entry| {
+        let file = entry.path();
+        let is_other_record =
+            file.extension() == state.extension() && file.file_name() != state.file_name();
+        is_other_record && has_passed_with(&RenderRecord::peek(&file), unit)
+    })
+}

@@ -1,0 +1,93 @@
+//! Carries over the state that a renamed hook has saved under its old name.
+
+use std::fs;
+
+use super::claim::to_lock_path;
+use super::record::{RecordFile, RenderRecord};
+use crate::hook::event::state::StateError;
+use crate::hook::lock_file;
+use crate::hook::reconcile::plan::StatePlan;
+
+/// Marks a renamed hook's command as pending if it was still pending under the old name. Otherwise,
+/// the hook could find its files up to date, skip the command, and leave the service down. Applies
+/// only to a hook that is defined in a key.
+///
+/// Call this before `claim`, which overwrites the old name in the lock files.
+pub(crate) fn inherit_pending_command(
+    plan: &StatePlan,
+    file: &RecordFile,
+    record: &mut RenderRecord,
+) -> Result<(), StateError> {
+    if plan.hook.source.is_none()
+        || find_predecessor(plan, |earlier| earlier.is_command_pending).is_none()
+    {
+        return Ok(());
+    }
+
+    // Save the flag now, so that it survives a crash. Once `claim` has overwritten the lock files,
+    // a renamed hook can no longer find the record saved under its old name.
+    record.is_command_pending = true;
+    file.save(record).map_err(StateError::Write)
+}
+
+/// Lets a site's renamed service skip the `prepare` that has passed under its old name, and with
+/// it the restart. Call this before `claim`.
+pub(crate) fn inherit_preparation(
+    plan: &StatePlan,
+    file: &RecordFile,
+    record: &mut RenderRecord,
+) -> Result<(), StateError> {
+    let (Some(command), Some(_)) = (plan.digest_prepare(), &plan.hook.site) else {
+        return Ok(());
+    };
+    if !record.has_never_passed() || !record.preparation.is_empty() {
+        return Ok(());
+    }
+
+    let is_prepared = |earlier: &RenderRecord| earlier.preparation.has_passed(&command);
+    let predecessor =
+        find_predecessor(plan, is_prepared).or_else(|| find_by_unit(plan, is_prepared));
+    let Some(earlier) = predecessor else {
+        return Ok(());
+    };
+    record.preparation = earlier.preparation;
+    file.save(record).map_err(StateError::Write)
+}
+
+/// Returns the record of a stopped hook that has last written one of this hook's files.
+fn find_predecessor(
+    plan: &StatePlan,
+    is_wanted: impl Fn(&RenderRecord) -> bool,
+) -> Option<RenderRecord> {
+    for dest in plan.resolved_dests() {
+        let path = to_lock_path(plan, &dest);
+        let writer = fs::read_to_string(&path).unwrap_or_default();
+        if writer.is_empty() || writer == plan.name {
+            continue;
+        }
+
+        let record = RenderRecord::peek(&plan.state.with_file_name(format!("{writer}.rendered")));
+        if is_wanted(&record) && lock_file::lock(&path).is_ok() {
+            return Some(record);
+        }
+    }
+    None
+}
+
+/// Returns the record of a site's service with the same unit. A renamed service may have no files.
+fn find_by_unit(
+    plan: &StatePlan,
+    is_wanted: impl Fn(&RenderRecord) -> bool,
+) -> Option<RenderRecord> {
+    let unit = plan.hook.site.as_ref()?.unit.as_ref()?;
+    let find_unit = |record: &RenderRecord| -> Option<String> {
+        record.hook.as_ref()?.parse().ok()?.site?.unit
+    };
+
+    let entries = fs::read_dir(plan.state.parent()?).ok()?.flatten();
+    entries
+        .map(|entry| entry.path())
+        .filter(|path| path.extension() == plan.state.extension())
+        .map(|path| RenderRecord::peek(&path))
+        .find(|record| is_wanted(record) && find_unit(record).as_ref() == Some(unit))
+}

@@ -1,0 +1,541 @@
+//! The supervisor that runs `exec-watch` or a directory of hooks, and restarts a hook when its definition changes.
+
+mod ports;
+mod removed;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinSet};
+
+use oxetcd_client::Client;
+use oxetcd_client::report::Publisher;
+use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_fleet::report::Notices;
+use oxetcd_hookfile::schema::directory::{HookDirectory, PrintLine};
+use oxetcd_hookfile::schema::file::{Hook, KeySource};
+use oxetcd_rollout::host::deployer::{Stop, Succession};
+
+use self::removed::{declare_paths, report_removed};
+use super::event::run::{RunError, run};
+use super::notify::{EXEC_WATCH, Notify};
+use super::plan::{HookPlan, Plan, PlanError};
+use super::reconcile::storage::registration::{keep_leaving, leave_obsolete};
+use super::reconcile::to_progress;
+use super::removal::Removals;
+use super::set::{Changes, HookSet, LoadedHook, LoadedHooks};
+use super::shutdown::{Shutdown, Stage};
+use super::source::KeyHooks;
+use super::status;
+use super::task::{Connection, HookTask};
+
+/// Runs `exec-watch` until it ends, and returns its exit code. Must be called in a `LocalSet`.
+///
+/// # Errors
+///
+/// As for [`run`].
+pub async fn run_watch(
+    plan: Plan,
+    client: Arc<Client>,
+    shutdown: &Shutdown,
+    print: PrintLine,
+) -> Result<u8, RunError> {
+    shutdown.set_grace(plan.spec.timeout.into_iter());
+    let notify = Rc::new(Notify::new([String::from(EXEC_WATCH)].into_iter(), None));
+
+    let watching = run(
+        plan,
+        client,
+        shutdown.stage.clone(),
+        Rc::clone(&notify),
+        print,
+    );
+    tokio::select! {
+        ended = watching => ended,
+        () = notify.maintain() => Ok(0),
+    }
+}
+
+/// Runs hooks until shutdown. A failing hook does not stop the others. Must be called in a
+/// `LocalSet`.
+///
+/// Hooks defined in keys use `verified_client`, which connects only to endpoints that prove the
+/// server's identity (the Unix socket, or TLS with a CA).
+///
+/// # Errors
+///
+/// The hook's own error if `set` names exactly one hook; [`RunError::Lost`] if a hook's task
+/// panicked.
+pub async fn run_hooks(
+    set: HookSet,
+    mut hooks: LoadedHooks,
+    client: Arc<Client>,
+    verified_client: Arc<Client>,
+    shutdown: &Shutdown,
+    print: PrintLine,
+) -> Result<(), RunError> {
+    report_removed(&set, &client).await;
+
+    let mut key_hooks = KeyHooks::new(&set.directory, &set.state, &verified_client, print);
+    if set.names.is_none() {
+        key_hooks.read_opt_in();
+    }
+    add_key_hooks(&mut hooks, &key_hooks, &set, print);
+    declare_paths(&hooks);
+
+    // If there are no hooks yet, register a placeholder. `Notify` sends `READY=1` to systemd when
+    // the last registered hook has started, which would never happen with an empty list.
+    let is_empty = hooks.is_empty();
+    let names = hooks
+        .keys()
+        .cloned()
+        .chain(is_empty.then(|| SOURCE_NAME.to_owned()));
+    let mut notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
+    notify.is_standalone = set.names.is_some();
+    let notify = Rc::new(notify);
+
+    let mut service = Service {
+        removals: Removals::new(&set, &client, &verified_client, &notify, print),
+        ended: Vec::new(),
+        notify,
+        is_single: set.names.as_ref().is_some_and(|names| names.len() == 1),
+        changes: Changes::new(&set).map_err(RunError::Signal)?,
+        set,
+        connection: Connection::new(Arc::clone(&client)),
+        verified: Connection::new(verified_client),
+        key_hooks,
+        print,
+        refused: BTreeSet::new(),
+        has_deferred_start: false,
+        awaiting_port: BTreeMap::new(),
+        running: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        leaving: Rc::default(),
+    };
+
+    // Resume the retirements first, because a new service may need the port of a leaving one.
+    if service.key_hooks.has_site() {
+        service.advance_removals();
+    }
+    for (name, hook) in hooks {
+        match hook {
+            Some(hook) if service.find_port_user(&name, &hook.hook).is_some() => {
+                service.await_port(&name, hook)
+            }
+            Some(hook) => service.start(&name, hook),
+            None => service.refuse(name),
+        }
+    }
+    if is_empty {
+        service.notify.mark_started(SOURCE_NAME);
+    }
+
+    let state = service.set.state.clone();
+    let wake = Rc::clone(&service.leaving);
+    let result = tokio::select! {
+        result = service.run_until_stopped(shutdown) => result,
+        () = keep_leaving(&state, &client, &wake, print) => Ok(()),
+    };
+
+    // Unregister removed hooks from their rollouts before exiting, because the hook service may
+    // never run again. For example, a cloud-config that removes the last hook also stops the hook
+    // service.
+    leave_obsolete(&state, &client, print, print).await;
+    service.notify.finish(result.is_ok()).await;
+    result
+}
+
+/// Adds the hooks defined in keys to `hooks`, skipping any that a local hook of the same name shadows.
+/// A site's hook replaces the local hook instead.
+fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, print: PrintLine) {
+    for (name, hook) in key_hooks.list() {
+        if hooks.contains_key(&name) && !key_hooks.is_in_site(&name) {
+            continue;
+        }
+
+        let loaded = hook.map_err(|error| error.to_string()).and_then(|hook| {
+            let plan = HookPlan::new(&name, &hook, &set.directory, &set.state)
+                .map_err(|error| error.to_string())?;
+            Ok(LoadedHook { hook, plan })
+        });
+        if let Err(error) = &loaded {
+            print(Some(&name), error);
+        }
+        hooks.insert(name, loaded.ok());
+    }
+}
+
+/// A hook that this process has started. If a failure stops the hook, this record remains, with
+/// `has_ended` set.
+struct RunningHook {
+    hook: Hook,
+    stage: watch::Sender<Stage>,
+    is_rolling_back: Rc<Cell<bool>>,
+    /// The new version of the hook, which starts when the running version has ended.
+    next: Option<LoadedHook>,
+    has_ended: bool,
+    /// Whether the file or key that defined the hook was removed.
+    is_removed: bool,
+}
+
+impl RunningHook {
+    /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
+    fn stop(&self, next: Option<&Hook>) {
+        // The next version can take over a change in progress only if it writes every file that the
+        // running version writes.
+        let can_hand_over = next.is_some_and(|next| {
+            let writes = |dest: &Path| next.list_dests().any(|other| other == dest);
+            next.is_by_state() && self.hook.list_dests().all(writes)
+        });
+
+        // A hook that enters or leaves a site changes its rollout, so it first finishes its turn.
+        let changes_site = next.is_some_and(|next| next.site_name() != self.hook.site_name());
+        let succession = Succession {
+            is_from_key: (self.hook.source.is_some() || changes_site) && self.hook.is_by_state(),
+            can_hand_over: can_hand_over && !changes_site,
+            has_other_commands: next.is_some_and(|next| !has_same_commands(&self.hook, next)),
+            is_rolling_back: self.is_rolling_back.get(),
+        };
+
+        let stage = match succession.choose_stop() {
+            Stop::Retire => Stage::Retiring,
+            Stop::Interrupt => Stage::Stopping,
+        };
+        if *self.stage.borrow() == Stage::Running {
+            self.stage.send_replace(stage);
+        }
+    }
+}
+
+fn has_same_commands(old: &Hook, new: &Hook) -> bool {
+    old.words == new.words
+        && old.verify == new.verify
+        && old.user == new.user
+        && old.environment == new.environment
+}
+
+struct Service {
+    set: HookSet,
+    /// Whether this process was started for exactly one named hook. If so, the process exits when
+    /// that hook ends with an error.
+    is_single: bool,
+    connection: Connection,
+    /// The connection for hooks that are defined in keys. It uses only endpoints that prove the
+    /// server's identity: the Unix socket, or TLS with a CA.
+    verified: Connection,
+    key_hooks: KeyHooks,
+    notify: Rc<Notify>,
+    print: PrintLine,
+    /// The names of the hooks that are not running because their definitions failed to load.
+    refused: BTreeSet<String>,
+    /// Whether a new hook is waiting for a removed hook to stop, because both write the same file.
+    has_deferred_start: bool,
+    /// The site's hooks that start when a leaving service has freed their port.
+    awaiting_port: BTreeMap<String, Hook>,
+    running: BTreeMap<String, RunningHook>,
+    tasks: JoinSet<(String, Result<u8, RunError>)>,
+    /// The removed hooks that have just stopped. Each keeps its status until its removal has ended.
+    ended: Vec<String>,
+    removals: Removals,
+    changes: Changes,
+    /// A wakeup for the background task that unregisters this host from obsolete rollouts. A
+    /// rollout is obsolete once none of the host's hooks uses it.
+    leaving: Rc<tokio::sync::Notify>,
+}
+
+impl Service {
+    async fn run_until_stopped(&mut self, shutdown: &Shutdown) -> Result<(), RunError> {
+        let mut stage = shutdown.stage.clone();
+        let notify = Rc::clone(&self.notify);
+        loop {
+            let is_stopping = *stage.borrow_and_update() >= Stage::Stopping;
+            if !is_stopping {
+                self.advance_removals();
+                if self.has_freed_port() {
+                    self.reload();
+                    self.advance_removals();
+                }
+                self.report_key_hooks();
+                let hooks = self.running.values();
+                shutdown.set_grace(hooks.filter_map(|hook| hook.hook.timeout));
+            } else {
+                let now = *stage.borrow();
+                for hook in self.running.values() {
+                    hook.stage.send_replace(now);
+                }
+                self.removals.shut_down(now);
+                if self.tasks.is_empty() && self.removals.is_idle() {
+                    notify.report();
+                    return Ok(());
+                }
+            }
+
+            tokio::select! {
+                Some(ended) = self.tasks.join_next() => {
+                    self.handle_ended(ended, is_stopping)?;
+                    if !is_stopping && std::mem::take(&mut self.has_deferred_start) {
+                        self.reload();
+                    }
+                }
+                stopped = self.removals.next() => {
+                    stopped.map_err(RunError::Lost)?;
+                    if !is_stopping && std::mem::take(&mut self.has_deferred_start) {
+                        self.reload();
+                    }
+                }
+                () = notify.maintain() => {}
+                is_requested = self.changes.next(), if !is_stopping => {
+                    if is_requested {
+                        self.connection.client.reload_credentials();
+                        self.verified.client.reload_credentials();
+                    }
+                    if self.set.names.is_none() {
+                        self.key_hooks.read_opt_in();
+                    }
+                    self.reload();
+                }
+                has_changed = self.key_hooks.next(), if !is_stopping => {
+                    if has_changed {
+                        self.reload();
+                    }
+                }
+                _ = stage.changed() => {}
+            }
+        }
+    }
+
+    /// Updates the status of each running hook that is defined in a key.
+    ///
+    /// Also updates the status entry named `hooks-from`, which shows whether hook definitions can
+    /// be loaded from keys.
+    fn report_key_hooks(&mut self) {
+        if self.set.names.is_some() {
+            return;
+        }
+
+        let mut is_settled = !self.has_deferred_start;
+        for (name, running) in &self.running {
+            if running.hook.source.is_some() {
+                is_settled &= !running.is_removed && running.next.is_none();
+                self.notify.update(name, |status| {
+                    status.source_obstacle = self.key_hooks.find_obstacle(name)
+                });
+            }
+        }
+        self.key_hooks
+            .report(&self.notify, is_settled, &self.removals.remains);
+    }
+
+    /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing
+    /// if a previous version of the hook is still running.
+    fn refuse(&mut self, name: String) {
+        let is_local = HookDirectory::has_file(&self.set.directory, &name)
+            && !self.key_hooks.is_in_site(&name);
+        let source = if is_local {
+            None
+        } else {
+            self.key_hooks.find_label(&name)
+        };
+
+        if !self.running.contains_key(&name) && (is_local || source.is_some()) {
+            // Reuse `progress` from the last status file, because it lists the hook's watched keys.
+            // The cluster needs that list to tell which key changes this broken hook has not
+            // applied.
+            let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
+            self.notify.update(&name, |status| {
+                status.directory = std::path::absolute(&self.set.directory).ok();
+                status.progress = status::read(&path).and_then(|last| last.progress);
+                status.source = source;
+                status.fail_to_start(if is_local {
+                    "invalid file, see etcdctl hook check"
+                } else {
+                    "cannot start, see etcdctl hook check"
+                });
+            });
+            self.notify.mark_started(&name);
+            self.refused.insert(name);
+        }
+    }
+
+    fn start(&mut self, name: &str, LoadedHook { hook, mut plan }: LoadedHook) {
+        if let HookPlan::State(plan) = &mut plan {
+            plan.is_from_change = hook.source.is_some() && self.key_hooks.is_following(name);
+        }
+
+        self.refused.remove(name);
+        self.removals.note_defined(name, &hook);
+        for warning in hook.list_warnings() {
+            (self.print)(Some(name), &format!("warning: {warning}"));
+        }
+
+        let key = plan.subject().label();
+        self.notify.update(name, |status| {
+            status.key = key;
+            status.index = None;
+            status.held = None;
+            status.directory = std::path::absolute(&self.set.directory).ok();
+            status.started_at = Some(status::now());
+            status.source_keys = hook.list_source_keys();
+            status.inputs = hook.to_template_inputs();
+            status.setting_warnings = hook.list_reported_warnings();
+            status.source = hook.source.as_ref().map(KeySource::label);
+            status.source_obstacle = None;
+            status.is_outdated = false;
+
+            // Reset the progress before the hook starts. Otherwise, this host could report the old
+            // definition's success as that of the new one.
+            if let HookPlan::State(plan) = &plan {
+                status.progress = Some(to_progress(plan));
+                status.notices.is_pending = plan.has_templates();
+            }
+            if !hook.is_by_state() {
+                status.follower = None;
+                status.progress = None;
+                status.failure = None;
+                status.notices = Notices::default();
+            }
+            status.unblock();
+            status.stopped = false;
+            status.failing = None;
+            status.running_since = None;
+            status.rolled_back = None;
+            status.halted = None;
+            status.queued = None;
+        });
+
+        let (sender, stage) = watch::channel(Stage::Running);
+        let is_from_key = hook.source.is_some();
+        let connection = if is_from_key {
+            &self.verified
+        } else {
+            &self.connection
+        };
+        let is_rolling_back = Rc::default();
+        let task = HookTask {
+            name: name.to_owned(),
+            plan,
+            is_from_key,
+            is_single: self.is_single,
+            directory: self.set.directory.clone(),
+            state: self.set.state.clone(),
+            connection: connection.clone(),
+            stage,
+            is_rolling_back: Rc::clone(&is_rolling_back),
+            notify: Rc::clone(&self.notify),
+            leaving: Rc::clone(&self.leaving),
+            print: self.print,
+        };
+        self.tasks.spawn_local(task.run());
+
+        let running = RunningHook {
+            hook,
+            stage: sender,
+            is_rolling_back,
+            next: None,
+            has_ended: false,
+            is_removed: false,
+        };
+        self.running.insert(String::from(name), running);
+    }
+
+    fn handle_ended(
+        &mut self,
+        ended: Result<(String, Result<u8, RunError>), JoinError>,
+        is_stopping: bool,
+    ) -> Result<(), RunError> {
+        let (name, outcome) = ended.map_err(RunError::Lost)?;
+        let code = outcome?;
+        self.leaving.notify_one();
+
+        if is_stopping {
+            return Ok(());
+        }
+        let Some(hook) = self.running.get_mut(&name) else {
+            return Ok(());
+        };
+
+        hook.has_ended = true;
+        if hook.is_removed {
+            self.running.remove(&name);
+            self.ended.push(name);
+        } else if let Some(next) = hook.next.take() {
+            self.start(&name, next);
+        } else if code != 0 {
+            self.notify.update(&name, |status| status.stopped = true);
+            let text = "stopped by this failure, as on-failure says; it starts again when its file changes or the \
+                        service restarts";
+            (self.print)(Some(&name), text);
+        }
+        Ok(())
+    }
+
+    /// Reloads all definitions, then starts new hooks, restarts changed hooks and stops removed hooks.
+    /// A hook whose new file is invalid keeps running its previous version.
+    fn reload(&mut self) {
+        self.leaving.notify_one();
+        let print = self.print;
+        let report =
+            |error: PlanError| error.to_string().lines().for_each(|line| print(None, line));
+        let Some(mut loaded) = self.set.load(report) else {
+            return;
+        };
+
+        HookDirectory::warn_of_misnamed(&self.set.directory, print);
+        add_key_hooks(&mut loaded, &self.key_hooks, &self.set, print);
+        declare_paths(&loaded);
+        self.stop_removed();
+
+        // Clear the status of each waiting hook that neither starts nor waits again below.
+        self.ended
+            .extend(std::mem::take(&mut self.awaiting_port).into_keys());
+
+        for (name, new) in loaded {
+            let Some(new) = new else {
+                self.refuse(name);
+                continue;
+            };
+
+            let is_being_removed = self.removals.cancel(&name);
+            if is_being_removed || !self.running.contains_key(&name) && self.awaits_files(&new.hook)
+            {
+                self.has_deferred_start = true;
+                continue;
+            }
+
+            if self.find_port_user(&name, &new.hook).is_some() {
+                self.await_port(&name, new);
+                continue;
+            }
+
+            let origin = new
+                .hook
+                .source
+                .as_ref()
+                .map_or_else(|| String::from("its file"), KeySource::label);
+            match self.running.get_mut(&name) {
+                Some(hook) if hook.hook == new.hook && !hook.is_removed => {}
+                Some(hook) if !hook.has_ended => {
+                    print(
+                        Some(&name),
+                        &format!("{origin} has changed; restarting it when its command has ended"),
+                    );
+                    hook.stop(Some(&new.hook));
+                    hook.hook = new.hook.clone();
+                    hook.is_removed = false;
+                    hook.next = Some(new);
+                }
+                Some(_) | None => {
+                    print(
+                        Some(&name),
+                        &format!("{origin} is new or has changed; started"),
+                    );
+                    self.start(&name, new);
+                }
+            }
+        }
+    }
+}

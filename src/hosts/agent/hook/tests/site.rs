@@ -1,0 +1,96 @@
+//! Tests of parsing and comparing the hooks of a site.
+
+use std::path::{Path, PathBuf};
+
+use oxetcd_base::api::Api;
+use oxetcd_hookfile::schema::file::{Hook, KeySource, parse};
+use oxetcd_hookfile::schema::key_hook::parse_key_hook;
+use oxetcd_hookfile::steps::predict_steps;
+
+const SHOP: &str = r#"
+key: /sites/p/services/shop
+site: {name: p, unit: shop.service, port: 8000}
+targets:
+  - {for: [h2, "@web"]}
+  - {for: [h5], prepare: fetch 2}
+files:
+  - {dest: /srv/page, inline: text, default-mode: "0644"}
+prepare: fetch 1
+check: lint
+command: systemctl restart shop.service
+verify: probe /a
+"#;
+
+fn parse_for(text: &str, target: &str) -> Option<Hook> {
+    let source = KeySource {
+        api: Api::V2,
+        key: String::from("/sites/p/hooks/shop"),
+        text: text.to_owned(),
+        target: Some(target.to_owned()),
+    };
+    source.parse().ok()
+}
+
+/// Returns whether h2 runs `prepare`, the check and the command.
+fn predict(old: &Hook, text: &str, paths: &[&str]) -> [bool; 3] {
+    let new = parse_for(text, "h2").expect("a hook");
+    let steps = predict_steps(
+        Some(old),
+        &new,
+        &Vec::from_iter(paths.iter().map(PathBuf::from)),
+    );
+    [steps.prepare, steps.check, steps.command]
+}
+
+#[test]
+fn each_target_gets_its_own_settings() {
+    for (target, command) in [("h2", "fetch 1"), ("@web", "fetch 1"), ("h5", "fetch 2")] {
+        let hook = parse_for(SHOP, target).expect("a hook");
+        assert_eq!(hook.find_default_mode(Path::new("/srv/page")), Some(0o644));
+        assert_eq!(hook.prepare.expect("a command"), ["/bin/sh", "-c", command]);
+    }
+    assert!(parse_for(SHOP, "h9").is_none());
+}
+
+#[test]
+fn the_settings_are_valid_only_in_their_own_site() {
+    assert!(parse(SHOP).is_err());
+    for key in ["/hooks/shop", "/sites/staging/hooks/shop"] {
+        assert!(
+            parse_key_hook(Api::V2, key, SHOP.as_bytes()).is_err(),
+            "{key}"
+        );
+    }
+}
+
+#[test]
+fn an_edit_runs_only_the_steps_that_it_needs() {
+    let old = parse_for(SHOP, "h2").expect("a hook");
+    for (before, after, expected) in [
+        ("[h5]", "[h5, h6]", [false, false, false]),
+        ("fetch 2", "fetch 3", [false, false, false]),
+        ("probe /a", "probe /b", [false, true, false]),
+        ("0644", "0755", [false, true, true]),
+        ("fetch 1", "fetch 3", [true, true, true]),
+    ] {
+        assert_eq!(
+            predict(&old, &SHOP.replace(before, after), &[]),
+            expected,
+            "{after}"
+        );
+    }
+
+    let announcers = [
+        "/etc/systemd/system/etcd-announce@p.shop.service",
+        "/etc/etcd/announce.d/shop.conf",
+    ];
+    assert_eq!(predict(&old, SHOP, &announcers), [false, true, false]);
+    assert_eq!(predict(&old, SHOP, &["/srv/page"]), [false, true, true]);
+}
+
+#[test]
+fn adopting_a_hand_written_hook_runs_only_the_checks() {
+    let text = "key: /shop\nprepare: fetch 1\ncommand: service shop restart\nfiles: [{dest: /srv/page, inline: text}]";
+    let old = parse(text).expect("a hook");
+    assert_eq!(predict(&old, SHOP, &[]), [false, true, false]);
+}

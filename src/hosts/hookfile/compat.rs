@@ -1,0 +1,76 @@
+//! `hook::KEYS` and `hook::TEMPLATE_KEYS`, whose lengths are part of their types: a selection of the rows of the schema.
+
+use crate::schema::keys::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
+
+/// One key of the schema, as help and man page show it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyDoc {
+    /// The key.
+    pub name: &'static str,
+    /// Its default, or an example if it has none.
+    pub value: &'static str,
+    /// Whether `value` is the default.
+    pub is_default: bool,
+    /// Its description, with its unit.
+    pub help: &'static str,
+    /// The hooks that take it.
+    pub of: HookKind,
+}
+
+/// The keys that a hook has in every release, in the order they are shown. `key` is required, and `command` without `templates`.
+#[rustfmt::skip]
+pub const KEYS: [KeyDoc; 15] = select(HOOK_KEYS, [
+    "key", "command", "recursive", "user", "environment", "timeout", "on-failure", "debounce", "initial", "json", "retry",
+    "concurrency", "templates", "once", "wait",
+]);
+
+/// The keys of an item of `templates`. `dest` is required, and one of `source` and `inline`.
+pub const TEMPLATE_KEYS: [KeyDoc; 6] = select(
+    TEMPLATE_ITEM_KEYS,
+    ["source", "inline", "dest", "mode", "owner", "check"],
+);
+
+/// Returns the rows with these names. A name without a row does not compile.
+const fn select<const N: usize>(rows: &[HookKey], names: [&str; N]) -> [KeyDoc; N] {
+    let mut selected = [find(rows, names[0]); N];
+    let mut at = 1;
+    while at < N {
+        selected[at] = find(rows, names[at]);
+        at += 1;
+    }
+    selected
+}
+
+const fn find(rows: &[HookKey], name: &str) -> KeyDoc {
+    match rows {
+        // `==` on strings is not const.
+        [row, ..] if row.name.eq_ignore_ascii_case(name) => KeyDoc {
+            name: row.name,
+            value: row.value,
+            is_default: row.is_default,
+            help: row.help,
+            of: row.of,
+        },
+        [_, rest @ ..] => find(rest, name),
+        [] => panic!("a released key is missing in the schema"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_tables_keep_their_order_and_values() {
+        let row = |key: KeyDoc| (key.name, key.value, key.is_default, key.of);
+        assert_eq!(
+            row(KEYS[1]),
+            ("command", "[reload, --now]", false, HookKind::Any)
+        );
+        assert_eq!(row(KEYS[10]), ("retry", "0", true, HookKind::Events));
+        assert_eq!(
+            row(TEMPLATE_KEYS[2]),
+            ("dest", "/etc/app.conf", false, HookKind::State)
+        );
+    }
+}

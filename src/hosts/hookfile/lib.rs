@@ -1,0 +1,9 @@
+pub mod compat;
+pub mod copies;
+pub mod leftovers;
+pub mod offline;
+pub mod render;
+pub mod schema;
+pub mod site;
+pub mod steps;
+pub mod wanted;

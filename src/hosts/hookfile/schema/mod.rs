@@ -1,0 +1,18 @@
+//! Loads, parses and validates YAML hook definitions, from local files or from cluster keys.
+
+pub mod directory;
+pub mod field;
+pub mod file;
+mod identity;
+mod inputs;
+pub mod key_hook;
+pub mod keys;
+pub mod opt_in;
+pub mod path_item;
+pub mod settings;
+pub mod site;
+pub mod stored;
+pub mod template;
+pub mod turn;
+pub mod wait;
+mod warnings;

@@ -1,0 +1,115 @@
+//! The settings that all of a hook's templates share: `vars`, `strict`, `check` and `drift`. This
+//! module does no I/O.
+
+use oxetcd_base::api::is_clean;
+use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_template::watched::subject::Subject;
+
+use super::field::{Expected, as_name, as_str, expected, require};
+
+/// The settings that are valid only in a hook with `templates` or `files`.
+pub(super) const NAMES: [&str; 6] = [
+    "vars",
+    "strict",
+    "check",
+    "drift",
+    "prune",
+    "retire-command",
+];
+
+/// The placeholder for the host's name in `vars`.
+pub const HOST: &str = "${host}";
+
+const VARS_MAX: usize = 64;
+
+/// The hook settings that are valid only together with `templates`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileSettings {
+    /// The keys whose values define template variables. Later keys override earlier keys.
+    pub vars: Vec<VarsKey>,
+    /// Whether a type mistake in a template, such as text used as a number, fails the rendering.
+    pub is_strict: bool,
+    /// The command that validates the new files together, once they are all in place.
+    pub check: Option<Vec<String>>,
+    pub drift: OnDrift,
+}
+
+/// The action when another program changes a rendered file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnDrift {
+    /// Write the file again, and run the command.
+    #[default]
+    Restore,
+    /// Report the edit, and keep the edited file until the rendered content changes.
+    Report,
+}
+
+/// A normalized key from the `vars` setting. It may contain the placeholder `${host}`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VarsKey(String);
+
+impl VarsKey {
+    /// Returns the key without expanding `${host}`.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns whether the key contains `${host}`. A per-host key is optional, whereas every other
+    /// `vars` key must exist.
+    pub fn is_per_host(&self) -> bool {
+        self.0.contains(HOST)
+    }
+}
+
+/// Parses the `vars` setting, which is a key or a list of keys. Fails unless the hook watches all
+/// of those keys.
+pub(super) fn vars(node: &Node, subjects: &[Subject]) -> Result<Vec<VarsKey>, Expected> {
+    let Value::List(items) = &node.value else {
+        return Ok(vec![vars_key(node, subjects)?]);
+    };
+    if !(1..=VARS_MAX).contains(&items.len()) {
+        return expected("from 1 to 64 keys", node);
+    }
+
+    let mut keys = Vec::new();
+    for item in items {
+        let key = vars_key(item, subjects)?;
+        if keys.contains(&key) {
+            return expected("each key only once", item);
+        }
+        keys.push(key);
+    }
+    Ok(keys)
+}
+
+fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
+    const KEY: &str = "a key that holds a YAML or JSON document, such as /config/web/vars.yml, without //, . or .. in it";
+    const PLAIN: &str = "a key without a pattern, and with no placeholder other than ${host}";
+    const WATCHED: &str = "a key that the hook watches: at or below its `key`, and in v2 without a name that begins with _";
+
+    let text = as_name(node).filter(|text| is_clean(text) && !text.contains(char::is_control));
+    let text = require(text, KEY, node)?;
+
+    let literal = text.replace(HOST, "");
+    if literal.contains(['$', '{', '}', '*']) || literal.contains("%H") {
+        return expected(PLAIN, node);
+    }
+
+    // Require the `vars` key to be at or below one of the hook's watched keys.
+    //
+    // A watched key such as `/config/${host}` does not count. It is watched literally, whereas the
+    // same text in `vars` expands to a key such as `/config/web1`.
+    let watched = subjects
+        .iter()
+        .filter(|subject| !subject.key.contains(HOST))
+        .find_map(|subject| subject.api.to_key(text).filter(|key| subject.has_key(key)));
+    require(watched, WATCHED, node).map(VarsKey)
+}
+
+pub(super) fn drift(node: &Node) -> Result<OnDrift, Expected> {
+    match as_str(node) {
+        Some("restore") => Ok(OnDrift::Restore),
+        Some("report") => Ok(OnDrift::Report),
+        _ => expected("restore or report", node),
+    }
+}

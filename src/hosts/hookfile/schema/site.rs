@@ -1,0 +1,166 @@
+//! Parses the settings that only the generated hooks of a site have: `site`, `targets` and
+//! `default-mode`. This module does no I/O.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use oxetcd_base::access::site_layout::UNIT_DIRECTORY;
+use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_template::quote::is_name;
+
+use super::field::{self, Expected, as_integer, as_name, expected, require};
+use super::template::{self, optional};
+
+/// The settings of a hook that implements one service of a site.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteSettings {
+    pub name: String,
+    pub unit: Option<String>,
+    pub port: Option<u16>,
+    /// The services whose instances the templates list.
+    pub backends: Vec<String>,
+    /// Whether the hook may replace a differing file that no hook has written.
+    pub overwrites: bool,
+    /// The `default-mode` of each file that has one, by destination.
+    pub default_modes: BTreeMap<PathBuf, u32>,
+}
+
+/// Returns whether `path` configures only an announcer, so that a change of it restarts no service.
+pub fn is_announcer_path(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let is_in = |directory: &str| path.parent() == Some(Path::new(directory));
+
+    is_in("/etc/etcd/announce.d") || is_in(UNIT_DIRECTORY) && name.starts_with("etcd-announce@")
+}
+
+/// Removes the site's settings from `hook`, which leaves the ordinary hook of `target`.
+///
+/// Leaves a hook alone that has no `site`, or whose `key` is not that of a site's hook. Without a
+/// `target`, uses the first entry of `targets`.
+pub(super) fn extract(
+    hook: &mut Node,
+    key: &str,
+    target: Option<&str>,
+) -> Result<Option<SiteSettings>, Expected> {
+    let segments = Vec::from_iter(key.split('/'));
+    let ["", "sites", name, "hooks", _] = segments[..] else {
+        return Ok(None);
+    };
+    if hook.get("site").is_none() {
+        return Ok(None);
+    }
+
+    if let Some(targets) = take(hook, "targets") {
+        merge_target(hook, &targets, target)?;
+    }
+    let Some(node) = take(hook, "site") else {
+        return Ok(None);
+    };
+
+    let mut settings = read_settings(&node, name)?;
+    settings.default_modes = take_default_modes(hook)?;
+    Ok(Some(settings))
+}
+
+/// Replaces top-level settings by those in the entry of `target`. A null removes the setting.
+fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result<(), Expected> {
+    let is_selected = |entry: &&Node| {
+        let mut names = entry.get("for").into_iter().flat_map(Node::children);
+        target.is_none() || names.any(|name| name.scalar() == target)
+    };
+    let entry = targets.children().find(is_selected);
+    let entry = require(entry, "an entry for this host in `targets`", targets)?;
+
+    for (key, value) in entry.pairs() {
+        match key.scalar() {
+            Some("for") => {}
+            Some("key") | None => return expected("the same `key` for all targets", key),
+            Some(name) => {
+                take(hook, name);
+                if let Value::Map(pairs) = &mut hook.value
+                    && value.value != Value::Null
+                {
+                    pairs.push((key.clone(), value.clone()));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
+    const WHAT: &str =
+        "only `name`, `unit`, `port`, `backends` and `overwrite` (upgrade this host)";
+    template::check_names(
+        node,
+        &["name", "unit", "port", "backends", "overwrite"],
+        WHAT,
+    )?;
+    if node.get("name").and_then(Node::scalar) != Some(name) {
+        return expected("the `name` of the site that stores the hook", node);
+    }
+
+    Ok(SiteSettings {
+        name: name.to_owned(),
+        unit: optional(node, "unit", unit)?,
+        port: optional(node, "port", port)?,
+        backends: optional(node, "backends", backends)?.unwrap_or_default(),
+        overwrites: optional(node, "overwrite", field::boolean)?.unwrap_or(false),
+        default_modes: BTreeMap::new(),
+    })
+}
+
+fn unit(node: &Node) -> Result<String, Expected> {
+    require(as_name(node), "the name of a unit", node).map(String::from)
+}
+
+fn port(node: &Node) -> Result<u16, Expected> {
+    let port = as_integer::<u16>(node).filter(|port| *port > 0);
+    require(port, "a port from 1 to 65535", node)
+}
+
+fn backends(node: &Node) -> Result<Vec<String>, Expected> {
+    let Value::List(items) = &node.value else {
+        return expected("a list of services", node);
+    };
+
+    let names = items.iter().map(|item| {
+        let name = as_name(item).filter(|name| is_name(name));
+        require(name, "the name of a service", item).map(String::from)
+    });
+    names.collect()
+}
+
+fn take_default_modes(hook: &mut Node) -> Result<BTreeMap<PathBuf, u32>, Expected> {
+    let mut modes = BTreeMap::new();
+    let Value::Map(pairs) = &mut hook.value else {
+        return Ok(modes);
+    };
+
+    for (key, files) in pairs {
+        let (Some("files"), Value::List(items)) = (key.scalar(), &mut files.value) else {
+            continue;
+        };
+        for item in items {
+            if let Some(mode) = optional(item, "default-mode", template::mode)?
+                && let Some(dest) = optional(item, "dest", template::dest_path)?
+                && item.get("mode").is_none()
+            {
+                modes.insert(dest, mode);
+            }
+            take(item, "default-mode");
+        }
+    }
+    Ok(modes)
+}
+
+/// Removes the setting `name` from a mapping, and returns its value.
+fn take(mapping: &mut Node, name: &str) -> Option<Node> {
+    let Value::Map(pairs) = &mut mapping.value else {
+        return None;
+    };
+    let position = pairs
+        .iter()
+        .position(|(key, _)| key.scalar() == Some(name))?;
+    Some(pairs.remove(position).1)
+}

@@ -1,0 +1,217 @@
+//! The table of checks, from which `docs/site-checks.md` is generated.
+//!
+//! Names are permanent, because `allow` has them. A new check that guesses must be a warning. An error is for what
+//! is certain to fail, to disclose a secret or to alter one.
+
+use super::{Release, Row, Severity};
+
+macro_rules! checks {
+    (@allow Yes) => { true };
+    (@allow No) => { false };
+    ($($variant:ident $name:literal $severity:ident $since:ident $allow:ident $summary:literal;)*) => {
+        /// A kind of mistake in a site.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Check {
+            $($variant,)*
+        }
+
+        impl Check {
+            pub(super) const ALL: &[Self] = &[$(Self::$variant,)*];
+
+            pub(super) fn to_row(self) -> Row {
+                match self {
+                    $(Self::$variant => Row {
+                        name: $name,
+                        severity: Severity::$severity,
+                        since: Release::$since,
+                        can_allow: checks!(@allow $allow),
+                        summary: $summary,
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+// The columns are the variant, the name, the severity, the first release, whether `allow` accepts it, and what it finds.
+checks! {
+    // Variables.
+    AlteredNumber "altered-number" Error V0_5 Yes
+        "An unquoted number such as `1.10` or `0640` loses a zero, in the site file or under a name that ends in `version`.";
+    DoubtfulNumber "doubtful-number" Warning V0_5 Yes
+        "Another variable is an unquoted number that loses a zero.";
+    AlteredValue "altered-value" Warning V0_6 Yes
+        "YAML reads an unquoted value such as `22:22`, `+49` or `0x1F` as a number that prints differently, also inside a list or a mapping.";
+    TypographicQuotes "typographic-quotes" Error V0_5 Yes
+        "A variable's value is in typographic quotes, which become part of it.";
+    EmptyVariable "empty-variable" Error V0_5 Yes
+        "A used variable of the site file has no value, not even `null`.";
+    DoubtfulNull "doubtful-null" Warning V0_5 Yes
+        "A used variable of a variable file other than `defaults.yml` has no value, not even `null`.";
+    ConflictingValues "conflicting-values" Error V0_5 Yes
+        "A used variable has two values in one file other than `defaults.yml`.";
+    RepeatedName "repeated-name" Warning V0_5 Yes
+        "A name is repeated in a variable file.";
+    MistypedVariable "mistyped-variable" Error V0_5 Yes
+        "An unused variable is one typing error from a used one, or is a misplaced setting. A comment that names a misspelled variable also exempts it.";
+    UnusedVariable "unused-variable" Warning V0_5 Yes
+        "Nothing uses a variable of the site file, or several files have the same misspelled one. A comment that names the variable also exempts it.";
+    OverriddenVariable "overridden-variable" Error V0_5 Yes
+        "`group_vars/all` replaces a value in a group's `vars` with another.";
+    RedundantVariable "redundant-variable" Warning V0_5 Yes
+        "`group_vars` repeats a value in a group's `vars`, or the group's own file replaces it.";
+    AmbiguousVariable "ambiguous-variable" Warning V0_6 Yes
+        "Two groups give a host different values of a used variable, and neither group contains the other.";
+    OrphanVariableFile "orphan-variable-file" Error V0_5 Yes
+        "No site file of the directory has the host or the group of a variable file.";
+    SkippedVariableFile "skipped-variable-file" Warning V0_5 Yes
+        "A file in `group_vars` or `host_vars` has a name that Ansible would skip.";
+    EncryptedVariableFile "encrypted-variable-file" Warning V0_5 Yes
+        "A variable file is encrypted, and so is skipped.";
+    UnreadEncryptedFile "unread-encrypted-file" Error V0_5 Yes
+        "A variable file is encrypted, and no service has `secrets`. A comment that names its path also exempts it.";
+
+    // Templates.
+    UndefinedVariable "undefined-variable" Error V0_5 No
+        "A template reads a variable that has no value.";
+    LoopVariable "loop-variable" Warning V0_6 Yes
+        "A template reads `item`, or an index, that only the loop of an Ansible task would set.";
+    DoubtfulTemplate "doubtful-template" Warning V0_5 Yes
+        "A template probably renders something other than you mean, or than Ansible would.";
+    TagInCopiedFile "tag-in-copied-file" Error V0_5 Yes
+        "A file without `.j2` has a tag with one of the site's variables.";
+    UnopenedTag "unopened-tag" Error V0_5 Yes
+        "A tag lacks a brace, as in `{ version }}`.";
+    Placeholder "placeholder" Warning V0_5 Yes
+        "`render` puts a placeholder where only the cluster has the value, or a template fails with one.";
+
+    // Secrets.
+    MissingSecret "missing-secret" Error V0_5 No
+        "A listed secret is neither supplied nor stored.";
+    UnlistedSecret "unlisted-secret" Error V0_5 No
+        "A template uses a secret that its service does not list.";
+    MistypedSecret "mistyped-secret" Error V0_5 Yes
+        "A supplied secret that no service lists is one typing error from an omitted one.";
+    UnusedSecret "unused-secret" Warning V0_5 Yes
+        "No service on a host lists a supplied secret.";
+    AlteredSecret "altered-secret" Error V0_6 Yes
+        "YAML would alter a supplied secret, such as `12:30`, `yes` or `abc #def` without quotes.";
+    AlteredStoredSecret "altered-stored-secret" Warning V0_6 Yes
+        "YAML alters a supplied secret, but the cluster already has the result, or you may not read its value.";
+    TagInSecret "tag-in-secret" Warning V0_6 Yes
+        "A secret has a tag that names another secret, and that is never evaluated.";
+    SecretInUnit "secret-in-unit" Error V0_6 Yes
+        "A unit, a drop-in, a Quadlet file or `system.conf` has a secret, which systemd would show to other users.";
+    SecretArgument "secret-argument" Warning V0_6 Yes
+        "A unit's command has a variable with a secret as an argument, which `ps` shows to other users.";
+    AlteredEnvironmentSecret "altered-environment-secret" Error V0_6 Yes
+        "systemd or Podman would alter a secret in an `EnvironmentFile` of the service's units.";
+    DoubtfulEnvironmentSecret "doubtful-environment-secret" Warning V0_6 Yes
+        "systemd would alter a secret in a file that a package's unit may read, such as one in `/etc/default`.";
+    EncryptedText "encrypted-text" Warning V0_5 Yes
+        "A file or a variable has text that ansible-vault or sops has encrypted, which hosts do not decrypt.";
+
+    // Settings of a service.
+    FoldedCommand "folded-command" Warning V0_6 Yes
+        "YAML joins lines of a command that look like separate commands.";
+    ShellVariable "shell-variable" Error V0_5 Yes
+        "A command reads one of the site's variables as `$name`.";
+    ValidatePlaceholder "validate-placeholder" Error V0_5 Yes
+        "`check` has the `%s` of Ansible's `validate`.";
+    UnwrittenScript "unwritten-script" Error V0_5 Yes
+        "`prepare` calls a script from `files/`, which is written only afterwards.";
+    MistypedUnit "mistyped-unit" Error V0_5 Yes
+        "A unit is one typing error from the service's unit file, its directory in `/etc` or the program of `check`. The suffix `.service` also exempts it.";
+    AmbiguousHealth "ambiguous-health" Error V0_5 Yes
+        "`health` is one word without a `/` at its start, and the service has a `port`.";
+    ClosedDirectory "closed-directory" Error V0_5 Yes
+        "The `mode` of a directory lets nobody enter it.";
+    UnlistedService "unlisted-service" Error V0_5 Yes
+        "No site file of the directory lists a service. A group with `hosts: []` may list it.";
+
+    // Files.
+    UnreadFile "unread-file" Error V0_5 Yes
+        "Nothing would read a file under its path, or start a unit. An entry in `files` also exempts it.";
+    SkippedFile "skipped-file" Warning V0_5 Yes
+        "A file in `files/` has the name of a backup or a temporary file, and so is skipped.";
+    PaddedFileName "padded-file-name" Error V0_5 Yes
+        "A name in a file's path begins or ends with a space.";
+    ReadOnlyPath "read-only-path" Warning V0_5 Yes
+        "The sandbox of the hook service cannot write a path.";
+    KeptMode "kept-mode" Warning V0_5 Yes
+        "An adopted file is private on a host but not in the site, or is world-readable with a secret.";
+    MergeConflict "merge-conflict" Error V0_5 Yes
+        "A file has the markers of a merge conflict.";
+    LfsPointer "lfs-pointer" Error V0_5 Yes
+        "A file is only a pointer of Git LFS.";
+    Utf16File "utf16-file" Error V0_5 Yes
+        "A file below `/etc` is UTF-16.";
+    NonUtf8File "non-utf8-file" Warning V0_6 Yes
+        "A file that is not UTF-8 fails a check that may be wrong about it, such as `missing-install`.";
+    ByteOrderMark "byte-order-mark" Warning V0_5 Yes
+        "A template, a script or a file below `/etc` begins with a byte order mark.";
+    CarriageReturn "carriage-return" Warning V0_5 Yes
+        "A script or a file below `/etc` is copied with CRLF or CR line ends.";
+    CronLineEnd "cron-line-end" Error V0_5 Yes
+        "The last line of a crontab has no line end, without which cron ignores it.";
+    InvalidJson "invalid-json" Error V0_5 Yes
+        "A `.json` file below `/etc` is not valid JSON.";
+    DoubtfulJson "doubtful-json" Warning V0_5 Yes
+        "A `.json` file elsewhere, or one with comments or placeholders, is not valid JSON.";
+    UnrunnableScript "unrunnable-script" Error V0_5 Yes
+        "A script has CRLF after `#!`, or a unit's program is not executable or names no interpreter.";
+
+    // Units.
+    UnitSyntax "unit-syntax" Error V0_5 Yes
+        "A line of a unit is outside its sections, is not `Name=value`, or is not UTF-8.";
+    IgnoredDirective "ignored-directive" Error V0_5 Yes
+        "A directive is misspelled, as `Restrat=` is, or is in the wrong section.";
+    UnknownDirective "unknown-directive" Warning V0_5 Yes
+        "A directive is unknown to systemd 252, and resembles no known one.";
+    InvalidDirective "invalid-directive" Error V0_5 Yes
+        "systemd would reject the value of a directive, such as `Restart=yes` or `After=network`.";
+    ShellSyntax "shell-syntax" Error V0_5 Yes
+        "A unit's command has the syntax of a shell, such as `> /tmp/log`.";
+    ExecStartCount "exec-start-count" Error V0_5 Yes
+        "The service's unit has no `ExecStart`, or several without `Type=oneshot`.";
+    OneshotUnit "oneshot-unit" Error V0_5 Yes
+        "The service's unit has `Type=oneshot` without `RemainAfterExit`, and so is never healthy.";
+    MissingExecReload "missing-exec-reload" Error V0_5 Yes
+        "A service with `reload` and `port` has no `ExecReload`, and is no balancer.";
+    MissingInstall "missing-install" Error V0_5 Yes
+        "The service's unit has no `[Install]`. An empty `[Install]` also exempts it.";
+    IgnoredEnvironmentLine "ignored-environment-line" Error V0_5 Yes
+        "systemd would ignore a line of an `EnvironmentFile`, such as one with `export`.";
+    DoubtfulEnvironmentLine "doubtful-environment-line" Warning V0_6 Yes
+        "systemd probably misreads a line of an `EnvironmentFile`, such as one with a comment, a backslash or an open quote in its value.";
+    InvalidSpecifier "invalid-specifier" Error V0_6 Yes
+        "A unit has a `%` before a letter or a digit that is no specifier, as in `p%40ss`.";
+    DoubtfulSpecifier "doubtful-specifier" Warning V0_6 Yes
+        "A unit has a specifier that looks like literal text, as in `(uid=%s)` or `date +%Y`.";
+
+    // The checkout.
+    IncompleteCheckout "incomplete-checkout" Error V0_6 No
+        "The checkout lacks a file, a link or a submodule that the commit has and the site uses.";
+    IgnoredFile "ignored-file" Warning V0_6 Yes
+        "Git ignores a file that the site uses, so another checkout would lack it.";
+    MovedSubmodule "moved-submodule" Warning V0_6 Yes
+        "A submodule that the site uses is at another commit than the recorded one.";
+
+    // The site and its cluster.
+    PathConflict "path-conflict" Error V0_5 No
+        "A host would get a path from two services, or below something other than a directory.";
+    PortConflict "port-conflict" Error V0_5 No
+        "Two units on a host have the same port, or etcd uses the port.";
+    InvalidBackends "invalid-backends" Error V0_5 No
+        "`backends()` names a service without instances or the caller itself, or the caller has `restart`.";
+    SiteSize "site-size" Error V0_5 No
+        "The compiled site exceeds its limit.";
+    DuplicateSiteName "duplicate-site-name" Error V0_5 No
+        "Another site file of the directory has the same `name`.";
+    ForeignKeys "foreign-keys" Error V0_5 No
+        "The first apply of a site would delete keys.";
+    MissingHost "missing-host" Error V0_5 No
+        "A host has not joined the site. `--allow-missing` continues without it.";
+    BlockedChange "blocked-change" Error V0_5 No
+        "Services would wait for each other, or a rename needs an apply of its own.";
+}

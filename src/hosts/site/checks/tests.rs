@@ -1,0 +1,498 @@
+//! Tests of the table, of `allow`, and of the checks that guess, as edits of the example site.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use oxetcd_hookfile::offline::OfflineHost;
+use oxetcd_template::site::{Layer, VarValue};
+
+use super::{Check, Release};
+use crate::plan::render_site;
+use crate::tests::edit_example;
+use crate::{Diagnostic, SourceFile, Sources, SuppliedSecrets, compile};
+
+const SITE: &str = "site.yaml";
+const SHOP: &str = "services/shop/service.yaml";
+const EDGE: &str = "services/edge/service.yaml";
+const PAGE: &str = "services/shop/files/srv/shop/index.html.j2";
+const UNIT: &str = "services/shop/files/etc/systemd/system/shop.service";
+const VARS: &str = "group_vars/web.yml";
+
+/// The least settings of the service shop, in two lines.
+const SETTINGS: &str = "restart: shop\nport: 8000\n";
+
+/// A site file whose next line is the sixth.
+const HEAD: &str = "name: production\nmembers: {h1: 10.0.0.1}\ngroups:
+  edge: {hosts: [h4], services: [edge]}
+  web: {hosts: [h2, h3], services: [shop], vars: &web {version: 1.3.0}}\n";
+
+const NONE: [&str; 0] = [];
+
+fn diagnose(sources: &Sources, secrets: &Layer) -> Vec<Diagnostic> {
+    let host = OfflineHost {
+        name: None,
+        address: None,
+    };
+    let secrets = SuppliedSecrets {
+        values: secrets.clone(),
+        ..SuppliedSecrets::default()
+    };
+    let result = compile(sources).and_then(|compiled| render_site(&compiled, &secrets, &host));
+    result.map_or_else(|errors| errors, |(_, warnings)| warnings)
+}
+
+/// Returns `FILE:LINE NAME` for each diagnostic.
+fn summarize(diagnostics: &[Diagnostic]) -> Vec<String> {
+    let describe = |found: &Diagnostic| {
+        let name = found.check.map_or("-", Check::name);
+        format!("{}:{} {name}", found.file, found.line)
+    };
+    diagnostics.iter().map(describe).collect()
+}
+
+fn list(edits: &[(&str, &str)]) -> Vec<String> {
+    summarize(&diagnose(&edit_example(edits), &Layer::new()))
+}
+
+fn find_message(edits: &[(&str, &str)]) -> String {
+    diagnose(&edit_example(edits), &Layer::new())[0].to_string()
+}
+
+/// Returns `FILE:LINE NAME` if there is a line.
+fn expect(file: &str, line: Option<usize>, name: &str) -> Vec<String> {
+    Vec::from_iter(line.map(|line| format!("{file}:{line} {name}")))
+}
+
+#[test]
+fn the_reference_follows_from_the_table() {
+    let mut table = String::from(
+        "| check | severity | since | can be allowed | finds |\n|---|---|---|---|---|\n",
+    );
+    for check in Check::ALL {
+        let severity = if check.is_error() { "error" } else { "warning" };
+        let can_allow = if check.can_allow() { "yes" } else { "no" };
+        let (name, since, summary) = (check.name(), check.since(), check.summary());
+        table += &format!("| `{name}` | {severity} | {since} | {can_allow} | {summary} |\n");
+    }
+
+    let path = Path::new(oxetcd_testing::REPOSITORY).join("docs/site-checks.md");
+    let page = std::fs::read_to_string(&path).expect("the page exists");
+    let (text, documented) = page.split_at(page.find("| check |").expect("the page has a table"));
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(&path, format!("{text}{table}")).expect("the page is writable");
+    } else {
+        assert!(
+            documented == table,
+            "run UPDATE_DOCS=1 cargo test --lib site::checks"
+        );
+    }
+}
+
+#[test]
+fn names_are_unique_and_every_warning_can_be_allowed() {
+    let names = BTreeSet::from_iter(Check::ALL.iter().map(|check| check.name()));
+    assert_eq!(names.len(), Check::ALL.len());
+
+    for check in Check::ALL {
+        assert!(check.is_error() || check.can_allow(), "{check:?}");
+        assert!(check.since() <= Release::LATEST, "{check:?}");
+    }
+}
+
+#[test]
+fn a_site_can_opt_in_to_this_release() {
+    assert!(Release::parse(env!("CARGO_PKG_VERSION")).is_some());
+}
+
+#[test]
+fn strict_refuses_a_newer_warning_only_after_the_opt_in() {
+    for (setting, expected) in [
+        ("", vec!["skipped-file"]),
+        ("checks: 0.5.0", vec!["skipped-file"]),
+        ("checks: 0.6", vec!["altered-value", "skipped-file"]),
+        ("checks: 0.6.1", vec!["altered-value", "skipped-file"]),
+    ] {
+        let sources = edit_example(&[
+            (SITE, &format!("{HEAD}{setting}")),
+            ("host_vars/h2.yml", "version: 22:22"),
+            ("services/shop/files/a.bak", ""),
+        ]);
+        let compiled = compile(&sources).expect(setting);
+
+        let warnings = compiled.warnings.iter();
+        let refused = warnings.filter(|warning| warning.fails_strict(compiled.checks));
+        let names = refused.filter_map(|warning| warning.check.map(Check::name));
+        assert_eq!(Vec::from_iter(names), expected, "{setting}");
+    }
+
+    for release in ["0.4.0", "99.0.0", "6", "latest", "[0.6.0]"] {
+        let site = format!("{HEAD}checks: {release}");
+        assert_eq!(list(&[(SITE, &site)]), ["site.yaml:6 -"], "{release}");
+    }
+}
+
+#[test]
+fn allow_applies_to_its_site_its_service_or_its_path() {
+    let files = [
+        "services/edge/files/etc/a.json",
+        "services/shop/files/etc/b.json",
+        "services/shop/files/etc/c.json.j2",
+    ];
+    let for_path = "files: {/etc/c.json: {allow: [invalid-json]}}";
+
+    for (site, service, refused) in [
+        ("", "", 3),
+        ("allow: [unread-file]", "allow: [doubtful-json]", 3),
+        ("", for_path, 2),
+        ("", "allow: [invalid-json]", 1),
+        ("allow: [invalid-json]", "", 0),
+    ] {
+        let (site, service) = (format!("{HEAD}{site}"), format!("{SETTINGS}{service}"));
+        let mut edits = vec![(SITE, site.as_str()), (SHOP, service.as_str())];
+        edits.extend(files.map(|file| (file, "{,}")));
+
+        let expected = files.map(|file| format!("{file}:1 invalid-json"));
+        assert_eq!(list(&edits), expected[..refused], "{site}{service}");
+    }
+}
+
+#[test]
+fn a_path_allows_a_mistake_in_its_own_entry() {
+    let entry = "directory: true\n    mode: '0600'";
+    let settings = format!(
+        "{SETTINGS}files:\n  /srv/a:\n    {entry}\n    allow: [closed-directory]\n  /srv/b:\n    {entry}\n"
+    );
+    assert_eq!(
+        list(&[(SHOP, &settings)]),
+        [format!("{SHOP}:10 closed-directory")]
+    );
+}
+
+#[test]
+fn an_allowed_error_hides_no_other() {
+    let unit = "[Service]\nExecStart=/bin/a\nRestrat=always\n";
+    let settings = format!("{SETTINGS}allow: [ignored-directive]");
+    assert_eq!(
+        list(&[(UNIT, unit), (SHOP, &settings)]),
+        [format!("{UNIT}:3 missing-install")]
+    );
+}
+
+#[test]
+fn exemptions_and_the_opt_in_change_no_key() {
+    let plain = compile(&edit_example(&[(SHOP, SETTINGS)])).expect("a valid site");
+    let example = edit_example(&[]).files[SITE].to_lossy_text();
+    let site = format!("checks: 0.6.0\nallow: [unused-variable]\n{example}");
+    let settings = format!(
+        "{SETTINGS}allow: [shell-syntax]\nfiles: {{/srv/shop/index.html: {{allow: [unopened-tag]}}}}"
+    );
+
+    let exempted =
+        compile(&edit_example(&[(SITE, &site), (SHOP, &settings)])).expect("a valid site");
+    assert_eq!(exempted.keys, plain.keys);
+    assert_eq!(exempted.assignments, plain.assignments);
+}
+
+#[test]
+fn a_wrong_setting_gets_its_remedy() {
+    for (setting, ending) in [
+        ("allow: [unread-fiel]", "did you mean unread-file?"),
+        ("allow: [port-conflict]", "that check has no exemption"),
+        (
+            "files: {/a: {directory: true, mode: 0750}}",
+            "found 0750 without quotes",
+        ),
+        (
+            "files: {/a: {directory: true, mode: '{{ 750 }}'}}",
+            "found 750 without quotes",
+        ),
+        (
+            "files: {/a: {directory: true, mode: '0790'}}",
+            "found \"0790\"",
+        ),
+        (
+            "prepare: fetch $version",
+            "write {{ version }} [shell-variable]",
+        ),
+    ] {
+        let message = find_message(&[(SHOP, &format!("{SETTINGS}{setting}"))]);
+        assert!(
+            message.starts_with(&format!("{SHOP}:3: error: ")),
+            "{message}"
+        );
+        assert!(message.ends_with(ending), "{message}");
+    }
+}
+
+#[test]
+fn joined_commands_get_a_warning() {
+    for (setting, line) in [
+        (
+            "prepare:\n  mkdir /opt/envs\n  touch /opt/envs/ready",
+            Some(5),
+        ),
+        ("prepare: mkdir /a\n  touch /a/b # why", Some(4)),
+        ("check: >- # why\n  nginx -t\n  test -e /a", Some(5)),
+        ("health: \"test -e \\\"/a\\\"\n  test -e /b\"", Some(4)),
+        ("prepare: 'echo ''a''\n  echo b'", Some(4)),
+        ("prepare: !unsafe >\n  a &&\n  b\n  c", Some(6)),
+        ("prepare:\n  fetch {{ version }}\n  unpack", Some(5)),
+        ("prepare:\n  fetch \\\n  --all", Some(5)),
+        ("prepare:\r  mkdir /a\r  touch /a/b", Some(5)),
+        ("prepare:\n  psql -c \"create role a;\"\n  sync", Some(5)),
+        ("prepare:\n  find /a -exec rm {} \\;\n  sync", Some(5)),
+        ("prepare: \"printf 'a\\\\n' >/a\n  sync\"", Some(4)),
+        ("prepare: >\n  a &&\n  # why\n  b", Some(6)),
+        ("prepare: >\n  a # why\n  && b", Some(5)),
+        ("prepare: >\n  # why\n\n  a &&\n  b", None),
+        ("prepare: >\n  a {# why #} &&\n  b", None),
+        ("prepare: >\n  echo '# a' \"\";\n  b\n  '--all'", None),
+        ("prepare: \"a &&\n  b\n  --all\"", None),
+        ("prepare: |\n  mkdir /a\n  touch /a/b", None),
+        ("prepare: >\n  mkdir /a\n\n  touch /a/b", None),
+        ("prepare:\n  mkdir /a\ncheck: test -e /a", None),
+        (
+            "prepare: >\n  curl\n  -fsS\n  https://example.com/a\n  | tar -x;\n  sync",
+            None,
+        ),
+        ("prepare: for a in b; do\n  c;\n  done", None),
+        ("prepare: fetch {{ version if version\n  else 1 }}", None),
+        ("prepare: \"fetch a \\\n  b\"", None),
+    ] {
+        let found = list(&[(SHOP, &format!("{SETTINGS}{setting}\n"))]);
+        assert_eq!(found, expect(SHOP, line, "folded-command"), "{setting}");
+    }
+}
+
+/// The numbers are those that PyYAML reads.
+#[test]
+fn a_number_that_prints_differently_gets_a_warning() {
+    for (value, printed) in [
+        ("22:22", "1342"),
+        ("1:30.5", "90.5"),
+        ("+4912345", "4912345"),
+        ("0x1F", "31"),
+        ("0b11", "3"),
+        ("1_000", "1000"),
+        (".5", "0.5"),
+        ("-012", "-10"),
+        ("[80:80, 22:22]", "1342"),
+        ("{a: [{mode: 0640}]}", "416"),
+        ("{1.10: a}", "1.1"),
+    ] {
+        let edits = [
+            (VARS, &*format!("a: 1\nb: {value}")),
+            (PAGE, "{{ version }} {{ b }}"),
+        ];
+        assert_eq!(list(&edits), [format!("{VARS}:2 altered-value")], "{value}");
+        assert!(
+            find_message(&edits).contains(&format!(" as the number {printed};")),
+            "{value}"
+        );
+    }
+
+    for value in [
+        "'22:22'",
+        "!!str 0x1F",
+        "80:80",
+        "-15",
+        "2.0",
+        "1e3",
+        "yes",
+        "10.0.0.1",
+        "2020-01-02",
+    ] {
+        let variables = format!("unused: 22:22\nb: {value}");
+        assert_eq!(
+            list(&[(VARS, &variables), (PAGE, "{{ version }} {{ b }}")]),
+            NONE,
+            "{value}"
+        );
+    }
+}
+
+#[test]
+fn a_merge_key_is_no_variable() {
+    let site = format!(
+        "{HEAD}  canary: {{hosts: [h5], services: [shop], vars: {{<<: *web, version: v2}}}}"
+    );
+    assert_eq!(list(&[(SITE, &site)]), NONE);
+
+    let variables = "base: &base {a: 22:22, b: 22:23}\n<<: *base\nb: 1";
+    assert_eq!(
+        list(&[(VARS, variables), (PAGE, "{{ version }} {{ a }} {{ b }}")]),
+        [format!("{VARS}:1 altered-value")]
+    );
+}
+
+#[test]
+fn a_variable_of_a_tasks_loop_gets_a_warning() {
+    let variables = "ports: {a: 1}\nkey: a\nlabel: '{{ item | default(1) }}'";
+    for (template, line) in [
+        (
+            "# Each item.\n{{ ports[item].expose | default({}) }}",
+            Some(2),
+        ),
+        ("{% if item is defined %}a{% endif %}", Some(1)),
+        ("{{ item.port | d(80) }}", Some(1)),
+        ("{{ label }}", Some(1)),
+        (
+            "{% for item in item.hosts | default([]) %}{{ item }}{% endfor %}",
+            Some(1),
+        ),
+        (
+            "{% for item in ports %}{{ item }}{% endfor-%}\n{{ ports[item] | default(1) }}",
+            Some(2),
+        ),
+        (
+            "{# {{ item }}\n#}{% set port = item.port | default(1) %}",
+            Some(2),
+        ),
+        (
+            "{% for item in ports if item %}{% for a in ports %}{% endfor %}{{ item }}{% endfor %}",
+            None,
+        ),
+        ("{% set item = 1 %}{{ item }}", None),
+        (
+            "{% macro show(a=1, item=2) %}{{ item }}{% endmacro %}{{ show(item=1) }}",
+            None,
+        ),
+        (
+            "{% for item in ports %}{% endfor %}{{ 'an item' }}{{ ports.item | default(1) }}",
+            None,
+        ),
+        ("\n\n{{ ports[vhost] | default(80) }}", Some(3)),
+        ("{{ ports[vhost] | d(80) }}{{ my_vhost | d(1) }}", Some(1)),
+        ("{{ ports[vhost | default('a')] }}", None),
+        ("{{ ports.get(vhost|d('a')) }}", None),
+        ("{{ 1 if vhost is undefined else ports[vhost] }}", None),
+        (
+            "{% for item in ports %}{{ ports[item] }}{{ [1][loop.index0] }}{% endfor %}",
+            None,
+        ),
+        (
+            "{{ ports[key] }} {{ ports[inventory_hostname] | default(1) }}",
+            None,
+        ),
+        (
+            "{% if vhost is defined %}{{ ports[vhost] }}{% endif %}",
+            None,
+        ),
+        (
+            "php_value[limit] = {{ limit | default(1) }} {{ ports.item | default(1) }}",
+            None,
+        ),
+    ] {
+        let found = list(&[
+            (VARS, variables),
+            (PAGE, &format!("{template}{{{{ version }}}}")),
+        ]);
+        assert_eq!(found, expect(PAGE, line, "loop-variable"), "{template}");
+    }
+
+    let settings = format!("{SETTINGS}prepare: |\n  a\n  b {{{{ item | default(1) }}}}");
+    assert_eq!(
+        list(&[(SHOP, &settings)]),
+        [format!("{SHOP}:5 loop-variable")]
+    );
+    assert_eq!(list(&[(SHOP, &settings), (VARS, "item: 1")]), NONE);
+}
+
+#[test]
+fn unrelated_groups_with_different_values_get_a_warning() {
+    for (group, line) in [
+        ("zone: {hosts: [h2], vars: {version: v2}}", Some(6)),
+        ("canary: {hosts: [h2], vars: {version: v2}}", Some(5)),
+        ("zone: {hosts: [h2], vars: {version: 1.3.0}}", None),
+        ("zone: {hosts: [h4], vars: {version: v2}}", None),
+        ("zone: {children: [web], vars: {version: v2}}", None),
+        ("all: {vars: {version: v2}}", None),
+    ] {
+        let found = list(&[(SITE, &format!("{HEAD}  {group}"))]);
+        assert_eq!(found, expect(SITE, line, "ambiguous-variable"), "{group}");
+    }
+
+    let site = format!("{HEAD}  canary: {{hosts: [h2]}}");
+    let mut edits = vec![
+        (SITE, site.as_str()),
+        ("group_vars/canary/a.yml", "\nversion: v2"),
+    ];
+    assert_eq!(
+        list(&edits),
+        ["group_vars/canary/a.yml:2 ambiguous-variable"]
+    );
+    edits.push(("host_vars/h2.yml", "version: v3"));
+    assert_eq!(list(&edits), NONE);
+}
+
+/// `systemd-analyze verify` accepts Latin-1 in a comment, and refuses it elsewhere.
+#[test]
+fn a_unit_in_latin_1_is_checked() {
+    let cases: [(&[u8], Option<usize>, &str); 4] = [
+        (b"# caf\xe9\n[Install]", None, ""),
+        (
+            b"# caf\xe9\nRestrat=always\n[Install]",
+            Some(4),
+            "ignored-directive",
+        ),
+        (b"Environment=A=caf\xe9\n[Install]", Some(3), "unit-syntax"),
+        (b"# caf\xe9", Some(3), "non-utf8-file"),
+    ];
+
+    for (lines, line, name) in cases {
+        let mut sources = edit_example(&[]);
+        for (file, bytes) in [
+            (UNIT, [b"[Service]\nExecStart=/opt/run\n", lines].concat()),
+            ("services/shop/files/opt/run", b"\x7fELF\0\xff".to_vec()),
+        ] {
+            let is_executable = file != UNIT;
+            sources.files.insert(
+                file.to_owned(),
+                SourceFile {
+                    bytes,
+                    is_executable,
+                },
+            );
+        }
+        assert_eq!(
+            summarize(&diagnose(&sources, &Layer::new())),
+            expect(UNIT, line, name)
+        );
+    }
+}
+
+#[test]
+fn a_rendered_crontab_needs_its_last_line_end() {
+    let file = "services/shop/files/etc/cron.d/shop.j2";
+    let settings =
+        format!("{SETTINGS}secrets: [token]\nfiles: {{/etc/cron.d/shop: {{mode: '0600'}}}}");
+    for (template, token, line) in [
+        ("MAILTO=a\n@daily root run {{ version }}", "a", Some(2)),
+        ("@daily root run {{ token }}", "a", Some(1)),
+        ("@daily root run {{ token }}", "a\n", None),
+        ("@daily root run {{ version }}\n", "a", None),
+        ("{% if version %}\n@daily root run\n{% endif %}", "a", None),
+        ("@daily root run\n# {{ version }}", "a", None),
+    ] {
+        let secrets = Layer::from([("token".to_owned(), VarValue::Text(token.to_owned()))]);
+        let found = diagnose(
+            &edit_example(&[(SHOP, &settings), (file, template)]),
+            &secrets,
+        );
+        assert_eq!(
+            summarize(&found),
+            expect(file, line, "cron-line-end"),
+            "{template}"
+        );
+    }
+
+    let copied = ("services/edge/files/etc/cron.d/edge", "@daily root run");
+    assert_eq!(list(&[copied]), [format!("{}:1 cron-line-end", copied.0)]);
+    assert_eq!(
+        list(&[
+            copied,
+            (EDGE, "reload: nginx\nfiles: {/etc/cron.d/edge: {}}")
+        ]),
+        NONE
+    );
+}

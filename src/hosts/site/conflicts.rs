@@ -1,0 +1,167 @@
+//! Checks that the services of a site fit together: their paths, their ports and their backends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_base::cluster::address::PEER_PORT;
+use oxetcd_base::yaml::report::suggestion;
+
+use super::checks::Check;
+use super::findings::Findings;
+use super::inventory::{Header, parse_member_address};
+use super::paths::{Content, ManagedPath};
+use super::resolve::Resolved;
+
+type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
+
+pub(super) fn check(header: &Header, services: &Services<'_>, findings: &mut Findings) {
+    check_paths(services, findings);
+    check_ports(header, services, findings);
+    for balancer in services.values() {
+        check_backends(balancer, services, findings);
+    }
+}
+
+/// Refuses a path that a host would get twice, or below something other than a directory.
+fn check_paths(services: &Services<'_>, findings: &mut Findings) {
+    let mut owners: BTreeMap<&str, Vec<(&Resolved<'_>, &ManagedPath<'_>)>> = BTreeMap::new();
+    for resolved in services.values() {
+        for (dest, path) in &resolved.service.paths {
+            owners
+                .entry(dest.as_str())
+                .or_default()
+                .push((resolved, path));
+        }
+    }
+
+    for (dest, claims) in &owners {
+        for (resolved, path) in claims {
+            for (other, other_path) in claims {
+                if other.service.name != resolved.service.name
+                    && let Some(host) = find_shared_target(resolved, other)
+                {
+                    let message = format!(
+                        "{host} also gets {dest} from {}; keep the path in one service",
+                        other_path.file
+                    );
+                    findings.report(Check::PathConflict, &path.file, path.line, message);
+                }
+            }
+
+            for parent in dest.match_indices('/').map(|(end, _)| &dest[..end]) {
+                for (other, outer) in owners.get(parent).into_iter().flatten() {
+                    let may_nest = matches!(
+                        (outer.content, path.content),
+                        (Content::Directory, _) | (Content::Absent, Content::Absent)
+                    );
+                    if !may_nest && find_shared_target(resolved, other).is_some() {
+                        let message = format!(
+                            "{dest} is below {parent}, which is no directory in {}:{}; move one of them",
+                            outer.file, outer.line
+                        );
+                        findings.report(Check::PathConflict, &path.file, path.line, message);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn find_shared_target<'r>(left: &'r Resolved<'_>, right: &Resolved<'_>) -> Option<&'r String> {
+    left.targets
+        .keys()
+        .find(|target| right.targets.contains_key(*target))
+}
+
+/// Refuses two units with one port on a host. The first unit would pass the health check of the second.
+fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings) {
+    let mut listeners = BTreeMap::new();
+    for (name, resolved) in services {
+        for (target, values) in &resolved.targets {
+            let Some(port) = values.get("port") else {
+                continue;
+            };
+
+            if let Some(Ok(member)) = header
+                .members
+                .get(target)
+                .map(|text| parse_member_address(text))
+                && let Ok(number) = port.parse::<u16>()
+                && (number == PEER_PORT || number == member.port)
+            {
+                let message =
+                    format!("etcd uses port {port} on the member {target}; choose another port");
+                resolved
+                    .service
+                    .report(Check::PortConflict, "port", message, findings);
+            }
+
+            let (other, unit) = *listeners
+                .entry((target, port))
+                .or_insert((*name, values.unit()));
+            if unit != values.unit() {
+                let first = services[other].service;
+                for (service, rival) in [(resolved.service, other), (first, *name)] {
+                    service.report(
+                        Check::PortConflict,
+                        "port",
+                        format!(
+                            "{rival} also uses port {port} on {target}; change one of the ports"
+                        ),
+                        findings,
+                    );
+                }
+                break;
+            }
+        }
+    }
+}
+
+fn check_backends(balancer: &Resolved<'_>, services: &Services<'_>, findings: &mut Findings) {
+    let service = balancer.service;
+    for (name, (file, line)) in &balancer.usage.backends {
+        let message = format!(
+            "{file}:{line} calls backends(), so all its hosts would restart together; use `reload`"
+        );
+        service.report(Check::InvalidBackends, "restart", message, findings);
+
+        let problem = match services.get(name.as_str()) {
+            None => format!(
+                "there is no directory services/{name}{}",
+                suggestion(name, services.keys().copied())
+            ),
+            Some(backend) if backend.service.get("port").is_none() => {
+                format!("add `port` to {}", backend.service.file)
+            }
+            Some(backend) if backend.targets.is_empty() && !balancer.targets.is_empty() => {
+                format!("no host runs {name}; add it to a group, or remove this call")
+            }
+            Some(_) if can_reach(name, service.name, services) => {
+                format!(
+                    "{} would wait for its own first instance; list peers with `groups`",
+                    service.name
+                )
+            }
+            Some(_) => continue,
+        };
+        findings.report(
+            Check::InvalidBackends,
+            file,
+            *line,
+            format!("backends('{name}'): {problem}"),
+        );
+    }
+}
+
+/// Returns whether `to` is the service `from`, or a direct or indirect backend of it.
+fn can_reach(from: &str, to: &str, services: &Services<'_>) -> bool {
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![from];
+    while let Some(name) = pending.pop() {
+        if seen.insert(name)
+            && let Some(resolved) = services.get(name)
+        {
+            pending.extend(resolved.usage.backends.keys().map(String::as_str));
+        }
+    }
+    seen.contains(to)
+}

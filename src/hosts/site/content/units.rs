@@ -1,0 +1,149 @@
+//! Checks a unit together with its drop-ins, and with the files that it names.
+
+use super::directives::is_true;
+use super::unit_file::{Directive, UnitFile};
+use super::{HostFile, MainUnit, PLACEHOLDER, Problem};
+use crate::Check;
+
+struct Unit<'u, 'a> {
+    file: &'a HostFile<'a>,
+    /// The directives of the unit file, and then those of its drop-ins.
+    directives: Vec<&'u Directive<'a>>,
+}
+
+pub(super) fn check<'a>(
+    unit_files: &[UnitFile<'a>],
+    files: &'a [HostFile<'a>],
+    main: Option<MainUnit<'_>>,
+) -> Vec<Problem<'a>> {
+    let mut problems = Vec::new();
+    for directive in unit_files.iter().flat_map(|file| &file.directives) {
+        problems.extend(check_program(directive, files));
+    }
+
+    // Check only the unit that is certain to be started. Another one may be a mask, or be completed elsewhere.
+    if let Some(main) = main
+        && let Some(unit) = Unit::assemble(main.name, unit_files)
+    {
+        if main.name.ends_with(".service") {
+            problems.extend(unit.check_start());
+            problems.extend(unit.check_reload(main));
+        }
+
+        // Another unit of the service, such as a socket, may start this one.
+        let mut lines = unit_files.iter().flat_map(|part| part.file.text.lines());
+        if !lines.any(|line| line.trim_start_matches('\u{feff}').trim() == "[Install]") {
+            problems.push(unit.file.report(
+                Check::MissingInstall,
+                unit.file.text.lines().count(),
+                "the unit would not start after a reboot; add [Install] with WantedBy=multi-user.target, \
+                 or an empty [Install] if another unit starts it",
+            ));
+        }
+    }
+    problems
+}
+
+impl<'u, 'a> Unit<'u, 'a> {
+    /// Returns the unit `name`, unless a package provides its file.
+    fn assemble(name: &str, unit_files: &'u [UnitFile<'a>]) -> Option<Self> {
+        let mut parts = Vec::from_iter(unit_files.iter().filter(|part| part.unit == name));
+        parts.sort_by_key(|part| (part.is_drop_in, part.file.dest));
+
+        Some(Self {
+            file: parts.iter().find(|part| !part.is_drop_in)?.file,
+            directives: parts
+                .into_iter()
+                .flat_map(|part| &part.directives)
+                .collect(),
+        })
+    }
+
+    fn check_start(&self) -> Option<Problem<'a>> {
+        let commands = self.list("ExecStart");
+        let remains = self
+            .list("RemainAfterExit")
+            .pop()
+            .is_some_and(|flag| is_true(&flag.value));
+        let oneshot = self
+            .list("Type")
+            .pop()
+            .filter(|kind| kind.value == "oneshot");
+
+        if commands.is_empty() && !remains {
+            return Some(self.report(
+                Check::ExecStartCount,
+                "the unit has no command; add ExecStart to [Service]",
+            ));
+        }
+        match oneshot {
+            Some(_) if remains => None,
+            Some(kind) => Some(kind.report(
+                Check::OneshotUnit,
+                "a oneshot unit does not stay active, and so is never healthy; add RemainAfterExit=yes, or name its timer in `restart`",
+            )),
+            None => Some(commands.get(1)?.report(
+                Check::ExecStartCount,
+                "the unit already has an ExecStart; use ExecStartPre, or clear the first with an empty ExecStart=",
+            )),
+        }
+    }
+
+    fn check_reload(&self, main: MainUnit<'_>) -> Option<Problem<'a>> {
+        let has_signal = self
+            .list("Type")
+            .pop()
+            .is_some_and(|kind| kind.value == "notify-reload");
+        if !main.must_reload || has_signal || !self.list("ExecReload").is_empty() {
+            return None;
+        }
+        Some(self.report(Check::MissingExecReload, "`reload` would restart this unit while it gets requests; add ExecReload, or use `restart` in service.yaml"))
+    }
+
+    /// Lists the assignments of `name` since the last empty one, which clears the earlier ones.
+    fn list(&self, name: &str) -> Vec<&'u Directive<'a>> {
+        let mut found = Vec::new();
+        for directive in self
+            .directives
+            .iter()
+            .filter(|directive| directive.name == name)
+        {
+            if directive.value.is_empty() {
+                found.clear();
+            } else {
+                found.push(*directive);
+            }
+        }
+        found
+    }
+
+    fn report(&self, check: Check, message: &str) -> Problem<'a> {
+        let index = self
+            .file
+            .text
+            .lines()
+            .position(|line| line.trim() == "[Service]");
+        self.file.report(check, index.unwrap_or(0) + 1, message)
+    }
+}
+
+fn check_program<'a>(directive: &Directive<'a>, files: &'a [HostFile<'a>]) -> Option<Problem<'a>> {
+    let program = directive.find_program()?;
+    let script = files.iter().find(|file| file.dest == program)?;
+
+    let remedy = if !script.is_executable {
+        "is not executable; use chmod +x, or set its `mode`"
+    } else if !script.text.starts_with("#!") && !script.text.starts_with(PLACEHOLDER) {
+        "names no interpreter; begin it with a line such as #!/bin/sh"
+    } else {
+        return None;
+    };
+    Some(script.report(
+        Check::UnrunnableScript,
+        1,
+        format!(
+            "a unit's {} runs this file, but the file {remedy}",
+            directive.name
+        ),
+    ))
+}

@@ -1,0 +1,82 @@
+//! Relates the checked-out commit to another one.
+
+use super::repository::{GitError, Repository};
+
+/// The place of a commit in a repository, as seen from `HEAD`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// The commit descends from `HEAD`.
+    Newer,
+    /// The commit is `HEAD`, an ancestor, or on another branch.
+    Known,
+    /// The repository is a shallow clone that has the commit, but not the history that could connect it to `HEAD`.
+    Disconnected,
+    Unknown,
+}
+
+impl Repository {
+    /// Returns the ID of `HEAD`, or `None` before the first commit.
+    pub fn read_head(&self) -> Result<Option<String>, GitError> {
+        let head = self.ask(&["rev-parse", "--quiet", "--verify", "HEAD"])?;
+
+        // Tell a new branch from a damaged one, for which `rev-parse` gives the same result.
+        if head.is_none() {
+            self.run(["symbolic-ref", "HEAD"])?;
+        }
+        Ok(head)
+    }
+
+    /// Relates the hexadecimal ID `commit` to `HEAD`.
+    pub fn relate(&self, commit: &str) -> Result<Relation, GitError> {
+        let Some(head) = self.read_head()? else {
+            return Ok(Relation::Unknown);
+        };
+        if head == commit {
+            return Ok(Relation::Known);
+        }
+
+        let as_commit = format!("{commit}^{{commit}}");
+        let stored = self.ask(&["rev-parse", "--quiet", "--verify", &as_commit])?;
+        if stored.is_none() {
+            let is_ancestor = self.is_cut_off_parent(commit, &head)?;
+            return Ok(if is_ancestor {
+                Relation::Known
+            } else {
+                Relation::Unknown
+            });
+        }
+
+        if self.is_ancestor(&head, commit)? {
+            return Ok(Relation::Newer);
+        }
+
+        // A CI runner that reuses its shallow clone keeps the commits of earlier jobs, without the ones between them.
+        let shallow = self.run(["rev-parse", "--is-shallow-repository"])?;
+        let is_shallow = shallow.trim_ascii_end() == b"true";
+        if is_shallow && !self.is_ancestor(commit, &head)? {
+            return Ok(Relation::Disconnected);
+        }
+        Ok(Relation::Known)
+    }
+
+    /// Returns whether the repository shows that `descendant` descends from `commit`. It must have both.
+    fn is_ancestor(&self, commit: &str, descendant: &str) -> Result<bool, GitError> {
+        let answer = self.ask(&["merge-base", "--is-ancestor", commit, descendant])?;
+        Ok(answer.is_some() || self.is_cut_off_parent(commit, descendant)?)
+    }
+
+    /// Returns whether a shallow clone ends the history of `descendant` at a commit whose parent is `commit`.
+    fn is_cut_off_parent(&self, commit: &str, descendant: &str) -> Result<bool, GitError> {
+        let oldest = self.run(["rev-list", "--max-parents=0", descendant, "--"])?;
+
+        for id in String::from_utf8_lossy(&oldest).lines() {
+            let object = self.run(["cat-file", "commit", id])?;
+            let text = String::from_utf8_lossy(&object);
+            let mut header = text.lines().take_while(|line| !line.is_empty());
+            if header.any(|line| line.strip_prefix("parent ") == Some(commit)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,190 @@
+//! Generates the hook of a service, with every safeguard turned on.
+//!
+//! The files in `tests/data/site` freeze the text. A new setting must appear only in the services that use it.
+
+use serde_json::{Value, json};
+
+use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::yaml::strict::needs_escape;
+
+use super::announcer::format_announcer;
+use super::paths::Content;
+use super::resolve::{Resolved, Values};
+
+/// The default of `health-timeout`, in seconds.
+const HEALTH_TIMEOUT: &str = "30";
+
+/// Returns the text of a service's hook, or `None` if no host runs the service.
+///
+/// The top level has the settings of the first target. Each entry of `targets` replaces the settings that differ.
+pub(super) fn format_hook(site: &str, resolved: &Resolved<'_>) -> Option<String> {
+    let mut variants: Vec<(&Values<'_>, Vec<&String>)> = Vec::new();
+    for (target, values) in &resolved.targets {
+        match variants.iter_mut().find(|(known, _)| *known == values) {
+            Some((_, targets)) => targets.push(target),
+            None => variants.push((values, vec![target])),
+        }
+    }
+
+    let mut hook = build_settings(site, resolved, variants.first()?.0);
+    let mut entries = Vec::new();
+    for (values, targets) in variants {
+        let mut entry = build_settings(site, resolved, values);
+        entry
+            .as_object_mut()?
+            .retain(|name, value| hook[name] != *value);
+        entry["for"] = json!(targets);
+        entries.push(entry);
+    }
+
+    hook["targets"] = Value::Array(entries);
+    hook.sort_all_objects();
+    Some(escape_for_yaml(&hook.to_string()))
+}
+
+fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Value {
+    let name = resolved.service.name;
+    let mut keys = vec![layout::service_prefix(site, name)];
+    if !resolved.service.secrets.is_empty() {
+        keys.push(layout::secrets_prefix(site, name));
+    }
+
+    let backends: Vec<&String> = resolved.usage.backends.keys().collect();
+    let overwrites = values.get("overwrite") == Some("true");
+    let mut hook = json!({
+        "key": keys,
+        "site": {"name": site, "backends": backends, "overwrite": overwrites},
+        "files": build_files(site, resolved, values),
+        "environment": {"DEBIAN_FRONTEND": "noninteractive"},
+        "services": [],
+        "rollout": {"at-once": 1},
+        "prune": true,
+        "wait": {"min": 0},
+    });
+
+    for command in ["prepare", "check"] {
+        if let Some(text) = values.get(command) {
+            hook[command] = json!(text);
+        }
+    }
+    if let Some(port) = values.get("port") {
+        hook["site"]["port"] = to_number(port);
+    }
+
+    if let Some(unit) = values.unit() {
+        let reloads = values.get("reload").is_some();
+        let verb = if reloads {
+            "reload-or-restart"
+        } else {
+            "restart"
+        };
+        hook["site"]["unit"] = json!(unit);
+        hook["services"] = json!([unit.strip_suffix(".service").unwrap_or(unit)]);
+        hook["command"] = Value::from(format!(
+            "systemctl enable {unit} && systemctl {verb} {unit}"
+        ));
+        if reloads {
+            hook["withdraw"] = json!(false);
+        }
+    }
+
+    if values.unit().is_some() || values.get("health").is_some() {
+        hook["verify"] = json!(build_probe(values));
+        hook["verify-timeout"] = to_number(values.get("health-timeout").unwrap_or(HEALTH_TIMEOUT));
+        hook["on-failure"] = json!("rollback");
+    }
+    if let Some(seconds) = values.get("healthy-for") {
+        hook["healthy-for"] = to_number(seconds);
+    }
+    hook
+}
+
+fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<Value> {
+    let service = resolved.service;
+    let mut items = Vec::new();
+
+    for (dest, path) in &service.paths {
+        let mut item = match path.content {
+            Content::File { name, template, .. } => {
+                let key = layout::file_key(site, service.name, name);
+                if template.is_some() {
+                    json!({"source-key": key, "syntax": "ansible", "create-dirs": true})
+                } else {
+                    json!({"copy": key, "create-dirs": true})
+                }
+            }
+            Content::Directory => json!({"directory": true, "create-dirs": true}),
+            Content::Link => {
+                json!({"link": values.get_for_path(dest, "link"), "create-dirs": true})
+            }
+            Content::Absent => json!({"absent": true}),
+        };
+        item["dest"] = json!(dest);
+
+        if let Some(owner) = values.get_for_path(dest, "owner") {
+            item["owner"] = json!(owner);
+        }
+        if let Some(mode) = values.get_for_path(dest, "mode") {
+            item["mode"] = json!(mode);
+        } else if let Content::File { source, .. } = path.content {
+            let is_private = resolved.usage.private_paths.contains(dest.as_str());
+            let mode = if source.is_executable { 0o755 } else { 0o644 };
+            let mask = if is_private { 0o700 } else { 0o777 };
+            item["default-mode"] = json!(format!("{:04o}", mode & mask));
+        }
+        items.push(item);
+    }
+
+    if let Some(unit) = values.unit() {
+        let dest = format!(
+            "{}/{}",
+            layout::UNIT_DIRECTORY,
+            layout::announcer_unit(site, service.name)
+        );
+        let prefix = layout::instances_prefix(site, service.name);
+        let text = format_announcer(&prefix, unit, values.get("port"), &build_probe(values));
+        items.push(json!({"dest": dest, "inline": text, "mode": "0644"}));
+    }
+    items
+}
+
+/// Returns the words of the health check, which the hook and the announcer share.
+fn build_probe<'v>(values: &'v Values<'_>) -> Vec<&'v str> {
+    let mut words = vec!["etcdctl", "site", "probe"];
+    if let Some(unit) = values.unit() {
+        words.extend(["--unit", unit]);
+    }
+    if let Some(port) = values.get("port") {
+        words.extend(["--port", port]);
+    }
+    if let Some(health) = values.get("health") {
+        let flag = if health.starts_with('/') {
+            "--path"
+        } else {
+            "--command"
+        };
+        words.extend([flag, health]);
+    }
+    words
+}
+
+fn to_number(canonical: &str) -> Value {
+    Value::Number(
+        canonical
+            .parse()
+            .expect("a canonical port or time is a decimal number"),
+    )
+}
+
+/// Escapes the characters that JSON allows in a string and YAML does not, because hosts parse a hook as YAML.
+fn escape_for_yaml(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for letter in json.chars() {
+        if needs_escape(letter) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(letter)));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    escaped
+}

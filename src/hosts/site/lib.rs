@@ -1,0 +1,59 @@
+//! Sites: directories that describe hosts and their services.
+//!
+//! `load` reads a directory into memory, and is the only module that touches the disk. `compile` turns the sources
+//! into hooks and keys, and `plan` compares those with a cluster.
+//!
+//! Equal sources must give equal keys in every later release, or an upgrade of `etcdctl` would restart services.
+
+mod announcer;
+mod ansible_config;
+mod checks;
+mod compile;
+mod conflicts;
+mod content;
+mod diagnostic;
+mod document;
+mod failure;
+mod findings;
+mod folding;
+mod foreign;
+pub mod git;
+mod hook;
+mod inventory;
+pub mod keys_file;
+mod load;
+mod loops;
+mod nginx;
+mod paths;
+pub mod plan;
+mod resolve;
+mod schema;
+mod service;
+mod settings;
+mod siblings;
+mod slips;
+mod sources;
+mod spelling;
+mod supplied;
+mod syntax;
+mod tags;
+mod undefined;
+mod unread;
+mod variables;
+
+#[cfg(test)]
+mod tests;
+
+pub use checks::{Check, Release};
+pub(crate) use compile::Place;
+pub use compile::{Compiled, compile};
+pub use diagnostic::Diagnostic;
+pub use failure::HostFailure;
+pub use inventory::{Header, parse_member_address};
+pub use load::{find_site_file, is_for_other_program, load, read_header, read_name_and_members};
+pub use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
+pub use settings::NAME_RULE;
+#[cfg(test)]
+pub(crate) use sources::SourceFile;
+pub use sources::{SITE_FILE, Sources};
+pub use supplied::SuppliedSecrets;

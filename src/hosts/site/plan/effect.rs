@@ -1,0 +1,403 @@
+//! Derives a host's file changes and commands from two renderings of a service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use similar::TextDiff;
+
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::steps::predict_steps;
+use oxetcd_hookfile::wanted::Content;
+
+use super::model::{Action, CommandKind, Effect, FileChange, PlannedCommand};
+use super::rendering::{HostRendering, PathState};
+
+/// The time after which a longer diff is accepted, because the shortest takes quadratic time.
+const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
+
+const UNKNOWN_SECRET: &str = "it uses a secret that is missing or unreadable";
+const UNKNOWN_ATTRIBUTE: &str = "unless the path already has this mode and owner";
+const IF_PATHS_CHANGE: &str = "unless the host already has this state";
+const IF_UNPREPARED: &str = "unless it has run on the host before";
+const IF_CREATED: &str = "if the site has created the unit";
+const IF_RUNNING: &str = "if the unit keeps running and can reload";
+
+/// A comparer of renderings. It keeps the last diff of each path, which most hosts share.
+#[derive(Default)]
+pub(super) struct Comparer(BTreeMap<PathBuf, CachedDiff>);
+
+struct CachedDiff {
+    old: Content,
+    new: Content,
+    text: Option<String>,
+}
+
+impl Comparer {
+    /// Returns the effect of `new` on a host that runs `old`, or that lacks the service.
+    pub(super) fn compare(
+        &mut self,
+        old: Option<&HostRendering<'_>>,
+        new: &HostRendering<'_>,
+    ) -> Effect {
+        let no_paths = BTreeMap::new();
+        let old_paths = old.map_or(&no_paths, |old| &old.paths);
+        let mut files = Vec::new();
+        let mut certain = Vec::new();
+
+        for path in BTreeSet::from_iter(old_paths.keys().chain(new.paths.keys())) {
+            let before = old_paths.get(path);
+            let after = new.paths.get(path);
+            let Some(mut change) = self.compare_path(path, before, after) else {
+                continue;
+            };
+            if let Some(old) = old
+                && change.action == Action::Change
+                && is_announcer_path(path)
+            {
+                change.details.extend(compare_probes(old.hook, new.hook));
+            }
+
+            // The host may have a new path already, and may have adopted a path that leaves.
+            if before.is_some() && after.is_some() && change.unknown.is_none() {
+                certain.push(path.clone());
+            }
+            files.push(change);
+        }
+
+        let mut possible = Vec::from_iter(files.iter().map(|file| file.path.clone()));
+        // The instances of another service can differ from the expected ones when the host renders them.
+        if old.is_some_and(|old| old.hook.backends() != new.hook.backends()) {
+            possible.extend(new.paths.keys().cloned());
+        }
+
+        let mut commands = list_stops(&files);
+        commands.extend(list_commands(
+            old.map(|old| old.hook),
+            new.hook,
+            &certain,
+            &possible,
+        ));
+        Effect {
+            action: if old.is_some() {
+                Action::Change
+            } else {
+                Action::Add
+            },
+            unknown: None,
+            files,
+            commands,
+        }
+    }
+
+    fn compare_path(
+        &mut self,
+        path: &Path,
+        old: Option<&PathState>,
+        new: Option<&PathState>,
+    ) -> Option<FileChange> {
+        let exists = |state: &&PathState| state.rendered.content != Content::Absent;
+        let before = old.filter(exists);
+        let Some(after) = new.filter(exists) else {
+            let was_absent = old.is_some() && before.is_none();
+            if was_absent {
+                return None;
+            }
+            if new.is_none() {
+                return Some(describe_pruned(path));
+            }
+            return Some(to_change(path, Action::Remove));
+        };
+
+        let mut change = match before {
+            Some(before) => compare_existing(path, before, after)?,
+            None => describe_new(path, after),
+        };
+        if is_announcer_path(path) {
+            change.details = vec!["announces the service".to_owned()];
+            return Some(change);
+        }
+
+        let shown_before = match before {
+            Some(before) => before.shown.as_ref(),
+            None => Some(&Content::Absent),
+        };
+        if let (Some(old), Some(new)) = (shown_before, &after.shown) {
+            change.diff = self.diff(path, old, new);
+        }
+        if after.has_secret && change.unknown.is_none() {
+            change.details.push("uses a secret".to_owned());
+        }
+        Some(change)
+    }
+
+    fn diff(&mut self, path: &Path, old: &Content, new: &Content) -> Option<String> {
+        if let Some(cached) = self.0.get(path)
+            && cached.old == *old
+            && cached.new == *new
+        {
+            return cached.text.clone();
+        }
+
+        let text = format_diff(old.as_bytes(), new.as_bytes());
+        let cached = CachedDiff {
+            old: old.clone(),
+            new: new.clone(),
+            text: text.clone(),
+        };
+        self.0.insert(path.to_owned(), cached);
+        text
+    }
+}
+
+/// Returns the effect of retiring a service. `hook` is `None` if the stored hook is invalid.
+pub(super) fn retire(hook: Option<&Hook>) -> Effect {
+    let mut effect = Effect {
+        action: Action::Remove,
+        unknown: None,
+        files: Vec::new(),
+        commands: Vec::new(),
+    };
+    let Some(hook) = hook else {
+        return effect;
+    };
+
+    let paths = BTreeSet::from_iter(hook.list_dests().filter(|path| !hook.wants_absent(path)));
+    effect
+        .files
+        .extend(paths.iter().map(|path| describe_pruned(path)));
+    effect.commands = list_stops(&effect.files);
+
+    if let Some(unit) = find_unit(hook) {
+        let check = find_text(hook.files.check.as_deref());
+        effect
+            .commands
+            .extend(check.map(|text| to_command(CommandKind::Check, text, Some(IF_RUNNING))));
+        effect
+            .commands
+            .push(to_command(CommandKind::Reload, unit, Some(IF_RUNNING)));
+    }
+    effect
+}
+
+/// Describes a path that leaves its service. Only the host has recorded whether it created the path.
+fn describe_pruned(path: &Path) -> FileChange {
+    let mut change = to_change(path, Action::Remove);
+    if !is_announcer_path(path) {
+        change.details.push("unless it was adopted".to_owned());
+    }
+    change
+}
+
+/// Lists the stop of each unit whose file is removed.
+fn list_stops(files: &[FileChange]) -> Vec<PlannedCommand> {
+    let removed = files.iter().filter(|file| file.action == Action::Remove);
+    removed
+        .filter_map(|file| to_unit_name(&file.path))
+        .map(|unit| to_command(CommandKind::Stop, unit, Some(IF_CREATED)))
+        .collect()
+}
+
+/// Describes the edits of the settings that make up the health check.
+fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
+    let settings: [(&str, &[&str]); 3] = [
+        ("unit", &["--unit"]),
+        ("port", &["--port"]),
+        ("health", &["--path", "--command"]),
+    ];
+
+    let mut edits = Vec::new();
+    for (name, flags) in settings {
+        let before = find_probe_value(old, flags).unwrap_or("none");
+        let after = find_probe_value(new, flags).unwrap_or("none");
+        if before != after {
+            edits.push(format!("{name} {before} -> {after}"));
+        }
+    }
+    edits
+}
+
+fn find_probe_value<'h>(hook: &'h Hook, flags: &[&str]) -> Option<&'h str> {
+    let words = hook.verify.as_deref()?;
+    let position = words
+        .iter()
+        .position(|word| flags.contains(&word.as_str()))?;
+    words.get(position + 1).map(String::as_str)
+}
+
+fn describe_new(path: &Path, new: &PathState) -> FileChange {
+    let mut change = to_change(path, Action::Add);
+    change.details.extend(describe_kind(new));
+
+    let unusual_default = new.default_mode.filter(|mode| *mode != 0o644);
+    if let Some(mode) = new.rendered.mode.or(unusual_default) {
+        change.details.push(format!("mode {mode:04o}"));
+    }
+    if let Some(owner) = &new.owner {
+        change.details.push(format!("owner {owner}"));
+    }
+    if new.known_inputs.is_some() {
+        change.unknown = Some(UNKNOWN_SECRET);
+    }
+    change
+}
+
+/// Compares a path that both versions create. Returns `None` if the host leaves it as it is.
+fn compare_existing(path: &Path, old: &PathState, new: &PathState) -> Option<FileChange> {
+    let mut change = to_change(path, Action::Change);
+    let are_contents_known = old.known_inputs.is_none() && new.known_inputs.is_none();
+    let mut is_certain = are_contents_known && old.rendered.content != new.rendered.content;
+    if is_certain {
+        change.details.extend(describe_kind(new));
+    }
+
+    // A host keeps the mode and the owner when their setting is removed.
+    let (old_mode, new_mode) = if old.rendered.mode.or(new.rendered.mode).is_some() {
+        (old.rendered.mode, new.rendered.mode)
+    } else {
+        (old.default_mode, new.default_mode)
+    };
+    let format_mode = |mode: u32| format!("{mode:04o}");
+    let attributes = [
+        ("mode", old_mode.map(format_mode), new_mode.map(format_mode)),
+        ("owner", old.owner.clone(), new.owner.clone()),
+    ];
+    for (name, before, after) in attributes {
+        match (before, after) {
+            (Some(before), Some(after)) if before != after => {
+                is_certain = true;
+                change.details.push(format!("{name} {before} -> {after}"));
+            }
+            (None, Some(after)) => change.details.push(format!("{name} {after}")),
+            (Some(_), Some(_)) | (_, None) => {}
+        }
+    }
+
+    if old.known_inputs != new.known_inputs {
+        change.unknown = Some(UNKNOWN_SECRET);
+    } else if !is_certain && change.details.is_empty() {
+        return None;
+    } else if !is_certain {
+        change.unknown = Some(UNKNOWN_ATTRIBUTE);
+    }
+    Some(change)
+}
+
+/// Describes a path whose content a diff cannot show.
+fn describe_kind(path: &PathState) -> Option<String> {
+    match path.shown.as_ref()? {
+        Content::Directory => Some("directory".to_owned()),
+        Content::Link(target) => Some(format!("link to {}", target.display())),
+        Content::File(bytes) if to_text(bytes).is_none() => {
+            Some(format!("binary, {} bytes", bytes.len()))
+        }
+        Content::File(_) | Content::Absent => None,
+    }
+}
+
+/// Lists the commands that run if the `possible` paths change, and marks those that do not run if
+/// only the `certain` paths change.
+fn list_commands(
+    old: Option<&Hook>,
+    new: &Hook,
+    certain: &[PathBuf],
+    possible: &[PathBuf],
+) -> Vec<PlannedCommand> {
+    let most = predict_steps(old, new, possible);
+    // A host may already run a service that is new in the site, as after a rebuild of the cluster.
+    let least = predict_steps(old.or(Some(new)), new, certain);
+
+    let activation = if new.turn.withdraws {
+        CommandKind::Restart
+    } else {
+        CommandKind::Reload
+    };
+    let steps = [
+        (
+            CommandKind::Prepare,
+            find_text(new.prepare.as_deref()),
+            least.prepare,
+            most.prepare,
+        ),
+        (
+            CommandKind::Check,
+            find_text(new.files.check.as_deref()),
+            least.check,
+            most.check,
+        ),
+        (activation, find_unit(new), least.command, most.command),
+    ];
+
+    let mut commands = Vec::new();
+    for (kind, text, must_run, may_run) in steps {
+        let unknown = match kind {
+            _ if must_run => None,
+            _ if !may_run => continue,
+            CommandKind::Prepare => Some(IF_UNPREPARED),
+            CommandKind::Check | CommandKind::Restart | CommandKind::Reload | CommandKind::Stop => {
+                Some(IF_PATHS_CHANGE)
+            }
+        };
+        commands.extend(text.map(|text| to_command(kind, text, unknown)));
+    }
+    commands
+}
+
+/// Returns the user's text of a command, which is the shell's last argument.
+fn find_text(words: Option<&[String]>) -> Option<&str> {
+    words?.last().map(String::as_str)
+}
+
+fn find_unit(hook: &Hook) -> Option<&str> {
+    let unit = hook.site_unit()?;
+    Some(unit.trim_end_matches(".service"))
+}
+
+/// Returns the name of the unit that `path` defines, unless that is an announcer.
+pub(super) fn to_unit_name(path: &Path) -> Option<&str> {
+    let is_unit = path.parent()?.ends_with("systemd/system") && path.extension()? != "d";
+    if !is_unit || is_announcer_path(path) {
+        return None;
+    }
+    Some(path.file_name()?.to_str()?.trim_end_matches(".service"))
+}
+
+/// Returns a unified diff, or `None` if the contents are equal or binary.
+fn format_diff(old: &[u8], new: &[u8]) -> Option<String> {
+    let diff = TextDiff::configure()
+        .timeout(DIFF_TIMEOUT)
+        .diff_lines(to_text(old)?, to_text(new)?);
+    let text = diff.unified_diff().to_string();
+
+    // Omit the first position if the diff begins at the top of the file.
+    let (header, lines) = text.split_once('\n')?;
+    let is_at_top = ["@@ -0,", "@@ -1,", "@@ -1 "]
+        .iter()
+        .any(|start| header.starts_with(start));
+    Some(if is_at_top { lines.to_owned() } else { text })
+}
+
+fn to_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes)
+        .ok()
+        .filter(|text| !text.contains('\0'))
+}
+
+fn to_change(path: &Path, action: Action) -> FileChange {
+    FileChange {
+        path: path.to_owned(),
+        action,
+        details: Vec::new(),
+        diff: None,
+        unknown: None,
+    }
+}
+
+fn to_command(kind: CommandKind, text: &str, unknown: Option<&'static str>) -> PlannedCommand {
+    PlannedCommand {
+        kind,
+        text: text.to_owned(),
+        unknown,
+    }
+}

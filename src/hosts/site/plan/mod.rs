@@ -1,0 +1,40 @@
+//! Predicts what applying a site does on each host.
+//!
+//! The plan has no model of its own. It parses and renders the stored and the new hooks with the code
+//! that hosts use, and compares the results.
+//!
+//! - `planner` compares the two versions of each service, and `model` has its result.
+//! - `binding` matches the site's targets with the cluster's hosts.
+//! - `secrets` merges the supplied secrets with the stored ones.
+//! - `version` parses a site's keys, and `rendering` renders a service for one host.
+//! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
+//! - `delivery` checks that secrets reach their programs unaltered, and stay private.
+//! - `effect` compares two renderings.
+//! - `order` finds the waits, and the balancers that follow.
+//! - `takeover` refuses the renames and adoptions that need an apply of their own.
+//! - `offline` renders without a cluster.
+
+mod binding;
+mod delivery;
+mod effect;
+mod inspection;
+mod model;
+mod modes;
+mod offline;
+mod order;
+mod planner;
+mod rendering;
+mod secrets;
+mod takeover;
+mod version;
+
+#[cfg(test)]
+mod tests;
+
+pub use binding::list_missing;
+pub use model::{
+    Action, CommandKind, FileChange, Plan, PlanInput, PlannedCommand, RightsChange, ServiceChange,
+};
+pub use modes::warn_of_kept_modes;
+pub use offline::render_site;
+pub use planner::plan;

@@ -1,0 +1,147 @@
+//! Checks a site and renders one host's files, without a cluster.
+
+use oxetcd_fleet::site::{SiteStatus, StoredSite};
+use oxetcd_hookfile::offline::OfflineHost;
+use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::wanted::Rendered;
+use oxetcd_template::host::HostFacts;
+use oxetcd_template::sandbox::Batch;
+
+use super::inspection::inspect;
+use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::secrets;
+use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
+use crate::{Check, Compiled, Diagnostic, SuppliedSecrets};
+
+/// Renders every service for each of its targets. Returns the paths of `selected`, and the warnings.
+///
+/// # Errors
+///
+/// A secret is unusable, or a template fails for a target.
+pub fn render_site(
+    compiled: &Compiled,
+    supplied: &SuppliedSecrets,
+    selected: &OfflineHost,
+) -> Result<(Vec<Rendered>, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let merged = secrets::merge(compiled, &StoredSite::default(), supplied);
+    let mut keys = compiled.keys.clone();
+    keys.extend(merged.keys);
+    let site = SiteVersion::parse(&keys, &compiled.assignments, &SiteStatus::default());
+
+    let mut findings = compiled.warnings.clone();
+    findings.extend(secrets::check(compiled, &StoredSite::default(), supplied));
+    findings.extend(site.faults.iter().map(|fault| fault.locate(compiled)));
+    findings.extend(merged.missing.into_iter().map(|missing| Diagnostic {
+        check: Some(Check::Placeholder),
+        message: format!("{}, or it stays a placeholder", missing.message),
+        ..missing
+    }));
+
+    let mut paths = Vec::new();
+    if site.faults.is_empty() {
+        paths = render_services(compiled, &site, supplied, selected, &mut findings)
+            .map_err(|fault| vec![fault.locate(compiled)])?;
+    }
+    let warnings = compiled.policy.judge(findings)?;
+
+    paths.sort_by(|left, right| left.dest.cmp(&right.dest));
+    Ok((paths, warnings))
+}
+
+fn render_services(
+    compiled: &Compiled,
+    site: &SiteVersion,
+    supplied: &SuppliedSecrets,
+    selected: &OfflineHost,
+    findings: &mut Vec<Diagnostic>,
+) -> Result<Vec<Rendered>, Fault> {
+    let batch = Batch::default();
+    let mut faults = HostFaults::default();
+    let mut doubts = HostFaults::default();
+    let mut paths = Vec::new();
+    let misreadings = secrets::list_new_misreadings(compiled, &StoredSite::default(), supplied);
+
+    for service in site.services.values() {
+        let backends = Backends::from_iter(service.list_followed().into_iter().map(|name| {
+            let stand_ins =
+                site.list_backends(name, &StoredSite::default(), &SiteStatus::default());
+            (name.clone(), stand_ins)
+        }));
+        let renderer = Renderer::new(service, &backends, &batch)?;
+
+        for target in service.targets.keys() {
+            let address = selected.address.as_deref().unwrap_or(STAND_IN_ADDRESS);
+            let host = HostFacts {
+                name: Some(to_host_name(target)),
+                address: Some(address.to_owned()),
+                failure: String::new(),
+            };
+            let rendering = match renderer.render(target, host) {
+                Ok(rendering) => rendering,
+                Err(errors) => {
+                    faults.add(target, &errors);
+                    continue;
+                }
+            };
+
+            inspect(
+                compiled,
+                &renderer,
+                &misreadings,
+                target,
+                &rendering,
+                &mut faults,
+            );
+            if selected.name.as_ref() != Some(target) {
+                doubts.add(target, &rendering.doubts);
+                continue;
+            }
+
+            // A file that was asked for cannot be written, whatever has caused its failure.
+            faults.add(target, &rendering.doubts);
+            let written = list_written(rendering);
+            if let Some(message) = describe_stand_ins(&backends, &written, selected) {
+                let fault = Fault::new(&service.hook_key(), message);
+                faults.add(target, &[fault.with_check(Check::Placeholder)]);
+            }
+            paths.extend(written);
+        }
+    }
+
+    for mut doubt in doubts.locate(compiled) {
+        doubt
+            .message
+            .insert_str(0, "this fails with placeholders for its secrets: ");
+        findings.push(doubt.with_check(Check::Placeholder));
+    }
+    findings.extend(faults.locate(compiled));
+    Ok(paths)
+}
+
+/// Returns the paths with the modes that they get on a new host.
+fn list_written(rendering: HostRendering<'_>) -> Vec<Rendered> {
+    let paths = rendering.paths.into_values().map(|path| Rendered {
+        mode: path.rendered.mode.or(path.default_mode),
+        ..path.rendered
+    });
+    paths.collect()
+}
+
+fn describe_stand_ins(
+    backends: &Backends,
+    written: &[Rendered],
+    host: &OfflineHost,
+) -> Option<&'static str> {
+    let has_stand_in = |path: &Rendered| {
+        let text = String::from_utf8_lossy(path.content.as_bytes());
+        text.contains(STAND_IN_ADDRESS) && !is_announcer_path(&path.dest)
+    };
+
+    if !backends.is_empty() {
+        Some("backends() gives placeholders, because only the cluster knows the instances")
+    } else if host.address.is_none() && written.iter().any(has_stand_in) {
+        Some("host.address is a placeholder; set it with --address")
+    } else {
+        None
+    }
+}

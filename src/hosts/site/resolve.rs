@@ -1,0 +1,355 @@
+//! Joins a service with the inventory: finds what its templates use, and evaluates its settings for each target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_template::engine::RenderError;
+use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan};
+
+use super::checks::Check;
+use super::diagnostic::find_line;
+use super::findings::Findings;
+use super::inventory::Inventory;
+use super::paths::Content;
+use super::service::{Field, Service};
+use super::syntax::explain_template;
+use super::variables::Variables;
+use super::{loops, tags};
+
+/// The parts of a site that all its services share.
+pub(super) struct Scope<'a> {
+    pub(super) inventory: &'a Inventory,
+    pub(super) variables: &'a Variables,
+    /// The secrets that any service lists.
+    pub(super) secrets: BTreeSet<String>,
+}
+
+pub(super) struct Resolved<'a> {
+    pub(super) service: &'a Service<'a>,
+    /// The settings of each target that runs the service.
+    pub(super) targets: BTreeMap<String, Values<'a>>,
+    /// The variables that the service's templates can reach.
+    pub(super) vars: SiteVars,
+    pub(super) usage: Usage<'a>,
+}
+
+/// The canonical text of each setting, by its path and its name.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'static str, String>>);
+
+/// The inputs that a service's templates use.
+#[derive(Default)]
+pub(super) struct Usage<'a> {
+    /// The names that the templates and the settings can reach.
+    pub(super) words: BTreeSet<String>,
+    /// The paths whose content depends on a secret.
+    pub(super) private_paths: BTreeSet<&'a str>,
+    /// The arguments of `backends()`, each with the file and the line of a call.
+    pub(super) backends: BTreeMap<String, (&'a str, usize)>,
+}
+
+impl Values<'_> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.get_for_path("", name)
+    }
+
+    pub(super) fn get_for_path(&self, path: &str, name: &str) -> Option<&str> {
+        self.0.get(path)?.get(name).map(String::as_str)
+    }
+
+    pub(super) fn unit(&self) -> Option<&str> {
+        self.get("restart").or_else(|| self.get("reload"))
+    }
+}
+
+impl Scope<'_> {
+    pub(super) fn resolve<'a>(
+        &self,
+        service: &'a Service<'a>,
+        findings: &mut Findings,
+    ) -> Resolved<'a> {
+        let names = self.inventory.list_targets(service.name);
+        let with_all_hosts = || self.select(service, &(&names | &self.inventory.header.hosts));
+
+        let mut vars = self.select(service, &names);
+        let mut usage = scan_templates(service, &vars, findings);
+        if usage.words.contains("hostvars") {
+            vars = with_all_hosts();
+            usage = scan_templates(service, &vars, findings);
+        }
+        tags::check(service, &vars, findings);
+
+        let setting_words = scan_settings(service, &vars, findings);
+        let targets = match &setting_words {
+            Some(words) if words.contains("hostvars") => {
+                evaluate_settings(service, &with_all_hosts(), &names, findings)
+            }
+            Some(_) => evaluate_settings(service, &vars, &names, findings),
+            None => None,
+        };
+
+        vars.secrets = service.secrets.keys().cloned().collect();
+        vars.retain_reachable(&usage.words, &Vec::from_iter(names));
+        usage.words.extend(setting_words.unwrap_or_default());
+        Resolved {
+            service,
+            targets: targets.unwrap_or_default(),
+            vars,
+            usage,
+        }
+    }
+
+    /// Returns the service's variables with the secrets of all services, so that a scan also finds unlisted ones.
+    fn select(&self, service: &Service<'_>, targets: &BTreeSet<String>) -> SiteVars {
+        let mut defaults = self.variables.list_presets(service.name);
+        defaults.extend(service.defaults.clone());
+
+        SiteVars {
+            defaults,
+            overrides: service.overrides.clone(),
+            secrets: self.secrets.clone(),
+            ..self.variables.select(self.inventory, targets)
+        }
+    }
+}
+
+fn scan_templates<'a>(
+    service: &'a Service<'a>,
+    vars: &SiteVars,
+    findings: &mut Findings,
+) -> Usage<'a> {
+    let mut usage = Usage::default();
+    for (dest, path) in &service.paths {
+        let Content::File {
+            template: Some(text),
+            ..
+        } = path.content
+        else {
+            continue;
+        };
+        let uses = match scan(&path.file, text, vars) {
+            Ok(uses) => uses,
+            Err(error) => {
+                let reason = strip_place(&path.file, &error);
+                let (line, message) = explain_template(text, error.line.unwrap_or(1), reason);
+                findings.error(&path.file, line, message);
+                continue;
+            }
+        };
+
+        loops::check(
+            &path.file,
+            text,
+            &uses,
+            vars,
+            |line| line.unwrap_or(1),
+            findings,
+        );
+
+        for secret in &uses.secrets {
+            if service.secrets.contains_key(secret) {
+                usage.private_paths.insert(dest.as_str());
+            } else if uses.reads.contains(secret) {
+                let message = format!(
+                    "{secret} is a secret that this service does not list; add it to `secrets` in {}",
+                    service.file
+                );
+                findings.report(
+                    Check::UnlistedSecret,
+                    &path.file,
+                    find_line(text, secret),
+                    message,
+                );
+            }
+        }
+        for backend in uses.backends {
+            let is_call = |line: &str| {
+                line.contains("backends") && line.split(['\'', '"']).any(|part| part == backend)
+            };
+            let line = text.lines().position(is_call).unwrap_or(0) + 1;
+            usage
+                .backends
+                .entry(backend)
+                .or_insert((path.file.as_str(), line));
+        }
+        usage.words.extend(uses.words);
+    }
+    usage
+}
+
+/// Checks the settings that use variables, and returns the words that they can reach.
+fn scan_settings(
+    service: &Service<'_>,
+    vars: &SiteVars,
+    findings: &mut Findings,
+) -> Option<BTreeSet<String>> {
+    let mut words = BTreeSet::new();
+    for field in service.fields.iter().filter(|field| field.is_template) {
+        let name = field.name;
+        let uses = match scan(name, &field.text, vars) {
+            Ok(uses) => uses,
+            Err(error) => {
+                return findings.reject(
+                    &service.file,
+                    service.locate(field, error.line),
+                    strip_place(name, &error),
+                );
+            }
+        };
+
+        let locate = |line| service.locate(field, line);
+        loops::check(&service.file, &field.text, &uses, vars, locate, findings);
+
+        let input = match uses.secrets.first() {
+            Some(secret) => format!("the secret {secret}"),
+            None if !uses.backends.is_empty() => String::from("backends()"),
+            None => {
+                words.extend(uses.words);
+                continue;
+            }
+        };
+        let message =
+            format!("`{name}` cannot depend on {input}; use that in a template below files/");
+        return findings.reject(&service.file, field.position.line, message);
+    }
+    Some(words)
+}
+
+/// Returns the settings of each target. Stops at the first error, which most other targets would repeat.
+fn evaluate_settings<'a>(
+    service: &'a Service<'a>,
+    vars: &SiteVars,
+    names: &BTreeSet<String>,
+    findings: &mut Findings,
+) -> Option<BTreeMap<String, Values<'a>>> {
+    let names: Vec<String> = names.iter().cloned().collect();
+    let rows = evaluate_templates(service, vars, &names, findings)?;
+
+    let mut targets = BTreeMap::new();
+    for (target, row) in names.into_iter().zip(rows) {
+        let mut results = row.into_iter();
+        let mut values = Values::default();
+
+        for field in &service.fields {
+            let value = if field.is_template {
+                results.next().unwrap_or(VarValue::Null)
+            } else {
+                VarValue::Text(field.text.clone())
+            };
+            let is_string = matches!(value, VarValue::Text(_));
+            let text = value.to_text();
+
+            let Some(canonical) = text
+                .as_deref()
+                .and_then(|text| field.kind.normalize(text, is_string))
+            else {
+                let reason = match &text {
+                    Some(text) => field.kind.explain(text),
+                    None => format!("expected {}, found no single value", field.kind.describe()),
+                };
+                let message = format!("`{}` on {target}: {reason}", field.name);
+                return findings.reject(&service.file, field.position.line, message);
+            };
+            values
+                .0
+                .entry(field.path.as_str())
+                .or_default()
+                .insert(field.name, canonical);
+        }
+
+        check_health(service, &values, findings);
+        check_paths(service, &values, findings);
+        targets.insert(target, values);
+    }
+    Some(targets)
+}
+
+/// Refuses a directory that nobody could enter, and a link to itself.
+fn check_paths(service: &Service<'_>, values: &Values<'_>, findings: &mut Findings) {
+    for field in &service.fields {
+        let value = values
+            .get_for_path(&field.path, field.name)
+            .unwrap_or_default();
+        let is_directory = values.get_for_path(&field.path, "directory").is_some();
+
+        let line = field.position.line;
+        match field.name {
+            "mode" if is_directory && value != "0000" && !value.contains(['1', '3', '5', '7']) => {
+                let message = "a directory needs the permission x; write a mode such as \"0750\"";
+                findings.report(Check::ClosedDirectory, &service.file, line, message);
+            }
+            "link" if value == field.path || field.path.rsplit('/').next() == Some(value) => {
+                findings.error(
+                    &service.file,
+                    line,
+                    "the link points to itself; write its target",
+                );
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Refuses a `health` path that was probably meant as a command, and the reverse.
+fn check_health(service: &Service<'_>, values: &Values<'_>, findings: &mut Findings) {
+    let Some(health) = values.get("health") else {
+        return;
+    };
+    let has_port = values.get("port").is_some();
+    let is_path = health.starts_with('/');
+
+    if is_path && !has_port {
+        service.refuse(
+            "health",
+            "an HTTP path needs `port`; to run a program, write `exec /path`",
+            findings,
+        );
+    } else if !is_path && has_port && !health.contains(char::is_whitespace) {
+        let message = format!(
+            "`health` is ambiguous; write /{health} for an HTTP path, or `exec {health}` for a program"
+        );
+        service.report(Check::AmbiguousHealth, "health", message, findings);
+    }
+}
+
+/// Returns one row for each target, with the values of the settings that use variables.
+fn evaluate_templates(
+    service: &Service<'_>,
+    vars: &SiteVars,
+    targets: &[String],
+    findings: &mut Findings,
+) -> Option<Vec<Vec<VarValue>>> {
+    let fields: Vec<&Field> = service
+        .fields
+        .iter()
+        .filter(|field| field.is_template)
+        .collect();
+    if fields.is_empty() || targets.is_empty() {
+        return Some(vec![Vec::new(); targets.len()]);
+    }
+
+    let templates: Vec<VarValue> = fields
+        .iter()
+        .map(|field| VarValue::Template(field.text.clone()))
+        .collect();
+    let error = match evaluate(vars, targets, &templates) {
+        Ok(rows) => return Some(rows),
+        Err(error) => error,
+    };
+
+    let field = fields.get(error.value).unwrap_or(&fields[0]);
+    let line = error
+        .variable
+        .as_deref()
+        .map(|name| find_line(&field.text, name));
+    let message = format!("`{}` on {}: {}", field.name, error.target, error.message);
+    findings.reject(&service.file, service.locate(field, line), message)
+}
+
+/// Returns the description of an error without its `NAME:LINE:`, which a diagnostic has already.
+fn strip_place<'e>(name: &str, error: &'e RenderError) -> &'e str {
+    let rest = error
+        .description
+        .strip_prefix(name)
+        .and_then(|rest| rest.split_once(": "));
+    rest.map_or(error.description.as_str(), |(_, reason)| reason)
+}

@@ -1,0 +1,88 @@
+//! The JSON Schemas with which editors complete and check a site's files.
+
+use serde_json::{Map, Value, json};
+
+use super::checks::Check;
+use super::settings::{Kind, SERVICE, SITE, SITE_REQUIRED, Setting, Shape};
+
+pub const SITE_SCHEMA: &str = ".schema/site.json";
+pub const SERVICE_SCHEMA: &str = ".schema/service.json";
+
+/// Returns the path of each schema in a site, and its text.
+pub fn list_schemas() -> Vec<(&'static str, String)> {
+    let mut site = describe_table(SITE);
+    site["properties"]["members"]["minProperties"] = json!(1);
+    site["properties"]["groups"]["propertyNames"] = describe_scalar(Kind::Group);
+    site["required"] = json!(SITE_REQUIRED);
+
+    let mut service = describe_table(SERVICE);
+    service["type"] = json!(["object", "null"]);
+    service["properties"]["files"]["propertyNames"] = describe_scalar(Kind::Path);
+    service["not"] = json!({"type": "object", "required": ["restart", "reload"]});
+
+    let schemas = [(SITE_SCHEMA, site), (SERVICE_SCHEMA, service)].map(|(path, mut schema)| {
+        schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
+        (path, format!("{schema:#}\n"))
+    });
+    schemas.into()
+}
+
+fn describe_table(table: &[Setting]) -> Value {
+    let mut properties = Map::new();
+    for setting in table {
+        let mut property = match setting.shape {
+            Shape::Scalar(kind) => describe_scalar(kind),
+            Shape::List(kind) => {
+                json!({"type": "array", "items": describe_scalar(kind), "uniqueItems": true})
+            }
+            Shape::Addresses => {
+                json!({"type": "object", "additionalProperties": {"type": "string"}})
+            }
+            Shape::Variables => json!({"type": "object"}),
+            Shape::Sections(inner) => {
+                json!({"type": "object", "additionalProperties": describe_table(inner)})
+            }
+        };
+        property["description"] = json!(setting.help);
+        properties.insert(setting.name.to_owned(), property);
+    }
+
+    json!({"type": "object", "properties": properties, "additionalProperties": false})
+}
+
+/// Describes a scalar. A schema may accept more than the parser does, but not less.
+fn describe_scalar(kind: Kind) -> Value {
+    let literal = |pattern: &str| json!({"type": "string", "pattern": pattern});
+    let or_template = |types: &[&str], pattern: &str| json!({"type": types, "pattern": format!(r"{pattern}|\{{[{{%]")});
+
+    match kind {
+        Kind::Name => literal("^[a-z][a-z0-9_-]{0,29}$"),
+        Kind::Group => literal("^[A-Za-z0-9_.-]+$"),
+        Kind::Host | Kind::Role => {
+            json!({"type": ["string", "integer"], "pattern": r"^[^\s,:@]+$"})
+        }
+        Kind::Variable => literal("^[A-Za-z_][A-Za-z0-9_]*$"),
+        Kind::Path => literal("^(/[^/]+)+$"),
+        Kind::Command | Kind::Health => literal(r"\S"),
+        Kind::Link => json!({"type": ["string", "number"]}),
+        Kind::Unit => or_template(&["string"], "^[A-Za-z0-9:_.@-]+$"),
+        Kind::Mode => or_template(&["string"], "^[0-7]{3,4}$"),
+        Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),
+        Kind::Timeout | Kind::Time => or_template(&["number", "string"], "^[0-9.]"),
+        Kind::Boolean | Kind::True => json!({"type": ["boolean", "string"]}),
+        Kind::Release => {
+            json!({"type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+){1,2}$"})
+        }
+        Kind::Check => {
+            let choices = Check::list_allowable()
+                .map(|check| json!({"const": check.name(), "description": check.summary()}));
+            json!({"oneOf": Vec::from_iter(choices)})
+        }
+        Kind::Port => {
+            let mut port = or_template(&["integer", "string"], "^[0-9]+$");
+            port["minimum"] = json!(1);
+            port["maximum"] = json!(u16::MAX);
+            port
+        }
+    }
+}

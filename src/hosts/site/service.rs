@@ -1,0 +1,300 @@
+//! Reads the directory of a service. Its settings may still contain variables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_base::access::site_layout::is_valid_name;
+use oxetcd_base::util::nearest::nearest;
+use oxetcd_base::yaml::lines::find_scalar_line;
+use oxetcd_base::yaml::node::Node;
+use oxetcd_base::yaml::report::{Position, suggestion};
+use oxetcd_template::site::Layer;
+
+use super::checks::{Check, Extent};
+use super::document::{Document, Names, read_exemptions, read_names, read_pairs};
+use super::findings::Findings;
+use super::paths::{Content, Paths, read_paths};
+use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
+use super::sources::{Sources, is_ignored};
+use super::spelling::{count_mentions, is_misspelling};
+use super::variables::read_file;
+
+const ENTRIES: [&str; 4] = ["service.yaml", "files", "defaults.yml", "vars.yml"];
+
+pub(super) struct Service<'s> {
+    pub(super) name: &'s str,
+    /// The path of `service.yaml`.
+    pub(super) file: String,
+    pub(super) text: String,
+    pub(super) fields: Vec<Field>,
+    pub(super) secrets: Names,
+    pub(super) paths: Paths<'s>,
+    pub(super) defaults: Layer,
+    pub(super) overrides: Layer,
+}
+
+/// A scalar setting of a service, or of one of its paths.
+pub(super) struct Field {
+    /// The path that has the setting. It is empty for a setting of the service.
+    pub(super) path: String,
+    pub(super) name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) text: String,
+    pub(super) is_template: bool,
+    pub(super) position: Position,
+}
+
+/// Reads all services of the directory, whether or not the site runs them.
+pub(super) fn read_services<'s>(
+    sources: &'s Sources,
+    findings: &mut Findings,
+) -> BTreeMap<&'s str, Service<'s>> {
+    let mut names = BTreeSet::new();
+    for path in sources
+        .list_below("services")
+        .into_iter()
+        .filter(|path| !is_ignored(path))
+    {
+        let mut parts = path.split('/');
+        let message = match parts.next().zip(parts.next()) {
+            None => String::from(
+                "a service is a directory; move its settings to services/NAME/service.yaml",
+            ),
+            Some((name, _)) if !is_valid_name(name) => {
+                format!("rename the directory {name}: a service needs {NAME_RULE}")
+            }
+            Some((_, entry)) if !ENTRIES.contains(&entry) => {
+                format!(
+                    "a service has only {}, so move or rename {entry}{}",
+                    ENTRIES.join(", "),
+                    suggestion(entry, ENTRIES)
+                )
+            }
+            Some((name, _)) => {
+                names.insert(name);
+                continue;
+            }
+        };
+        findings.error(&format!("services/{path}"), 1, message);
+    }
+
+    names
+        .into_iter()
+        .filter_map(|name| Some((name, Service::read(sources, name, findings)?)))
+        .collect()
+}
+
+impl<'s> Service<'s> {
+    fn read(sources: &'s Sources, name: &'s str, findings: &mut Findings) -> Option<Self> {
+        let directory = format!("services/{name}");
+        let file = format!("{directory}/service.yaml");
+        let document = Document::read(sources, &file, SERVICE, true, findings)?;
+        read_exemptions(
+            &document.root,
+            &Extent::Directory(directory.clone()),
+            findings,
+        );
+
+        let mut fields = list_fields(&document, "", &document.root, SERVICE);
+        for (key, section) in read_pairs(&document.root, "files") {
+            fields.extend(list_fields(
+                &document,
+                key.scalar().unwrap_or_default(),
+                section,
+                PATH,
+            ));
+        }
+
+        let service = Self {
+            name,
+            file,
+            fields,
+            secrets: read_names(&document.root, "secrets"),
+            paths: read_paths(sources, &directory, &document, findings),
+            defaults: read_file(sources, &format!("{directory}/defaults.yml"), findings)
+                .unwrap_or_default(),
+            overrides: read_file(sources, &format!("{directory}/vars.yml"), findings)
+                .unwrap_or_default(),
+            text: document.text,
+        };
+        service.check_combinations(findings);
+        service.check_unit_name(findings);
+        service.check_packaged_unit(findings);
+        service.check_prepare(findings);
+        service.check_placeholder(findings);
+        Some(service)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Field> {
+        self.fields.iter().find(|field| field.name == name)
+    }
+
+    /// Returns the line of `service.yaml` that has this line of a setting's text.
+    pub(super) fn locate(&self, field: &Field, line: Option<usize>) -> usize {
+        find_scalar_line(&self.text, field.position, line)
+    }
+
+    /// Reports a check at the setting `name`, if the service has that setting.
+    pub(super) fn report(
+        &self,
+        check: Check,
+        name: &str,
+        message: impl Into<String>,
+        findings: &mut Findings,
+    ) {
+        if let Some(field) = self.get(name) {
+            findings.report(check, &self.file, field.position.line, message);
+        }
+    }
+
+    /// Reports an error in the format at the setting `name`, if the service has that setting.
+    pub(super) fn refuse(&self, name: &str, message: impl Into<String>, findings: &mut Findings) {
+        if let Some(field) = self.get(name) {
+            findings.error(&self.file, field.position.line, message);
+        }
+    }
+
+    fn find_unit(&self) -> Option<&Field> {
+        self.get("restart").or_else(|| self.get("reload"))
+    }
+
+    fn check_combinations(&self, findings: &mut Findings) {
+        if self.get("restart").is_some() {
+            self.refuse(
+                "reload",
+                "a service has either `restart` or `reload`; remove one of them",
+                findings,
+            );
+        }
+        if self.find_unit().is_some() {
+            return;
+        }
+
+        self.refuse(
+            "port",
+            "`port` needs the unit that listens there; add `restart` or `reload`",
+            findings,
+        );
+        for name in ["health-timeout", "healthy-for"] {
+            if self.get("health").is_none() && self.get(name).is_some_and(|field| field.text != "0")
+            {
+                self.refuse(
+                    name,
+                    format!("`{name}` needs `restart`, `reload` or `health`"),
+                    findings,
+                );
+            }
+        }
+    }
+
+    /// Refuses a unit whose name nearly matches a unit file of the service.
+    fn check_unit_name(&self, findings: &mut Findings) {
+        let Some(field) = self
+            .find_unit()
+            .filter(|field| !field.text.contains(['.', '@', '{']))
+        else {
+            return;
+        };
+        let files = self
+            .paths
+            .iter()
+            .filter(|(_, path)| matches!(path.content, Content::File { .. }));
+        let units = files.filter_map(|(dest, _)| {
+            dest.strip_prefix("/etc/systemd/system/")?
+                .strip_suffix(".service")
+        });
+
+        let written = &field.text;
+        if let Some(meant) = nearest(written, units)
+            && meant != written
+        {
+            let message = format!(
+                "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
+            );
+            self.report(Check::MistypedUnit, field.name, message, findings);
+        }
+    }
+
+    /// Refuses a unit that nothing else names, and that nearly matches the program of `check` or a directory in /etc.
+    fn check_packaged_unit(&self, findings: &mut Findings) {
+        let Some(field) = self.find_unit() else {
+            return;
+        };
+        let written = field.text.as_str();
+        let is_plain_word = written.chars().all(char::is_alphanumeric);
+        let is_named_elsewhere = self.text.matches(written).count() > 1
+            || self.paths.keys().any(|dest| dest.contains(written));
+        if !is_plain_word || is_named_elsewhere {
+            return;
+        }
+
+        let program = self
+            .get("check")
+            .and_then(|check| check.text.split_whitespace().next());
+        let directories = self
+            .paths
+            .keys()
+            .filter_map(|dest| dest.strip_prefix("/etc/")?.split('/').next());
+        for meant in directories.chain(program) {
+            // The unit chronyd reads /etc/chrony.
+            let is_daemon_name = written.strip_suffix('d') == Some(meant);
+            if !is_daemon_name && is_misspelling(written, meant) {
+                let message = format!(
+                    "the service configures {meant}; write {meant}, or {written}.service if you mean another unit"
+                );
+                self.report(Check::MistypedUnit, field.name, message, findings);
+            }
+        }
+    }
+
+    /// Refuses the `%s` of Ansible's `validate`, unless the command has a program that takes a format.
+    fn check_placeholder(&self, findings: &mut Findings) {
+        let Some(field) = self.get("check") else {
+            return;
+        };
+        let has_placeholder = field
+            .text
+            .split_whitespace()
+            .any(|word| word == "%s" || word.ends_with("=%s"));
+        let takes_format = ["printf", "-printf", "stat", "date", "git"]
+            .iter()
+            .any(|program| count_mentions(&field.text, program) > 0);
+
+        if has_placeholder && !takes_format {
+            let message = "`check` runs with the new files in place, and nothing replaces %s; write the file's path, or '%s' for that text";
+            self.report(Check::ValidatePlaceholder, "check", message, findings);
+        }
+    }
+
+    fn check_prepare(&self, findings: &mut Findings) {
+        if let Some(field) = self.get("prepare")
+            && let Some(program) = field.text.split_whitespace().next()
+            && self
+                .paths
+                .get(program)
+                .is_some_and(|path| matches!(path.content, Content::File { .. }))
+        {
+            let message = format!(
+                "`prepare` runs before {program} is written; put the script's text into `prepare`"
+            );
+            self.report(Check::UnwrittenScript, "prepare", message, findings);
+        }
+    }
+}
+
+fn list_fields(document: &Document, path: &str, section: &Node, table: &[Setting]) -> Vec<Field> {
+    let to_field = |setting: &Setting| {
+        let Shape::Scalar(kind) = setting.shape else {
+            return None;
+        };
+        let node = section.get(setting.name)?;
+        Some(Field {
+            path: path.to_owned(),
+            name: setting.name,
+            kind,
+            text: node.scalar().unwrap_or_default().to_owned(),
+            is_template: document.is_template(node),
+            position: node.position,
+        })
+    };
+    table.iter().filter_map(to_field).collect()
+}

@@ -1,0 +1,412 @@
+//! The settings of `site.yaml` and `service.yaml`. The parser and the JSON Schemas follow from these tables, and a
+//! test compares the reference with them.
+
+use std::time::Duration;
+
+use oxetcd_base::access::hosts::check_name;
+use oxetcd_base::access::site_layout::is_valid_name;
+use oxetcd_base::util::duration;
+use oxetcd_base::yaml::report::quoted;
+use oxetcd_base::yaml::scalar::parse_bool;
+use oxetcd_template::quote::is_name;
+use oxetcd_template::site::is_reserved;
+
+use super::checks::{Check, Release};
+
+pub const NAME_RULE: &str =
+    "a name of up to 30 lower-case letters, digits, - and _ that begins with a letter";
+
+const UNIT_BYTES_MAX: usize = 240;
+const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+
+const UNIT_SUFFIXES: [&str; 8] = [
+    ".service",
+    ".socket",
+    ".timer",
+    ".path",
+    ".target",
+    ".mount",
+    ".automount",
+    ".swap",
+];
+
+pub(super) struct Setting {
+    pub(super) name: &'static str,
+    pub(super) shape: Shape,
+    pub(super) help: &'static str,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Shape {
+    Scalar(Kind),
+    List(Kind),
+    /// A mapping of host names to addresses.
+    Addresses,
+    Variables,
+    /// A mapping whose values each have these settings.
+    Sections(&'static [Setting]),
+}
+
+/// The type of a scalar.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Name,
+    Group,
+    Host,
+    Role,
+    Variable,
+    Command,
+    Unit,
+    Port,
+    Health,
+    Timeout,
+    Time,
+    Boolean,
+    True,
+    Path,
+    Mode,
+    Owner,
+    Link,
+    Check,
+    Release,
+}
+
+pub(super) const SITE_REQUIRED: [&str; 3] = ["name", "members", "groups"];
+
+pub(super) const SITE: &[Setting] = &[
+    scalar("name", Kind::Name, "The site's name in the cluster."),
+    setting(
+        "members",
+        Shape::Addresses,
+        "The name and the address of each member.",
+    ),
+    setting("groups", Shape::Sections(GROUP), "The groups, by name."),
+    scalar(
+        "checks",
+        Kind::Release,
+        "The release whose warnings --strict refuses (default: 0.5.0).",
+    ),
+    setting(
+        "allow",
+        Shape::List(Kind::Check),
+        "A list of checks that do not apply to the site.",
+    ),
+];
+
+pub(super) const GROUP: &[Setting] = &[
+    setting("hosts", Shape::List(Kind::Host), "A list of host names."),
+    setting(
+        "children",
+        Shape::List(Kind::Group),
+        "A list of groups whose hosts also belong to this group.",
+    ),
+    scalar(
+        "role",
+        Kind::Role,
+        "The role `SITE.NAME` of a join token, for hosts that boot later.",
+    ),
+    setting(
+        "services",
+        Shape::List(Kind::Name),
+        "A list of the services that the group's hosts run.",
+    ),
+    setting("vars", Shape::Variables, "A mapping of variables."),
+];
+
+pub(super) const SERVICE: &[Setting] = &[
+    scalar(
+        "prepare",
+        Kind::Command,
+        "An idempotent command that installs or fetches something.",
+    ),
+    scalar(
+        "check",
+        Kind::Command,
+        "A command that must pass with the new files in place.",
+    ),
+    scalar(
+        "restart",
+        Kind::Unit,
+        "The systemd unit to enable and restart after a change.",
+    ),
+    scalar(
+        "reload",
+        Kind::Unit,
+        "The systemd unit to enable and reload after a change.",
+    ),
+    scalar(
+        "port",
+        Kind::Port,
+        "The TCP port at which other hosts reach the service.",
+    ),
+    scalar(
+        "health",
+        Kind::Health,
+        "An HTTP path at the port, or a command.",
+    ),
+    scalar(
+        "health-timeout",
+        Kind::Timeout,
+        "The time that the service may need to become healthy (default: 30 s).",
+    ),
+    scalar(
+        "healthy-for",
+        Kind::Time,
+        "The time for which each host must stay healthy (default: 10 s on the first host).",
+    ),
+    setting(
+        "secrets",
+        Shape::List(Kind::Variable),
+        "A list of the secrets that the templates use.",
+    ),
+    setting(
+        "files",
+        Shape::Sections(PATH),
+        "Settings of paths, by absolute path on the host.",
+    ),
+    scalar(
+        "overwrite",
+        Kind::Boolean,
+        "Allows replacing a differing file that the site has not written.",
+    ),
+    setting(
+        "allow",
+        Shape::List(Kind::Check),
+        "A list of checks that do not apply to the service.",
+    ),
+];
+
+pub(super) const PATH: &[Setting] = &[
+    scalar("mode", Kind::Mode, "The permissions, in quotes."),
+    scalar("owner", Kind::Owner, "USER, USER:GROUP or :GROUP."),
+    scalar("directory", Kind::True, "Makes the path a directory."),
+    scalar("link", Kind::Link, "The target of a symbolic link."),
+    scalar(
+        "absent",
+        Kind::True,
+        "Removes a file, a link or an empty directory.",
+    ),
+    setting(
+        "allow",
+        Shape::List(Kind::Check),
+        "A list of checks that do not apply to the path.",
+    ),
+];
+
+const fn setting(name: &'static str, shape: Shape, help: &'static str) -> Setting {
+    Setting { name, shape, help }
+}
+
+const fn scalar(name: &'static str, kind: Kind, help: &'static str) -> Setting {
+    setting(name, Shape::Scalar(kind), help)
+}
+
+impl Kind {
+    /// Describes the valid values, for error messages.
+    pub(super) fn describe(self) -> &'static str {
+        match self {
+            Self::Name => NAME_RULE,
+            Self::Group => "one name of letters, digits, -, _ and .",
+            Self::Host => "one host name of letters, digits, -, _ and .",
+            Self::Role => {
+                "the name of a role for hosts (SITE.NAME, but not SITE.apply, SITE.plan or SITE.host)"
+            }
+            Self::Variable => "a variable's name of letters, digits and _ that is not built in",
+            Self::Command => "a shell command (use | for several lines)",
+            Self::Unit => "the name of one systemd unit, such as nginx",
+            Self::Port => "a port from 1 to 65535",
+            Self::Health => {
+                "an HTTP path such as /health, or a command such as `exec /opt/check --quick`"
+            }
+            Self::Timeout => "seconds or a duration such as 2m, above 0 and at most 24h",
+            Self::Time => "seconds or a duration such as 2m, at most 24h",
+            Self::Boolean => "true or false",
+            Self::True => "true",
+            Self::Path => {
+                "an absolute path such as /etc/shop.env, without a variable, //, .. or a final /"
+            }
+            Self::Mode => "octal permissions in quotes, such as \"0640\"",
+            Self::Owner => "USER, USER:GROUP or :GROUP",
+            Self::Link => "the path to which the link points, with variables as {{ name }}",
+            Self::Check => {
+                "the name of a check that can be allowed, as a message shows it in brackets"
+            }
+            Self::Release => "a release from 0.5.0 to that of this etcdctl",
+        }
+    }
+
+    /// Explains why [`Self::normalize`] has refused `text`.
+    pub(super) fn explain(self, text: &str) -> String {
+        let lacks_only_quotes = self.normalize(text, true).is_some();
+        let found = if lacks_only_quotes {
+            format!("{text} without quotes")
+        } else {
+            quoted(text)
+        };
+        format!("expected {}, found {found}", self.describe())
+    }
+
+    /// Returns the canonical form of a valid value, so that another spelling changes nothing on hosts.
+    /// `is_string` says whether the value cannot have been meant as a number.
+    pub(super) fn normalize(self, text: &str, is_string: bool) -> Option<String> {
+        let keep_if = |is_valid: bool| is_valid.then(|| text.to_owned());
+        let to_seconds = |time: Duration| time.as_secs_f64().to_string();
+
+        match self {
+            Self::Name => keep_if(is_valid_name(text)),
+            Self::Group => keep_if(is_name(text.trim_start_matches('_'))),
+            Self::Host => keep_if(is_name(text) && check_name(text).is_ok()),
+            Self::Role => keep_if(is_host_role(text)),
+            Self::Variable => keep_if(is_identifier(text) && !is_reserved(text)),
+            Self::Command | Self::Health if !is_string && parse_bool(text).is_some() => None,
+            Self::Command => keep_if(is_command(text)),
+            Self::Unit => to_unit(text),
+            Self::Port => text
+                .parse::<u16>()
+                .ok()
+                .filter(|port| *port > 0)
+                .map(|port| port.to_string()),
+            Self::Health => keep_if(is_health(text)),
+            Self::Timeout => parse_time(text)
+                .filter(|time| !time.is_zero())
+                .map(to_seconds),
+            Self::Time => parse_time(text).map(to_seconds),
+            Self::Boolean => parse_bool(text).map(|flag| flag.to_string()),
+            Self::True => parse_bool(text)
+                .filter(|flag| *flag)
+                .map(|flag| flag.to_string()),
+            Self::Path => keep_if(is_path(text)),
+            Self::Mode => (is_string && is_mode(text)).then(|| format!("{text:0>4}")),
+            Self::Owner => keep_if(is_owner(text)),
+            Self::Link => {
+                keep_if(is_literal_path(text) && (is_string || parse_bool(text).is_none()))
+            }
+            Self::Check => keep_if(Check::from_name(text).is_some_and(Check::can_allow)),
+            Self::Release => Release::parse(text).map(|release| release.to_string()),
+        }
+    }
+}
+
+pub(super) fn has_template(text: &str) -> bool {
+    text.contains("{{") || text.contains("{%")
+}
+
+pub(super) fn is_path(text: &str) -> bool {
+    let is_clean = |rest: &str| rest.split('/').all(|name| !matches!(name, "" | "." | ".."));
+    is_literal_path(text) && text.strip_prefix('/').is_some_and(is_clean)
+}
+
+/// Returns whether `text` has neither a tag of Jinja nor a placeholder such as `${host}`.
+fn is_literal_path(text: &str) -> bool {
+    is_literal_line(text) && !text.contains("${")
+}
+
+fn is_literal_line(text: &str) -> bool {
+    !text.is_empty() && !text.contains(char::is_control) && !has_template(text)
+}
+
+fn is_host_role(text: &str) -> bool {
+    let is_reserved = matches!(text.split_once('.'), Some((_, "apply" | "plan" | "host")));
+    is_name(text) && check_name(text).is_ok() && !is_reserved
+}
+
+fn is_identifier(text: &str) -> bool {
+    text.starts_with(|first: char| !first.is_ascii_digit())
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
+fn is_command(text: &str) -> bool {
+    !text.trim().is_empty() && !text.contains('\0')
+}
+
+fn is_health(text: &str) -> bool {
+    if text.starts_with('/') {
+        return text
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !b"<>`#".contains(&byte));
+    }
+    is_command(text) && !text.starts_with("http://") && !text.starts_with("https://")
+}
+
+fn is_mode(text: &str) -> bool {
+    (3..=4).contains(&text.len()) && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'))
+}
+
+fn is_owner(text: &str) -> bool {
+    is_literal_line(text)
+        && !text.contains(char::is_whitespace)
+        && !text.ends_with(':')
+        && text.matches(':').count() <= 1
+}
+
+/// Returns the full name of a unit. Its characters need no quotes in a shell or a unit file.
+fn to_unit(text: &str) -> Option<String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":_.-@".contains(&byte);
+    let is_flag = text.len() > 1 && parse_bool(text).is_some();
+    let is_valid = text.len() <= UNIT_BYTES_MAX
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && !text.ends_with('.')
+        && text.bytes().all(is_allowed);
+    if is_flag || !is_valid {
+        return None;
+    }
+
+    let has_suffix = UNIT_SUFFIXES.iter().any(|suffix| text.ends_with(suffix));
+    let unit = if has_suffix {
+        text.to_owned()
+    } else {
+        format!("{text}.service")
+    };
+    let lacks_instance = unit.contains("@.");
+    (!lacks_instance).then_some(unit)
+}
+
+fn parse_time(text: &str) -> Option<Duration> {
+    let time = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => duration::parse(text).ok(),
+    };
+    time.filter(|time| *time <= TIME_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reference_lists_exactly_these_settings() {
+        let reference = include_str!("../../../docs/sites.md");
+        let tables = reference
+            .split("\n\n")
+            .filter(|block| block.starts_with("| setting"));
+        let documented: Vec<Vec<&str>> = tables
+            .map(|table| {
+                table
+                    .lines()
+                    .skip(2)
+                    .filter_map(|row| row.split('`').nth(1))
+                    .collect()
+            })
+            .collect();
+
+        let parsed = [SITE, GROUP, SERVICE, PATH]
+            .map(|table| Vec::from_iter(table.iter().map(|setting| setting.name)));
+        assert_eq!(documented, parsed);
+    }
+
+    #[test]
+    fn spellings_of_one_value_are_equal() {
+        for (kind, text, canonical) in [
+            (Kind::Unit, "php8.2-fpm", "php8.2-fpm.service"),
+            (Kind::Unit, "backup.timer", "backup.timer"),
+            (Kind::Mode, "640", "0640"),
+            (Kind::Time, "1m30s", "90"),
+            (Kind::Time, "500ms", "0.5"),
+            (Kind::Boolean, "yes", "true"),
+        ] {
+            assert_eq!(kind.normalize(text, true).as_deref(), Some(canonical));
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The files of a site in memory, which are the only input of the compiler.
+
+use std::collections::BTreeMap;
+
+use oxetcd_base::util::user_file;
+
+use super::findings::Findings;
+use super::spelling::count_mentions;
+
+/// The default name of the site file.
+pub const SITE_FILE: &str = "site.yaml";
+
+pub(super) const ANSIBLE_CONFIG: &str = "ansible.cfg";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sources {
+    /// The name of the site file to compile. `files` also has the other site files of the directory.
+    pub(crate) site_file: String,
+    /// The files, by their paths relative to the site's directory.
+    pub files: BTreeMap<String, SourceFile>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceFile {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) is_executable: bool,
+}
+
+impl SourceFile {
+    /// Decodes the file, with replacement characters if its encoding is invalid.
+    pub(super) fn to_lossy_text(&self) -> String {
+        user_file::decode(self.bytes.clone())
+            .unwrap_or_else(|_| String::from_utf8_lossy(&self.bytes).into_owned())
+    }
+}
+
+impl Sources {
+    /// Returns the paths of the files below `directory`, relative to it.
+    pub(super) fn list_below(&self, directory: &str) -> Vec<&str> {
+        let prefix = format!("{directory}/");
+        let following = self.files.range(prefix.clone()..);
+        following
+            .map_while(|(path, _)| path.strip_prefix(&prefix))
+            .collect()
+    }
+
+    /// Counts how often the text files contain a name or a path.
+    pub(super) fn count_mentions(&self, name: &str) -> usize {
+        let texts = self
+            .files
+            .values()
+            .filter_map(|file| user_file::decode(file.bytes.clone()).ok());
+        texts.map(|text| count_mentions(&text, name)).sum()
+    }
+
+    /// Returns the text of a file of settings, with LF line ends and without a byte order mark.
+    pub(super) fn read_text(&self, file: &str, findings: &mut Findings) -> Option<String> {
+        let Some(source) = self.files.get(file) else {
+            return findings.reject(file, 1, "the file is missing; create it");
+        };
+        match user_file::read_from(source.bytes.as_slice(), u64::MAX) {
+            Ok(text) => Some(text),
+            Err(error) => {
+                findings.reject(file, find_invalid_line(&source.bytes), error.to_string())
+            }
+        }
+    }
+}
+
+/// Returns the first line that is not UTF-8.
+pub(super) fn find_invalid_line(bytes: &[u8]) -> usize {
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    lines
+        .position(|line| str::from_utf8(line).is_err())
+        .unwrap_or(0)
+        + 1
+}
+
+/// Returns whether an editor, a merge or a file manager has left this file. A change of the rule would add or remove
+/// files on hosts.
+pub(super) fn is_leftover(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let has_ending = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
+
+    let is_from_emacs = name.starts_with(".#") || (name.starts_with('#') && name.ends_with('#'));
+    let is_from_vim = name.starts_with('.') && has_ending(&[".swp", ".swo", ".swn", ".kate-swp"]);
+    let is_backup = has_ending(&[
+        "~",
+        ".bak",
+        ".orig",
+        ".rej",
+        ".save",
+        "___jb_tmp___",
+        "___jb_old___",
+    ]);
+    let is_metadata = name.starts_with("._")
+        || name.ends_with(":Zone.Identifier")
+        || matches!(name, ".DS_Store" | "Thumbs.db" | "desktop.ini" | ".gitkeep");
+    is_from_emacs || is_from_vim || is_backup || is_metadata
+}
+
+/// Returns whether a file outside `files/` is a leftover, hidden or documentation.
+pub(super) fn is_ignored(path: &str) -> bool {
+    let is_aside = |name: &str| name.starts_with('.') || name.starts_with("README");
+    is_leftover(path) || path.ends_with(".md") || path.split('/').any(is_aside)
+}
+
+pub(super) fn is_yaml(path: &str) -> bool {
+    path.ends_with(".yaml") || path.ends_with(".yml")
+}

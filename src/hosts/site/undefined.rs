@@ -1,0 +1,40 @@
+//! Explains a template's undefined variable, whose cause is often in another file.
+
+use oxetcd_template::engine::NO_VALUE;
+
+use super::checks::Check;
+use super::diagnostic::Diagnostic;
+use super::spelling::is_misspelling;
+
+/// The definition of a variable that no template or setting uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct UnusedVariable {
+    pub(super) name: String,
+    pub(super) file: String,
+    pub(super) line: usize,
+}
+
+/// Returns the template's expression if `message` says only that it has no value.
+pub(super) fn parse_expression(message: &str) -> Option<&str> {
+    let quoted = message.strip_prefix(NO_VALUE)?;
+    let (expression, rest) = quoted.strip_prefix(" `")?.split_once('`')?;
+    rest.is_empty().then_some(expression)
+}
+
+/// Returns an error at each unused definition that resembles a name in the undefined `expression`.
+pub(super) fn find_similar(expression: &str, unused: &[UnusedVariable]) -> Vec<Diagnostic> {
+    let mut errors = Vec::new();
+    for UnusedVariable { name, file, line } in unused {
+        let mut words = expression.split(|c: char| !c.is_alphanumeric() && c != '_');
+        if let Some(meant) = words.find(|word| !word.is_empty() && is_misspelling(name, word)) {
+            let message = format!("this defines {name}, but the failing template uses {meant}");
+            errors.push(Diagnostic::new(
+                Check::UndefinedVariable,
+                file,
+                *line,
+                message,
+            ));
+        }
+    }
+    errors
+}

@@ -1,0 +1,253 @@
+//! The template engine: it renders a template with keys and variables into text and warnings. This
+//! module does no I/O.
+//!
+//! MiniJinja compiles a template to bytecode, on which the submodules work:
+//!
+//! - `rewrite` inserts a runtime check (`probe`) at each operator, condition and filter.
+//! - `rules` defines the type mistakes that the checks detect, and `findings` collects them.
+//! - `order` controls the iteration order of mappings.
+//! - `line_breaks` keeps a key's value from injecting lines into a `syntax: ansible` template's
+//!   output.
+//! - `code` and `unknown` analyze the bytecode without running it.
+//! - `backend` tests the addresses of a balancer's backends.
+//! - `vars` provides the typed variables.
+//! - `site` runs the templates of a site, whose variables may refer to each other.
+//!
+//! A key's value is data, and is never parsed as a template. The caller limits time and memory, and
+//! supplies a large stack.
+
+mod backend;
+mod code;
+mod document;
+mod environment;
+mod error;
+mod findings;
+mod line_breaks;
+mod order;
+mod probe;
+mod program;
+mod rewrite;
+mod rules;
+pub(super) mod site;
+mod unknown;
+mod vars;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use oxetcd_base::api::Api;
+use oxetcd_base::yaml::report::escape_controls;
+
+use self::findings::WARNINGS_MAX;
+use self::probe::Mode;
+use self::program::{Program, Source};
+use super::host::HostFacts;
+use super::trace::has_replaced_bytes;
+use crate::watched::tree::Tree;
+
+pub use backend::{HostNames, SkippedKeys};
+pub use error::{NO_VALUE, RenderError};
+pub use order::OrderVerdicts;
+pub(crate) use vars::Vars;
+pub use vars::check_vars;
+
+/// A template counts as large if it reads this many keys, or produces `LARGE_BYTES_MIN` bytes.
+///
+/// For a large template, the engine caches whether sorting mappings changes the output, because
+/// finding that out takes a second rendering.
+const LARGE_KEYS_MIN: usize = 500;
+const LARGE_BYTES_MIN: usize = 32 << 10;
+
+/// The environment variables that templates may read.
+pub type Variables = Arc<BTreeMap<String, String>>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Options {
+    pub is_ansible: bool,
+    /// Whether `strict` is on, explicitly or by default. Using a value of the wrong type is then an
+    /// error, and mappings keep their written order instead of being sorted by key.
+    pub is_strict: bool,
+}
+
+impl Options {
+    /// The options of a site's templates.
+    pub(crate) const SITE: Self = Self {
+        is_ansible: true,
+        is_strict: true,
+    };
+
+    /// Returns whether the template uses neither `strict` nor `syntax: ansible`. Such a template
+    /// must render exactly as it did in release 0.3.0.
+    fn keeps_released_output(self) -> bool {
+        !self.is_strict && !self.is_ansible
+    }
+}
+
+/// A template and all the data that it can read.
+pub(crate) struct Input<'a> {
+    /// The name of the template in messages.
+    pub(crate) name: &'a str,
+    pub(crate) text: &'a str,
+    pub(crate) options: Options,
+    pub(crate) tree: &'a Arc<Tree>,
+    pub(crate) environment: &'a Variables,
+    pub(crate) vars: &'a Vars,
+    pub(crate) host: &'a HostFacts,
+    /// The host names that are known not to resolve.
+    pub(crate) unresolved: &'a HostNames,
+    /// A cache of whether sorting mappings by key changes the template's output, from the previous
+    /// rendering. On a cache miss, the engine renders twice to decide whether to warn about the
+    /// order.
+    pub(crate) order_verdicts: &'a OrderVerdicts,
+    /// The maximum number of MiniJinja instructions to execute. Callers set it if they cannot
+    /// enforce a time limit.
+    pub(crate) fuel: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    pub(crate) text: String,
+    /// Warnings of the form `NAME:LINE: MESSAGE`. They never contain a key's value, which may be secret.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) order_verdicts: OrderVerdicts,
+    /// The host names of the backends that the template has tested.
+    pub(crate) host_names: HostNames,
+    pub(crate) skipped_keys: SkippedKeys,
+}
+
+/// Runs the template in `input` against its snapshot of the keys, and returns the text with any
+/// warnings.
+///
+/// # Errors
+///
+/// - The template is invalid, or uses a missing value.
+/// - It prints a control character that comes from a key.
+/// - It has a type mistake, and `strict` is on.
+pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
+    let Input { name, options, .. } = *input;
+    let mut warnings = check_header(name, input.text, options)?;
+    let source = Source::prepare(name, input.text, options)?;
+    warnings.extend_from_slice(&source.warnings);
+    let program = Program::compile(name, &source)?;
+
+    let mut engine = environment::build(input.tree, input.environment, options);
+    environment::adapt(&mut engine, input, &program.names);
+    let mode = Mode {
+        options,
+        sorts_mappings: options.keeps_released_output(),
+        marks_line_breaks: options.is_ansible && environment::reads_keys(&program.names),
+    };
+
+    let (result, findings) = program.run(&engine, input, mode);
+    let found = findings.warnings.iter();
+    warnings.extend(found.map(|warning| locate(name, warning.line, &warning.message)));
+    let skipped = findings.skipped_backends.iter();
+    warnings.extend(skipped.map(|warning| escape_controls(warning)));
+
+    // Only warn if the replaced bytes are not in the output. One malformed announcement, which the
+    // template tests and skips, must not stop a balancer.
+    if let Some(message) = &findings.binary {
+        let message = format!("{name}: {}", escape_controls(message));
+        if result.as_ref().is_ok_and(|text| has_replaced_bytes(text)) {
+            return Err(RenderError::new(message));
+        }
+        warnings.push(message);
+    }
+    let text = match result {
+        Ok(text) => text,
+        Err(error) => return Err(RenderError { warnings, ..error }),
+    };
+
+    // Mappings are sorted by key for compatibility with release 0.3.0. Warn if the output would be
+    // different without that sorting.
+    let mut order_verdicts = OrderVerdicts::new();
+    if let Some(mapping) = findings.reordered {
+        let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
+        let known = input.order_verdicts.get(&fingerprint).copied();
+        let changes_file = known.unwrap_or_else(|| {
+            // The answer is not cached, so render again without sorting, and compare.
+            let unsorted = Mode {
+                sorts_mappings: false,
+                ..mode
+            };
+            let (other, _) = program.run(&engine, input, unsorted);
+            other.as_ref() != Ok(&text)
+        });
+
+        if changes_file {
+            warnings.push(locate(name, mapping.line, &order::describe(&mapping)));
+        }
+        if findings.keys_read >= LARGE_KEYS_MIN || text.len() >= LARGE_BYTES_MIN {
+            order_verdicts.insert(fingerprint, changes_file);
+        }
+    }
+
+    Ok(Output {
+        text,
+        warnings,
+        order_verdicts,
+        host_names: findings.host_names,
+        skipped_keys: findings.skipped_keys,
+    })
+}
+
+/// Checks a template statically, without reading keys, and returns the warnings.
+///
+/// # Errors
+///
+/// The template is not valid, or uses an unknown filter, test or function.
+pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
+    let mut warnings = check_header(name, text, options)?;
+    let source = Source::prepare(name, text, options)?;
+    warnings.extend_from_slice(&source.warnings);
+    let program = Program::compile(name, &source)?;
+    let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
+    let engine = environment::build(&no_keys, &Variables::default(), options);
+
+    // An unknown filter, test or function is normally an error. Non-strict and Ansible templates
+    // only get a warning if it is in a conditional branch, which might never run.
+    let allows_unreached = !options.is_strict || options.is_ansible;
+    for code in program.list_code() {
+        for unknown in unknown::find(&engine, code, &program.names) {
+            let message = locate(name, unknown.line, &unknown.message);
+            if !(allows_unreached && unknown.is_conditional) {
+                return Err(RenderError::new(message));
+            }
+            warnings.push(message);
+        }
+    }
+
+    warnings.dedup();
+    warnings.truncate(WARNINGS_MAX);
+    Ok(warnings)
+}
+
+/// Checks that a template without `syntax: ansible` compiles. Does not look for unknown filters,
+/// tests or functions.
+pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
+    let source = Source::prepare(name, text, Options::default())?;
+    Program::compile(name, &source).map(drop)
+}
+
+/// Warns about a `#jinja2:` header in a template without `syntax: ansible`. In strict mode, the header is an error.
+fn check_header(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
+    if options.is_ansible || !text.starts_with("#jinja2:") {
+        return Ok(Vec::new());
+    }
+
+    let message = "the `#jinja2:` header is only text in this syntax; set `syntax: ansible`, or remove the line";
+    let message = locate(name, 1, message);
+    if options.is_strict {
+        return Err(RenderError::new(message));
+    }
+    Ok(vec![message])
+}
+
+fn locate(name: &str, line: usize, message: &str) -> String {
+    format!("{name}:{line}: {}", escape_controls(message))
+}

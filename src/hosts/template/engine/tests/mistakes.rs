@@ -1,0 +1,226 @@
+//! Type mistakes, the order of mappings, and unknown names.
+
+use super::{
+    ANSIBLE, LENIENT, Options, OrderVerdicts, Output, RenderError, STRICT, check, render_after,
+    render_with,
+};
+
+/// Keys, and templates with what 0.3.0 renders from them.
+const CASES: &str = include_str!("../../../../../tests/data/templates/type-mistakes.txt");
+
+/// Returns the rows of a section of [`CASES`].
+fn read_section<const COLUMNS: usize>(title: &str) -> Vec<[&'static str; COLUMNS]> {
+    let lines = CASES.lines().skip_while(|line| *line != title).skip(1);
+    let rows: Vec<_> = lines
+        .take_while(|line| !line.is_empty())
+        .map(|line| Vec::from_iter(line.split(" => ")).try_into().expect(line))
+        .collect();
+    assert!(!rows.is_empty(), "{title}");
+    rows
+}
+
+/// Renders a text as the second line of a template.
+fn render(text: &str, options: Options) -> Result<Output, RenderError> {
+    let keys: Vec<_> = read_section::<2>("[keys]")
+        .into_iter()
+        .map(Into::into)
+        .collect();
+    render_with(&format!("{{#\n#}}{text}"), options, &keys, &[])
+}
+
+#[test]
+fn a_mistake_is_a_warning_or_with_strict_an_error() {
+    for [text, released, subject, remedy] in read_section("[mistakes]") {
+        let output = render(text, LENIENT).expect(text);
+        assert_eq!(output.text, released, "{text}");
+
+        let warning = output.warnings.first().expect(text);
+        assert!(warning.starts_with("t:2: "), "{text}: {warning}");
+        assert!(
+            warning.contains(subject) && warning.contains(remedy),
+            "{text}: {warning}"
+        );
+
+        let error = render(text, STRICT).expect_err(text);
+        assert_eq!(error.description, *warning, "{text}");
+        assert!(error.is_type_mistake);
+    }
+}
+
+#[test]
+fn a_correct_template_gets_no_warning() {
+    for [text, released] in read_section("[correct]") {
+        for options in [LENIENT, STRICT] {
+            let output = render(text, options).expect(text);
+            assert_eq!(output.text, released, "{text}");
+            assert_eq!(output.warnings, [""; 0], "{text}");
+        }
+    }
+}
+
+#[test]
+fn only_strict_keeps_the_order_of_a_mapping() {
+    for [text, sorted, written] in read_section("[order]") {
+        let output = render(text, LENIENT).expect(text);
+        assert_eq!(output.text, sorted, "{text}");
+        assert!(
+            output
+                .warnings
+                .concat()
+                .starts_with("t:2: a mapping is sorted"),
+            "{text}"
+        );
+
+        let output = render(text, STRICT).expect(text);
+        assert_eq!(output.text, written, "{text}");
+        assert_eq!(output.warnings, [""; 0], "{text}");
+    }
+}
+
+#[test]
+fn a_large_rendering_compares_the_order_again_only_for_other_names() {
+    let small = "{% for name, on in json(get('/s/m')).items() if on %}{{ name }}{% endfor %}";
+    let large = format!("{small}{}", " ".repeat(40_000));
+    let documents = [
+        r#"{"b": 1, "a": 0}"#,
+        r#"{"b": 1, "a": 1}"#,
+        r#"{"c": 1, "a": 1}"#,
+        r#"{"c": 2, "a": 1}"#,
+        r#"{"a": 1, "c": 2}"#,
+    ];
+
+    for (text, expected) in [(small, [0, 1, 1, 1, 0]), (&large, [0, 0, 1, 1, 0])] {
+        let mut verdicts = OrderVerdicts::new();
+        let counts = documents.map(|document| {
+            let output =
+                render_after(&verdicts, text, LENIENT, &[("/s/m", document)], &[]).expect(document);
+            verdicts = output.order_verdicts;
+            output.warnings.len()
+        });
+        assert_eq!(counts, expected);
+    }
+}
+
+#[test]
+fn encoding_the_text_of_a_list_only_warns() {
+    let output = render("{{ get('/s/none') | to_json }}", STRICT).expect("rendered");
+    assert_eq!(output.text, r#""[]""#);
+    assert!(output.warnings.concat().contains("`json(...)`"));
+}
+
+#[test]
+fn arithmetic_that_cannot_work_names_the_key_and_the_remedy() {
+    for expression in [
+        "v + 1",
+        "9 - v",
+        "v / 2",
+        "v % 2",
+        "-v",
+        "v * v",
+        "[v] | sum",
+        "range(v)",
+    ] {
+        let text = format!("{{% set v = get('/s/workers') %}}{{{{ {expression} }}}}");
+        let error = render(&text, LENIENT).expect_err(expression).description;
+        assert!(
+            error.contains("`| int`") && error.ends_with("(key /s/workers)"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn a_condition_that_is_not_wrong_yet_only_warns() {
+    for text in [
+        "{{ 1 if get('/s/tls') }}",
+        "{{ 1 if true or get('/s/debug') }}",
+    ] {
+        let output = render(text, STRICT).expect(text);
+        assert_eq!(output.text, "1");
+        assert!(output.warnings.concat().contains("`| bool`"), "{text}");
+    }
+}
+
+#[test]
+fn keys_are_checked_in_the_syntax_of_ansible_too() {
+    for expression in [
+        "get('/s/workers') * 2",
+        "1 if get('/s/debug') | lower",
+        "get('/s/hosts') | join",
+        "1 if tls",
+    ] {
+        let error = render(&format!("{{{{ {expression} }}}}"), ANSIBLE).expect_err(expression);
+        assert!(error.is_type_mistake, "{error}");
+    }
+}
+
+#[test]
+fn warnings_are_bounded_and_survive_an_error() {
+    let mistake = "{{ get('/s/workers') * 2 }}\n";
+    let count = |text: &str| render(text, LENIENT).expect(text).warnings.len();
+    assert_eq!(
+        count(&format!(
+            "{{% for _ in range(50) %}}{mistake}{{% endfor %}}"
+        )),
+        1
+    );
+    assert_eq!(count(&mistake.repeat(50)), 20);
+
+    let error = render(&format!("{mistake}{{{{ missing }}}}"), LENIENT).expect_err("undefined");
+    assert_eq!(error.warnings.len(), 1);
+    assert!(!error.is_type_mistake);
+}
+
+#[test]
+fn a_text_keeps_its_key_while_many_others_come_and_go() {
+    let text = "{% set v = get('/s/workers') | trim %}\
+        {% for _ in range(3000) %}{% set other = get('/s/port') | trim %}{% endfor %}{{ v * 2 }}";
+    let error = render(text, STRICT).expect_err("a mistake");
+    assert!(error.description.ends_with("(key /s/workers)"), "{error}");
+}
+
+#[test]
+fn the_adjacent_items_of_a_loop_need_strict() {
+    let text = "{% for n in [1, 2] %}{{ loop.previtem | default('-') }}{% endfor %}";
+    let output = render(text, LENIENT).expect(text);
+    assert_eq!(output.text, "--");
+    assert!(output.warnings.concat().contains("`strict: true`"));
+    assert_eq!(render(text, STRICT).expect(text).text, "-1");
+}
+
+#[test]
+fn the_header_of_ansible_needs_its_syntax() {
+    let text = "#jinja2: trim_blocks: True\na\n";
+    let output = render_with(text, LENIENT, &[], &[]).expect("rendered");
+    assert_eq!(output.text, text);
+    assert!(output.warnings.concat().contains("`syntax: ansible`"));
+    assert!(check("t", text, STRICT).is_err());
+}
+
+#[test]
+fn unknown_names_are_found_without_keys() {
+    for expression in [
+        "a | nope",
+        "a is nope",
+        "nope()",
+        "a | map('nope', b.c)",
+        "a | selectattr('b', 'nope')",
+    ] {
+        let text = format!("\n{{{{ {expression} }}}}");
+        let error = check("t", &text, LENIENT)
+            .expect_err(expression)
+            .description;
+        assert!(
+            error.starts_with("t:2: unknown ") && error.contains("nope"),
+            "{error}"
+        );
+
+        let in_branch = format!("{{% if false %}}{text}{{% endif %}}");
+        assert_eq!(check("t", &in_branch, LENIENT), Ok(vec![error]));
+        assert!(check("t", &in_branch, STRICT).is_err());
+    }
+
+    for [text, _] in read_section("[correct]") {
+        assert_eq!(check("t", text, STRICT), Ok(Vec::new()), "{text}");
+    }
+}

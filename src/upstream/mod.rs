@@ -1,6 +1,0 @@
-//! Readers of etcd's files: the formats (`etcd3`), the state for a takeover or a restore (`etcd_data`), and the v2 keys for an
-//! export (`data_dir`).
-
-pub(crate) mod data_dir;
-pub(crate) mod etcd3;
-pub(crate) mod etcd_data;

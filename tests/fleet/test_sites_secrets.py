@@ -119,13 +119,29 @@ def test_a_secret_that_systemd_alters_is_refused(site, value, secret, is_altered
     [
         ({f"{SERVICE}.d/a.conf": "[Service]\nEnvironmentFile=%E/%N/*"}, ENVIRONMENT, "key", ["altered-environment-secret"]),
         ({}, "/etc/default/db", "key", ["doubtful-environment-secret"]),
-        ({}, "/etc/db.conf", "key", []),
+        ({}, "/etc/db.conf", "key", ["doubtful-environment-secret"]),
+        ({}, "/etc/db.conf", "key | quote", []),
+        ({"/srv/notes": "See /etc/db.conf.\n"}, "/etc/db.conf", "key", ["doubtful-environment-secret"]),
+        ({f"{SERVICE}.d/a.conf": "[Service]\nExecStop=/bin/stop --env-file /etc/db.conf"}, "/etc/db.conf", "key", []),
         ({QUADLET: "[Container]\nEnvironmentFile=/etc/db.env"}, "/etc/db.env", "key", []),
         ({QUADLET: "[Container]\nEnvironmentFile=/etc/db.env"}, "/etc/db.env", "key | quote", ["altered-environment-secret"]),
     ],
 )
 def test_the_reader_of_a_file_decides(site, unit, path, value, checks):
     assert list_checks(site, {**unit, f"{path}.j2": f"A={{{{ {value} }}}}\n"}, ["hunter\\2"]) == checks
+
+
+@pytest.mark.parametrize("text", ["{{ key }}", "[db]\npassword={{ key }}", "password = {{ key }}", "#!/bin/sh\nA={{ key }}"])
+def test_a_file_of_another_format_is_no_environment_file(site, text):
+    assert list_checks(site, {"/srv/db.j2": text}, ["hunter\\2"]) == []
+
+
+@pytest.mark.parametrize(("host", "check"), [("w1", "altered-environment-secret"), ("w2", "doubtful-environment-secret")])
+def test_the_unit_of_another_service_counts_on_the_same_host(site, host, check):
+    groups = {"web": {"hosts": ["w1"], "services": ["app"]}, "data": {"hosts": [host], "services": ["db"]}}
+    site.write("site.yaml", {"name": "production", "members": {"m1": "10.0.0.1"}, "groups": groups})
+    site.write_service("db", {"/etc/systemd/system/db.service.d/a.conf.j2": "[Service]\nEnvironmentFile=/etc/{{ 'db' }}.conf\n"}, restart="db")
+    assert list_checks(site, {"/etc/db.conf.j2": "A={{ key }}\n"}, ["hunter\\2"]) == [check]
 
 
 @pytest.mark.parametrize(

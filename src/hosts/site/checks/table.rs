@@ -105,9 +105,9 @@ checks! {
     SecretArgument "secret-argument" Warning V0_6 Yes
         "A unit's command has a variable with a secret as an argument, which `ps` shows to other users.";
     AlteredEnvironmentSecret "altered-environment-secret" Error V0_6 Yes
-        "systemd or Podman would alter a secret in an `EnvironmentFile` of the service's units.";
+        "systemd or Podman would alter a secret in a file that one of the site's units on the host names in `EnvironmentFile=`.";
     DoubtfulEnvironmentSecret "doubtful-environment-secret" Warning V0_6 Yes
-        "systemd would alter a secret in a file that a package's unit may read, such as one in `/etc/default`.";
+        "systemd would alter a secret in a file of `NAME=value` lines, which a package's unit may read.";
     EncryptedText "encrypted-text" Warning V0_5 Yes
         "A file or a variable has text that ansible-vault or sops has encrypted, which hosts do not decrypt.";
 

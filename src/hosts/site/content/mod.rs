@@ -21,6 +21,7 @@ use super::checks::Check;
 
 pub(super) use environment::{
     Marks, QUOTED_APOSTROPHE, Reader, Readers, is_unusable, list_lossy_lines,
+    may_be_environment_file,
 };
 pub(super) use unit_file::{find_unit_type, strip_unit_directory};
 pub(super) use unit_kind::UnitKind;

@@ -20,23 +20,18 @@ struct Delivery<'a> {
 }
 
 /// Returns the faults of a rendering. `misreadings` are those that count only if a file prints them.
+/// `readers` are those of all services on the host.
 pub(super) fn check(
     renderer: &Renderer<'_>,
     rendering: &HostRendering<'_>,
     misreadings: &[&Misreading],
+    readers: Option<&Readers>,
 ) -> Vec<Fault> {
     if !rendering.paths.values().any(|path| path.has_secret) {
         return Vec::new();
     }
 
-    let files = Vec::from_iter(rendering.paths.iter().filter_map(|(dest, path)| {
-        Some(HostFile {
-            dest: dest.to_str()?,
-            text: str::from_utf8(path.rendered.content.as_bytes()).ok()?,
-            is_executable: false,
-            is_utf8: true,
-        })
-    }));
+    let files = list_files(rendering);
     let delivery = Delivery {
         renderer,
         rendering,
@@ -44,11 +39,23 @@ pub(super) fn check(
     };
 
     let mut faults = delivery.check_units();
-    faults.extend(delivery.check_environment_files());
+    faults.extend(delivery.check_environment_files(readers));
     for misreading in misreadings {
         faults.extend(delivery.find_printed(misreading));
     }
     faults
+}
+
+/// Lists the text files with their real secrets.
+pub(super) fn list_files<'r>(rendering: &'r HostRendering<'_>) -> Vec<HostFile<'r>> {
+    Vec::from_iter(rendering.paths.iter().filter_map(|(dest, path)| {
+        Some(HostFile {
+            dest: dest.to_str()?,
+            text: str::from_utf8(path.rendered.content.as_bytes()).ok()?,
+            is_executable: false,
+            is_utf8: true,
+        })
+    }))
 }
 
 impl Delivery<'_> {
@@ -75,9 +82,14 @@ impl Delivery<'_> {
         faults
     }
 
-    fn check_environment_files(&self) -> Vec<Fault> {
-        let readers = Readers::new(self.files);
-        let files = self.list_with_secret(|file| readers.find(file.dest));
+    fn check_environment_files(&self, foreign: Option<&Readers>) -> Vec<Fault> {
+        let mut readers = Readers::new(self.files);
+        if let Some(foreign) = foreign {
+            readers.add_foreign(foreign);
+        }
+
+        let files = self
+            .list_with_secret(|file| readers.find(file.dest).or_else(|| self.guess_reader(file)));
         let mut faults = Vec::new();
 
         for ((file, reader), (real, marked)) in files.iter().zip(self.probe(Probe::Marked, &files))
@@ -121,6 +133,14 @@ impl Delivery<'_> {
             }
         }
         faults
+    }
+
+    /// Guesses the reader of a file that no unit of the site names.
+    fn guess_reader(&self, file: &HostFile<'_>) -> Option<Reader> {
+        let (_, source) = self.renderer.service.find_source(file.dest)?;
+        let template = String::from_utf8_lossy(source);
+        content::may_be_environment_file(file.dest, &template, self.files)
+            .then_some(Reader::Guessed)
     }
 
     /// Returns a line in which systemd loses text because of a secret. It needs no marks, which a filter may destroy.

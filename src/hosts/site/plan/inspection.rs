@@ -8,15 +8,17 @@ use oxetcd_hookfile::wanted::Content;
 
 use super::delivery;
 use super::rendering::{HostFaults, HostRendering, Renderer};
-use crate::Compiled;
-use crate::content::{self, HostFile, MainUnit};
+use super::survey::SiteReaders;
+use crate::content::{HostFile, MainUnit};
 use crate::supplied::Misreading;
+use crate::{Compiled, content};
 
 /// Adds the problems of a rendering to `faults`.
 pub(super) fn inspect(
     compiled: &Compiled,
     renderer: &Renderer<'_>,
     misreadings: &[&Misreading],
+    readers: &SiteReaders,
     target: &str,
     rendering: &HostRendering<'_>,
     faults: &mut HostFaults,
@@ -51,7 +53,10 @@ pub(super) fn inspect(
 
     let found = Vec::from_iter(problems.iter().filter_map(|problem| service.trace(problem)));
     faults.add(target, &found);
-    faults.add(target, &delivery::check(renderer, rendering, misreadings));
+    faults.add(
+        target,
+        &delivery::check(renderer, rendering, misreadings, readers.get(target)),
+    );
     faults.add(target, &rendering.warnings);
 }
 

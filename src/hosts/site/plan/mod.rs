@@ -9,6 +9,7 @@
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
 //! - `delivery` checks that secrets reach their programs unaltered, and stay private.
+//! - `survey` renders services whether or not they change.
 //! - `effect` compares two renderings.
 //! - `order` finds the waits, and the balancers that follow.
 //! - `takeover` refuses the renames and adoptions that need an apply of their own.
@@ -25,6 +26,7 @@ mod order;
 mod planner;
 mod rendering;
 mod secrets;
+mod survey;
 mod takeover;
 mod version;
 

@@ -9,8 +9,8 @@ use oxetcd_template::sandbox::Batch;
 
 use super::inspection::inspect;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
-use super::secrets;
 use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
+use super::{secrets, survey};
 use crate::{Check, Compiled, Diagnostic, SuppliedSecrets};
 
 /// Renders every service for each of its targets. Returns the paths of `selected`, and the warnings.
@@ -60,13 +60,10 @@ fn render_services(
     let mut doubts = HostFaults::default();
     let mut paths = Vec::new();
     let misreadings = secrets::list_new_misreadings(compiled, &StoredSite::default(), supplied);
+    let readers = survey::find_readers(site, &batch);
 
     for service in site.services.values() {
-        let backends = Backends::from_iter(service.list_followed().into_iter().map(|name| {
-            let stand_ins =
-                site.list_backends(name, &StoredSite::default(), &SiteStatus::default());
-            (name.clone(), stand_ins)
-        }));
+        let backends = survey::list_stand_ins(site, service);
         let renderer = Renderer::new(service, &backends, &batch)?;
 
         for target in service.targets.keys() {
@@ -88,6 +85,7 @@ fn render_services(
                 compiled,
                 &renderer,
                 &misreadings,
+                &readers,
                 target,
                 &rendering,
                 &mut faults,

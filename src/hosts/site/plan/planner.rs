@@ -15,6 +15,7 @@ use super::inspection::inspect;
 use super::model::{Action, CommandKind, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::survey::{self, SiteReaders};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{binding, modes, secrets, takeover};
 use crate::supplied::Misreading;
@@ -33,6 +34,7 @@ struct Planner<'a> {
     new: &'a SiteVersion,
     batch: &'a Batch,
     misreadings: Vec<&'a Misreading>,
+    readers: SiteReaders,
     faults: HostFaults,
     doubts: HostFaults,
     plan: Plan,
@@ -127,6 +129,7 @@ fn compare_services(
         new,
         batch: &batch,
         misreadings: secrets::list_new_misreadings(compiled, input.stored, input.secrets),
+        readers: survey::find_readers(new, &batch),
         faults: HostFaults::default(),
         doubts: HostFaults::default(),
         plan: Plan::default(),
@@ -275,6 +278,7 @@ impl Planner<'_> {
                     self.input.compiled,
                     renderer,
                     &self.misreadings,
+                    &self.readers,
                     target,
                     &rendering,
                     &mut self.faults,

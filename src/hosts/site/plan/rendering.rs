@@ -100,10 +100,9 @@ impl<'a> Renderer<'a> {
             ));
         };
 
-        // A hook has a second key only if it has secrets.
         let mut keys = service.keys.clone();
         let mut secrecy = None;
-        if !hook.more_keys.is_empty() {
+        if service.has_secrets() {
             secrecy = Some(Secrecy::new(service, hook, &mut keys)?);
         }
 

@@ -140,6 +140,11 @@ impl ServiceVersion {
         layout::hook_key(&self.site, &self.name)
     }
 
+    pub(super) fn has_secrets(&self) -> bool {
+        // A hook has a second key only if it has secrets.
+        self.hooks.iter().any(|hook| !hook.more_keys.is_empty())
+    }
+
     pub(super) fn find_hook(&self, target: &str) -> Option<&Hook> {
         self.hooks.get(*self.targets.get(target)?)
     }

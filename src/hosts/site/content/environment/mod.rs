@@ -13,7 +13,7 @@ use super::{HostFile, PLACEHOLDER, Problem};
 use crate::Check;
 
 pub(crate) use marks::{Marks, QUOTED_APOSTROPHE};
-pub(crate) use readers::{Reader, Readers};
+pub(crate) use readers::{Reader, Readers, may_be_environment_file};
 
 /// The length from which Linux refuses an environment variable, in bytes.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;

@@ -1,5 +1,7 @@
 //! Finds the programs that read a file as environment variables.
 
+use std::collections::BTreeSet;
+
 use super::super::HostFile;
 use super::super::unit_kind::{UnitKind, list_settings, to_unit_name};
 
@@ -12,16 +14,13 @@ pub(crate) enum Reader {
     Guessed,
 }
 
-/// The `EnvironmentFile` settings in the units of one service.
-pub(crate) struct Readers<'a> {
-    files: &'a [HostFile<'a>],
-    /// The reader and the pattern of each setting.
-    patterns: Vec<(Reader, String)>,
-}
+/// The `EnvironmentFile` settings in some units, each as its reader and its pattern.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Readers(BTreeSet<(Reader, String)>);
 
-impl<'a> Readers<'a> {
-    pub(crate) fn new(files: &'a [HostFile<'a>]) -> Self {
-        let mut patterns = Vec::new();
+impl Readers {
+    pub(crate) fn new(files: &[HostFile<'_>]) -> Self {
+        let mut patterns = BTreeSet::new();
         for file in files {
             if UnitKind::of(file.dest, file.text).is_none() {
                 continue;
@@ -34,32 +33,77 @@ impl<'a> Readers<'a> {
                     } else {
                         Reader::Systemd
                     };
-                    patterns.push((reader, expand(&setting.value, to_unit_name(file.dest))));
+                    patterns.insert((reader, expand(&setting.value, to_unit_name(file.dest))));
                 }
             }
         }
-        Self { files, patterns }
+        Self(patterns)
+    }
+
+    /// Adds the settings of another service. A relative path is only a guess, because it probably means that service's own file.
+    pub(crate) fn add_foreign(&mut self, other: &Self) {
+        for (reader, pattern) in &other.0 {
+            let is_absolute = pattern.starts_with('/');
+            let reader = if is_absolute {
+                *reader
+            } else {
+                Reader::Guessed
+            };
+            self.0.insert((reader, pattern.clone()));
+        }
     }
 
     pub(crate) fn find(&self, dest: &str) -> Option<Reader> {
-        let has_usual_path = dest.ends_with(".env")
-            || dest.starts_with("/etc/default/")
-            || dest.starts_with("/etc/sysconfig/");
-
-        let named = self.patterns.iter().filter_map(|(reader, pattern)| {
+        let named = self.0.iter().filter_map(|(reader, pattern)| {
             // A pattern such as /etc/shop/%i also matches files that no instance reads.
-            let is_certain = !pattern.contains(UNKNOWN) || has_usual_path;
+            let is_certain = !pattern.contains(UNKNOWN) || has_usual_path(dest);
             let reader = if is_certain { *reader } else { Reader::Guessed };
             matches_path(pattern, dest).then_some(reader)
         });
-        if let Some(reader) = named.min() {
-            return Some(reader);
-        }
-
-        // Another program has its own syntax, as in `docker run --env-file`.
-        let is_read_otherwise = |file: &HostFile<'_>| file.dest != dest && file.text.contains(dest);
-        (has_usual_path && !self.files.iter().any(is_read_otherwise)).then_some(Reader::Guessed)
+        named.min()
     }
+}
+
+/// Returns whether a package's unit may read `dest`, which is one of a service's `files` and comes from `template`.
+pub(crate) fn may_be_environment_file(dest: &str, template: &str, files: &[HostFile<'_>]) -> bool {
+    // Another program has its own syntax, as in `docker run --env-file`.
+    let is_read_otherwise = |file: &HostFile<'_>| {
+        let names_programs = UnitKind::of(file.dest, file.text).is_some()
+            || file.text.contains("env-file")
+            || file.text.contains("env_file");
+        let mut lines = file.text.lines().map(str::trim_start);
+        file.dest != dest
+            && names_programs
+            && lines.any(|line| line.contains(dest) && !line.starts_with(['#', ';']))
+    };
+
+    (has_usual_path(dest) || has_assignments(template)) && !files.iter().any(is_read_otherwise)
+}
+
+fn has_usual_path(dest: &str) -> bool {
+    dest.ends_with(".env")
+        || dest.starts_with("/etc/default/")
+        || dest.starts_with("/etc/sysconfig/")
+}
+
+/// Returns whether a template has a line `NAME=value`, and is neither a script nor a file with sections.
+fn has_assignments(template: &str) -> bool {
+    let is_assignment = |line: &str| {
+        let (start, _) = line.split_once('=').unwrap_or_default();
+        let name = start.trim();
+        let is_name = !name.is_empty()
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+
+        // `name = value` is the style of other formats.
+        let is_other_style =
+            start.ends_with(' ') && name.bytes().any(|byte| byte.is_ascii_lowercase());
+        (is_name && !is_other_style) || start.ends_with("}}")
+    };
+
+    let has_sections = template.lines().any(|line| line.starts_with('['));
+    !template.starts_with("#!") && !has_sections && template.lines().any(is_assignment)
 }
 
 /// The wildcard for a specifier whose value only the host knows.

@@ -1,5 +1,6 @@
 """A secret arrives as typed or is refused, and no unit makes it public. tests/system lets systemd judge random ones."""
 
+import base64
 import re
 
 import pytest
@@ -10,6 +11,10 @@ ENVIRONMENT = "/etc/app/settings"
 READS_FILE = {f"{SERVICE}.d/a.conf": f"[Service]\nEnvironmentFile=-{ENVIRONMENT}\n"}
 QUADLET = "/etc/containers/systemd/db.container"
 PEM = "-----BEGIN KEY-----\nhunter2\n-----END KEY-----\n"
+
+
+def encode(text):
+    return base64.b64encode(text.encode()).decode()
 
 
 @pytest.fixture
@@ -94,6 +99,19 @@ def test_a_unit_may_depend_on_a_secret_that_it_does_not_show(site):
         ("{{ key.split(':')[-1] }}", "u:hunter\\2", True),
         ("{{ (key | from_json).a }}", '{"a": "hunter\\n2"}', True),
         ("{{ key | b64decode }}", "aHVudGVyXDI=", True),
+        ("{{ key | b64decode }}", encode("hunter2 "), True),
+        ("{{ key | b64decode }}", encode("'hunter 2'"), True),
+        ("{{ 'u:' ~ key | b64decode }}", encode("hunter\\\\2"), True),
+        ('"{{ key | b64decode }}"', encode('hunter"2'), True),
+        ("{{ key | b64decode | to_json }}", encode("hunter\n2"), True),
+        ("{{ key.split(':')[1] }}", "u: hunter2", True),
+        ("{{ key | regex_replace('^u:', '') }}", 'u:"hunter2"', True),
+        ("1\n{% for k, v in (key | from_json).items() %}{{ k }}={{ v }}\n{% endfor %}", '{"B": " hunter2"}', True),
+        ('"{{ (key | from_json).a }}"', '{"a": " hunter2 "}', False),
+        ("{{ (key | from_json).a | to_json }}", '{"a": " hunter\\"2"}', False),
+        ("{% set v = key | b64decode | quote %}{{ v }}", encode(" 'hunter2'"), False),
+        ("{{ '\"' ~ key ~ '\"' }}", "hunter2", False),
+        ("\"{{ key | replace('\"', '\\\\\"') }}\"", 'hunter"2', False),
         ("{{ key | b64decode | quote }}", "aHVudGVyXDI=", False),
         ("{{ key | b64decode }}\nset -a", "aHVudGVyMg==", False),
         ("1\n#B={{ key | quote }}", PEM, False),

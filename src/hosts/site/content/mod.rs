@@ -20,8 +20,8 @@ use std::borrow::Cow;
 use super::checks::Check;
 
 pub(super) use environment::{
-    Marks, QUOTED_APOSTROPHE, Reader, Readers, is_unusable, list_lossy_lines,
-    may_be_environment_file,
+    Alteration, Marks, QUOTED_APOSTROPHE, Reader, Readers, TagSyntax, is_unusable,
+    list_altered_outputs, list_lossy_lines, mark_tags, may_be_environment_file,
 };
 pub(super) use unit_file::{find_unit_type, strip_unit_directory};
 pub(super) use unit_kind::UnitKind;

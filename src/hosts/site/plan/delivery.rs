@@ -8,9 +8,9 @@ use oxetcd_hookfile::wanted::Content;
 
 use super::rendering::{HostRendering, PathState, Probe, Renderer};
 use super::version::Fault;
-use crate::Check;
-use crate::content::{self, HostFile, Reader, Readers, UnitKind};
+use crate::content::{Alteration, HostFile, Reader, Readers, TagSyntax, UnitKind};
 use crate::supplied::Misreading;
+use crate::{Check, content};
 
 struct Delivery<'a> {
     renderer: &'a Renderer<'a>,
@@ -102,10 +102,10 @@ impl Delivery<'_> {
                     "if systemd reads this file, it",
                 ),
             };
-            let alteration = real.zip(marked).and_then(|(real, marked)| {
+            let alteration = real.as_deref().zip(marked).and_then(|(real, marked)| {
                 self.renderer
                     .marks()?
-                    .find_alteration(*reader, &marked, &real)
+                    .find_alteration(*reader, &marked, real)
             });
 
             if *reader != Reader::Podman && content::is_unusable(file.text) {
@@ -115,10 +115,10 @@ impl Delivery<'_> {
                 );
                 faults.extend(self.trace(file, 1, check, &message));
             } else if let Some(found) = alteration {
-                let remedy = found.remedy.replace("SECRET", found.secret);
+                let remedy = found.remedy.replace("SECRET", found.origin);
                 let message = format!(
                     "{subject} would alter the secret {}: {remedy}",
-                    found.secret
+                    found.origin
                 );
                 let line = find_line(file.text, |line| line.starts_with(&found.line_start));
                 faults.extend(self.trace(file, line, check, &message));
@@ -129,6 +129,20 @@ impl Delivery<'_> {
                     "{subject} would drop a backslash or a line from a value that has a secret; \
                      apply `quote` to the whole value, as the last filter"
                 );
+                faults.extend(self.trace(file, line, check, &message));
+            } else if let Some(real) = &real
+                && let Some((found, syntax)) = self.find_altered_output(file, *reader, real)
+            {
+                // The template may have written the lost characters on purpose.
+                let check = if syntax.is_handwritten {
+                    Check::DoubtfulEnvironmentSecret
+                } else {
+                    check
+                };
+                let remedy = found.remedy.replace("SECRET", "VALUE");
+                let message =
+                    format!("{subject} would alter a value that comes from a secret: {remedy}");
+                let line = find_line(file.text, |line| line.starts_with(&found.line_start));
                 faults.extend(self.trace(file, line, check, &message));
             }
         }
@@ -143,7 +157,49 @@ impl Delivery<'_> {
             .then_some(Reader::Guessed)
     }
 
-    /// Returns a line in which systemd loses text because of a secret. It needs no marks, which a filter may destroy.
+    /// Returns a tag whose output comes from a secret and would be altered, preferring one where that is certain.
+    fn find_altered_output(
+        &self,
+        file: &HostFile<'_>,
+        reader: Reader,
+        real: &str,
+    ) -> Option<(Alteration<'_>, TagSyntax)> {
+        let (key, source) = self.renderer.service.find_source(file.dest)?;
+        let template = str::from_utf8(source).ok()?;
+        let secrets = self.renderer.marks()?;
+
+        let trace = |tag: &str| self.renderer.trace_tag(key, template, tag);
+        let has_encoder = |tag: &str| {
+            TagSyntax::new(tag, &[]).has_encoder
+                || trace(tag).is_some_and(|syntax| syntax.has_encoder)
+        };
+        let list = |probe: Probe, real: Option<&str>| {
+            let mut texts =
+                self.renderer
+                    .probe(probe, self.rendering, &[file.dest], content::mark_tags);
+            let marked = texts.pop().flatten().unwrap_or_default();
+            content::list_altered_outputs(reader, template, &marked, real, secrets, &has_encoder)
+        };
+
+        let mut altered = list(Probe::Real, Some(real));
+        if altered.is_empty() {
+            return None;
+        }
+
+        // Discount what is also altered with harmless secrets, because no secret has caused that.
+        for public in list(Probe::Disguised, None) {
+            altered.retain(|found| {
+                found.origin != public.origin || found.line_start != public.line_start
+            });
+        }
+
+        let traced = altered
+            .into_iter()
+            .filter_map(|found| trace(found.origin).map(|syntax| (found, syntax)));
+        traced.min_by_key(|(_, syntax)| syntax.is_handwritten)
+    }
+
+    /// Returns a line in which systemd loses text because of a secret. It needs no marks, so it also covers a tag that prints whole lines.
     fn find_lossy_line(&self, file: &HostFile<'_>) -> Option<usize> {
         let (_, source) = self.renderer.service.find_source(file.dest)?;
         let source = String::from_utf8_lossy(source);
@@ -219,8 +275,10 @@ impl Delivery<'_> {
         files: &[(&HostFile<'_>, T)],
     ) -> Vec<(Option<String>, Option<String>)> {
         let dests = Vec::from_iter(files.iter().map(|(file, _)| file.dest));
-        let [real, probed] =
-            [Probe::Real, probe].map(|probe| self.renderer.probe(probe, self.rendering, &dests));
+        let [real, probed] = [Probe::Real, probe].map(|probe| {
+            self.renderer
+                .probe(probe, self.rendering, &dests, str::to_owned)
+        });
         real.into_iter().zip(probed).collect()
     }
 

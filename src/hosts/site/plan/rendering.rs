@@ -25,7 +25,7 @@ use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
 use super::version::{Fault, Keys, ServiceVersion};
-use crate::content::Marks;
+use crate::content::{Marks, TagSyntax};
 use crate::{Check, Compiled, Diagnostic, undefined};
 
 pub(super) type Backends = BTreeMap<String, Vec<Backend>>;
@@ -166,12 +166,14 @@ impl<'a> Renderer<'a> {
         })
     }
 
-    /// Renders the templates of `dests` again, with a comment at the end. A result is `None` if its template fails.
+    /// Renders the templates of `dests` again, after `rewrite` and with a comment at the end.
+    /// A result is `None` if its template fails.
     pub(super) fn probe(
         &self,
         probe: Probe,
         rendering: &HostRendering<'_>,
         dests: &[&str],
+        rewrite: fn(&str) -> String,
     ) -> Vec<Option<String>> {
         let Some(secrecy) = self.secrecy.as_ref().filter(|_| !dests.is_empty()) else {
             return Vec::new();
@@ -188,7 +190,7 @@ impl<'a> Renderer<'a> {
 
         // Add a comment, because the engine merges a secret's last line break with that of the file.
         for template in &mut job.templates {
-            template.text += "\n#\n";
+            template.text = rewrite(&template.text) + "\n#\n";
         }
         let results = self.run(&job, tree, &mut Vec::new());
 
@@ -208,6 +210,36 @@ impl<'a> Renderer<'a> {
             .as_ref()
             .and_then(|secrecy| secrecy.uses.get(key));
         uses.is_some_and(|uses| uses.secrets.contains(name))
+    }
+
+    /// Examines what computes the output of `tag`, which is in the `template` in `key`. Returns `None` if no secret does.
+    pub(super) fn trace_tag(&self, key: &str, template: &str, tag: &str) -> Option<TagSyntax> {
+        let secrecy = self.secrecy.as_ref()?;
+        let file_uses = secrecy.uses.get(key)?;
+        let tag_uses = scan(key, tag, &secrecy.vars).ok();
+        let mut code = tag.to_owned();
+
+        // A local variable may come from any statement, and so from anything that the template reads.
+        let uses = match &tag_uses {
+            Some(uses) if uses.reads.is_subset(&file_uses.reads) => uses,
+            Some(_) | None => {
+                let statements = template.split("{%").skip(1);
+                code.extend(statements.filter_map(|rest| rest.split("%}").next()));
+                file_uses
+            }
+        };
+        if uses.secrets.is_empty() {
+            return None;
+        }
+
+        let values = uses
+            .words
+            .iter()
+            .flat_map(|word| secrecy.vars.list_definitions(word));
+        let texts = values
+            .flat_map(VarValue::list_scalars)
+            .filter_map(VarValue::to_text);
+        Some(TagSyntax::new(&code, &Vec::from_iter(texts)))
     }
 
     fn to_job(&self, hook: &Hook, target: &str, host: HostFacts) -> Result<Job, Fault> {

@@ -141,7 +141,7 @@ impl SiteVars {
     }
 
     /// Lists the values that `name` may have on some host.
-    pub(crate) fn list_definitions(&self, name: &str) -> Vec<&VarValue> {
+    pub fn list_definitions(&self, name: &str) -> Vec<&VarValue> {
         if let Some(value) = self.overrides.get(name) {
             return vec![value];
         }

@@ -2,7 +2,7 @@
 //!
 //! The template is rendered once more, with marks around each secret. The marks show where the secret has gone, through
 //! whatever variables and filters, and whether `quote` or `to_json` has encoded it. Some filters destroy the marks.
-//! The result of `urlencode` or `b64encode` needs no quotes. For `split` or `b64decode`, `list_lossy_lines` reads the result.
+//! The result of `urlencode` or `b64encode` needs no quotes. For `split` or `b64decode`, `tags` checks the result.
 
 use std::ops::Range;
 
@@ -10,9 +10,9 @@ use super::parser::{Reading, State};
 use super::readers::Reader;
 
 // The marks are noncharacters, which systemd accepts in no environment file.
-const OPEN: char = '\u{fdd0}';
-const BODY: char = '\u{fdd1}';
-const CLOSE: char = '\u{fdd2}';
+pub(super) const OPEN: char = '\u{fdd0}';
+pub(super) const BODY: char = '\u{fdd1}';
+pub(super) const CLOSE: char = '\u{fdd2}';
 
 // The marks outside a secret's leading and trailing blanks are white space too, so that `trim` removes them.
 const LEADING_EDGE: char = '\u{1680}';
@@ -27,7 +27,8 @@ pub(crate) struct Marks(Vec<(String, String)>);
 
 /// A secret that does not arrive as it is.
 pub(crate) struct Alteration<'m> {
-    pub(crate) secret: &'m str,
+    /// The name of the secret, or the tag that has printed it.
+    pub(crate) origin: &'m str,
     /// The rendered line, up to the secret.
     pub(crate) line_start: String,
     /// The remedy, in which `SECRET` stands for the secret's name.
@@ -35,15 +36,15 @@ pub(crate) struct Alteration<'m> {
 }
 
 /// One occurrence of a marked text in a file.
-struct Span {
-    /// The position in [`Marks`].
-    number: usize,
+pub(super) struct Span {
+    /// The position in [`Marks`], or among the tags.
+    pub(super) number: usize,
     /// The text without its leading and trailing blanks.
-    body: Range<usize>,
+    pub(super) body: Range<usize>,
     /// The text with those blanks, as far as the template prints them.
-    whole: Range<usize>,
-    is_quoted: bool,
-    is_json: bool,
+    pub(super) whole: Range<usize>,
+    pub(super) is_quoted: bool,
+    pub(super) is_json: bool,
 }
 
 impl Marks {
@@ -80,77 +81,98 @@ impl Marks {
         marked: &str,
         real: &str,
     ) -> Option<Alteration<'_>> {
-        let (text, spans) = self.remove_from(marked);
+        let (text, spans) = remove_marks(marked, self.0.len());
         let reading = Reading::new(&text);
 
         spans.iter().find_map(|span| {
             let (secret, body) = &self.0[span.number];
-            let line_start = text[..span.whole.start].rsplit('\n').next()?;
-            let remedy = match reader {
-                Reader::Systemd | Reader::Guessed => {
-                    span.check_for_systemd(&text, &reading, body, line_start)
-                }
-                Reader::Podman => span.check_for_podman(&text, line_start),
-            }?;
-
-            // The marks can change what a filter does, so require the passage in the real file too.
-            // Include all following white space, or a blank line could stand in for the secret's own line break.
-            let mut after = text[span.whole.end..].trim_ascii_start().chars();
-            after.next();
-            let passage = &text[span.whole.start..text.len() - after.as_str().len()];
-            real.contains(passage).then(|| Alteration {
-                secret,
-                line_start: line_start.to_owned(),
-                remedy,
-            })
+            span.find_alteration(reader, &text, &reading, secret, body, real)
         })
     }
 
-    /// Returns the text without marks, and the places that they have enclosed.
-    fn remove_from(&self, marked: &str) -> (String, Vec<Span>) {
-        let mut text = String::new();
-        let mut spans: Vec<Span> = Vec::new();
-        let mut open = None;
-        let mut leading_edge = None;
-
-        let mut rest = marked;
-        while let Some((letter, is_json, after)) = split_letter(rest) {
-            rest = after;
-            let here = text.len();
-
-            if letter == OPEN {
-                let (label, after) = split_label(rest);
-                rest = after;
-                let digits = label.trim_start_matches(|sign: char| !sign.is_ascii_digit());
-                let start = leading_edge.take().unwrap_or(here);
-                open = digits.parse().ok().map(|number| Span {
-                    number,
-                    body: here..here,
-                    whole: start..here,
-                    is_quoted: label.starts_with(QUOTED_APOSTROPHE),
-                    is_json,
-                });
-            } else if letter == CLOSE {
-                if let Some(mut span) = open.take().filter(|span| span.number < self.0.len()) {
-                    (span.body.end, span.whole.end) = (here, here);
-                    spans.push(span);
-                }
-            } else if letter == LEADING_EDGE && open.is_none() {
-                leading_edge = Some(here);
-            } else if letter == TRAILING_EDGE
-                && open.is_none()
-                && let Some(span) = spans.last_mut()
-            {
-                span.whole.end = here;
-            } else {
-                text.push(letter);
-            }
-        }
-        (text, spans)
+    /// Returns whether `value` has the whole text of a marked secret.
+    pub(super) fn has_text_in(&self, value: &[u8]) -> bool {
+        let value = String::from_utf8_lossy(value);
+        self.0
+            .iter()
+            .any(|(_, body)| !body.is_empty() && value.contains(body.as_str()))
     }
 }
 
+/// Returns the text without marks, and the places that they have enclosed. The valid numbers are below `count`.
+pub(super) fn remove_marks(marked: &str, count: usize) -> (String, Vec<Span>) {
+    let mut text = String::new();
+    let mut spans: Vec<Span> = Vec::new();
+    let mut open = None;
+    let mut leading_edge = None;
+
+    let mut rest = marked;
+    while let Some((letter, is_json, after)) = split_letter(rest) {
+        rest = after;
+        let here = text.len();
+
+        if letter == OPEN {
+            let (label, after) = split_label(rest);
+            rest = after;
+            let digits = label.trim_start_matches(|sign: char| !sign.is_ascii_digit());
+            let start = leading_edge.take().unwrap_or(here);
+            open = digits.parse().ok().map(|number| Span {
+                number,
+                body: here..here,
+                whole: start..here,
+                is_quoted: label.starts_with(QUOTED_APOSTROPHE),
+                is_json,
+            });
+        } else if letter == CLOSE {
+            if let Some(mut span) = open.take().filter(|span| span.number < count) {
+                (span.body.end, span.whole.end) = (here, here);
+                spans.push(span);
+            }
+        } else if letter == LEADING_EDGE && open.is_none() {
+            leading_edge = Some(here);
+        } else if letter == TRAILING_EDGE
+            && open.is_none()
+            && let Some(span) = spans.last_mut()
+        {
+            span.whole.end = here;
+        } else {
+            text.push(letter);
+        }
+    }
+    (text, spans)
+}
+
 impl Span {
+    /// Returns the alteration if `reader` does not get `body` from this part of `text`.
+    pub(super) fn find_alteration<'m>(
+        &self,
+        reader: Reader,
+        text: &str,
+        reading: &Reading<'_>,
+        origin: &'m str,
+        body: &str,
+        real: &str,
+    ) -> Option<Alteration<'m>> {
+        let line_start = text[..self.whole.start].rsplit('\n').next()?;
+        let remedy = match reader {
+            Reader::Systemd | Reader::Guessed => {
+                self.check_for_systemd(text, reading, body, line_start)
+            }
+            Reader::Podman => self.check_for_podman(text, line_start),
+        }?;
+
+        // The marks can change what a filter does, so require the passage in the real file too.
+        // Include all following white space, or a blank line could stand in for the secret's own line break.
+        let mut after = text[self.whole.end..].trim_ascii_start().chars();
+        after.next();
+        let passage = &text[self.whole.start..text.len() - after.as_str().len()];
+        real.contains(passage).then(|| Alteration {
+            origin,
+            line_start: line_start.to_owned(),
+            remedy,
+        })
+    }
+
     /// Returns the remedy if systemd alters the secret, whose text without outer blanks is `body`.
     fn check_for_systemd(
         &self,

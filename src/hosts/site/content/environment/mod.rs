@@ -1,19 +1,21 @@
 //! Checks the files of `EnvironmentFile=`.
 //!
 //! - `readers` finds those files, and `parser` reads one as systemd does.
-//! - `marks` follows secrets into a file. This module checks the rest of the text.
+//! - `marks` follows secrets into a file, and `tags` what filters make of them. This module checks the rest of the text.
 
 mod marks;
 mod parser;
 mod readers;
+mod tags;
 
 use self::parser::{Reading, State};
 use super::unit_kind::{UnitKind, list_settings};
 use super::{HostFile, PLACEHOLDER, Problem};
 use crate::Check;
 
-pub(crate) use marks::{Marks, QUOTED_APOSTROPHE};
+pub(crate) use marks::{Alteration, Marks, QUOTED_APOSTROPHE};
 pub(crate) use readers::{Reader, Readers, may_be_environment_file};
+pub(crate) use tags::{TagSyntax, list_altered_outputs, mark_tags};
 
 /// The length from which Linux refuses an environment variable, in bytes.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;

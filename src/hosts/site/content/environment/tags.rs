@@ -1,0 +1,134 @@
+//! Finds the output of a tag that the reader of an environment file would alter.
+//!
+//! Filters such as `b64decode` and `split` destroy the marks around a secret. So the template is also rendered with marks
+//! around each `{{ }}` tag, outside all of its filters. Whatever a tag prints must arrive as it is, unless it is encoded.
+
+use super::marks::{Alteration, BODY, CLOSE, Marks, OPEN, Span, remove_marks};
+use super::parser::Reading;
+use super::readers::Reader;
+
+/// The filters that put quotes around a value.
+const ENCODERS: [&str; 4] = ["quote", "to_json", "to_nice_json", "tojson"];
+
+/// The parts of an expression that writes quotes or escapes by hand.
+const ESCAPES: [&str; 4] = ["'\"", "\"'", r"\\\\", "\\\""];
+
+/// The ways in which a template, rather than a secret, can put quotes, escapes or blanks into a tag's output.
+pub(crate) struct TagSyntax {
+    pub(crate) has_encoder: bool,
+    pub(crate) is_handwritten: bool,
+}
+
+impl TagSyntax {
+    /// Examines the `code` that computes the output, and the texts of the `variables` that it may read.
+    pub(crate) fn new(code: &str, variables: &[String]) -> Self {
+        let mut code = code.to_owned();
+        let mut is_handwritten = false;
+        for variable in variables {
+            is_handwritten |= variable.trim() != variable.as_str();
+            for (literal, tag) in split_tags(variable) {
+                is_handwritten |= literal.contains(['\'', '"', '\\']);
+                code += tag;
+            }
+        }
+
+        let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let has_encoder = words.any(|word| ENCODERS.contains(&word));
+        is_handwritten |= ESCAPES.iter().any(|escape| code.contains(*escape));
+        Self {
+            has_encoder,
+            is_handwritten,
+        }
+    }
+}
+
+/// Returns `template` with marks around each tag.
+pub(crate) fn mark_tags(template: &str) -> String {
+    let mut marked = String::new();
+    for (number, (literal, tag)) in split_tags(template).into_iter().enumerate() {
+        marked += literal;
+        if !tag.is_empty() {
+            marked += &format!("{OPEN}'{number}{BODY}{tag}{CLOSE}");
+        }
+    }
+    marked
+}
+
+/// Lists the altered outputs in `marked`, which is a rendering of [`mark_tags`] for `template`.
+/// If the `real` rendering is given, it must confirm each of them.
+pub(crate) fn list_altered_outputs<'t>(
+    reader: Reader,
+    template: &'t str,
+    marked: &str,
+    real: Option<&str>,
+    secrets: &Marks,
+    has_encoder: &dyn Fn(&str) -> bool,
+) -> Vec<Alteration<'t>> {
+    let parts = split_tags(template);
+    let (text, spans) = remove_marks(marked, parts.len());
+    let reading = Reading::new(&text);
+    let mut alterations = Vec::new();
+
+    for mut span in spans {
+        let (_, tag) = parts[span.number];
+        let output = &text[span.whole.clone()];
+
+        // Skip the template's own text, and a secret that arrives whole, however the tag has escaped it.
+        if template.contains(output) || secrets.has_text_in(&reading.deliver(span.whole.clone())) {
+            continue;
+        }
+
+        let is_enclosed = |quote: &char| {
+            output.len() > 1 && output.starts_with(*quote) && output.ends_with(*quote)
+        };
+        if let Some(quote) = ['\'', '"'].into_iter().find(is_enclosed)
+            && has_encoder(tag)
+        {
+            span.whole = span.whole.start + 1..span.whole.end - 1;
+            span.is_quoted |= quote == '\'';
+            span.is_json |= quote == '"';
+        }
+
+        let body = locate_body(&mut span, &text);
+        alterations.extend(span.find_alteration(
+            reader,
+            &text,
+            &reading,
+            tag,
+            &body,
+            real.unwrap_or(&text),
+        ));
+    }
+    alterations
+}
+
+/// Narrows the body of `span` to the text within its outer blanks, and returns what that text stands for.
+fn locate_body(span: &mut Span, text: &str) -> String {
+    let rest = text[span.whole.clone()].trim_ascii_start();
+    let written = rest.trim_ascii_end();
+    let start = span.whole.end - rest.len();
+    span.body = start..start + written.len();
+
+    if span.is_json
+        && let Ok(decoded) = serde_json::from_str::<String>(&format!("\"{written}\""))
+    {
+        return decoded;
+    }
+    written.to_owned()
+}
+
+/// Splits a template into literal texts, each with the tag after it. The last tag is empty.
+fn split_tags(template: &str) -> Vec<(&str, &str)> {
+    let mut parts = Vec::new();
+    let mut rest = template;
+    while let Some(start) = rest.find("{{")
+        && let Some(length) = rest[start..].find("}}")
+    {
+        let end = start + length + "}}".len();
+        parts.push((&rest[..start], &rest[start..end]));
+        rest = &rest[end..];
+    }
+
+    parts.push((rest, ""));
+    parts
+}

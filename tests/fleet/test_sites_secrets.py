@@ -220,3 +220,22 @@ def test_stored_secrets_are_checked_with_each_change(programs, processes):
     assert "altered" not in fleet.add_client("reviewer", "production.plan").ctl("plan", ".", status=NOT_EMPTY)
     assert host.read(ENVIRONMENT) == "A='hunter\\2'\n"
     assert not any("hunter" in output for output in fleet.transcript)
+
+
+def test_a_plan_checks_the_secrets_of_unchanged_services(programs, processes):
+    fleet = SiteFleet(programs, processes)
+    fleet.start_site(["w1"])
+    fleet.write_groups({"web": {"hosts": ["w1"], "services": ["app", "db"]}})
+    files = {f"{SERVICE}.d/a.conf.j2": "[Service]\nEnvironment=A={{ key }}\n", "/etc/db.conf.j2": "A={{ key }}\n"}
+
+    fleet.write_service("app", files, restart="app", secrets=["key"], allow=["secret-in-unit"])
+    fleet.write_service("db", {}, restart="db")
+    fleet.apply(secrets={"key": "hunter\\2"})
+    assert "systemctl show" not in fleet.ctl("plan", ".")
+
+    fleet.write_service("app", files, restart="app", secrets=["key"])
+    assert re.search(r"a\.conf\.j2:2: warning: .*systemctl show.*\[applied-secret-fault\]", fleet.ctl("plan", ".", "--strict"))
+
+    # The change of another service would make systemd alter the secret.
+    fleet.write_service("db", {"/etc/systemd/system/db.service.d/a.conf": "[Service]\nEnvironmentFile=/etc/db.conf\n"}, restart="db")
+    assert "[altered-environment-secret]" in fleet.ctl("plan", ".", status=MISTAKE)

@@ -1,5 +1,6 @@
 //! Compares the stored version of each service with the new one, host by host.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::access::site_layout as layout;
@@ -17,7 +18,7 @@ use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::survey::{self, SiteReaders};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{binding, modes, secrets, takeover};
+use super::{binding, delivery, modes, secrets, takeover};
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 
@@ -35,8 +36,11 @@ struct Planner<'a> {
     batch: &'a Batch,
     misreadings: Vec<&'a Misreading>,
     readers: SiteReaders,
+    old_readers: OnceCell<SiteReaders>,
     faults: HostFaults,
     doubts: HostFaults,
+    /// The faults in the secrets of unchanged services, which the hosts already have.
+    applied_faults: HostFaults,
     plan: Plan,
 }
 
@@ -130,8 +134,10 @@ fn compare_services(
         batch: &batch,
         misreadings: secrets::list_new_misreadings(compiled, input.stored, input.secrets),
         readers: survey::find_readers(new, &batch),
+        old_readers: OnceCell::new(),
         faults: HostFaults::default(),
         doubts: HostFaults::default(),
+        applied_faults: HostFaults::default(),
         plan: Plan::default(),
     };
 
@@ -142,6 +148,18 @@ fn compare_services(
     }
 
     findings.extend(planner.faults.locate(compiled));
+
+    // Only warn of what is already applied, because a refusal would block every other change and repair nothing.
+    for mut found in planner.applied_faults.locate(compiled) {
+        if found.is_error() && !compiled.policy.allows(&found) {
+            found
+                .message
+                .insert_str(0, "the next change of this service will be refused: ");
+            found.check = Some(Check::AppliedSecretFault);
+        }
+        findings.push(found);
+    }
+
     for Diagnostic {
         file,
         line,
@@ -162,6 +180,7 @@ impl Planner<'_> {
         let new = self.new.services.get(name).unwrap_or(&absent);
         if old.keys == new.keys && old.hosts == new.hosts {
             self.note_lagging(new);
+            self.check_unchanged(new);
             return Ok(());
         }
 
@@ -190,6 +209,33 @@ impl Planner<'_> {
         changes.sort_by(|left, right| left.hosts.cmp(&right.hosts));
         self.plan.changes.extend(changes);
         Ok(())
+    }
+
+    /// Checks the delivery of an unchanged service's secrets.
+    fn check_unchanged(&mut self, service: &ServiceVersion) {
+        if !service.has_secrets() {
+            return;
+        }
+
+        let (old, batch) = (self.old, self.batch);
+        survey::visit_targets(self.new, service, batch, |renderer, target, rendering| {
+            let faults = delivery::check(renderer, rendering, &[], self.readers.get(target));
+            if faults.is_empty() {
+                return;
+            }
+
+            // A fault is new if this change gives the file its reader, in another service.
+            let old_readers = self
+                .old_readers
+                .get_or_init(|| survey::find_readers(old, batch));
+            let old_faults = delivery::check(renderer, rendering, &[], old_readers.get(target));
+            let (applied, new): (Vec<Fault>, Vec<Fault>) = faults
+                .into_iter()
+                .partition(|fault| old_faults.contains(fault));
+
+            self.applied_faults.add(target, &applied);
+            self.faults.add(target, &new);
+        });
     }
 
     /// Returns the effects on the hosts that run the new version.

@@ -15,7 +15,7 @@ pub(crate) enum Reader {
 }
 
 /// The `EnvironmentFile` settings in some units, each as its reader and its pattern.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Default)]
 pub(crate) struct Readers(BTreeSet<(Reader, String)>);
 
 impl Readers {

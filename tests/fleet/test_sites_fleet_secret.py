@@ -184,6 +184,17 @@ def test_another_run_completes_an_interrupted_one(site):
     assert saved.read_text() != new and (len(cas), len(dropped)) == (1, 2)
 
 
+def test_an_interrupted_run_that_another_laptop_has_overtaken_asks_for_a_login(site):
+    colleague = add_laptop(site, "colleague")
+    write_private(locate_secret(colleague).with_name("fleet.secret.new"), site.fleet.ctl("secret", "new"))
+    site.ctl(*REPLACE)
+
+    said = colleague.ctl(*REPLACE, status=UNAUTHENTICATED)
+    assert "this secret was replaced" in said and "site login" in said and "replace-secret again" not in said
+    colleague.ctl("site", "login", "--secret-file", locate_secret(site))
+    colleague.ctl(*REPLACE)
+
+
 def test_a_stale_saved_secret_is_refused_or_replaced(site):
     colleague, old = add_laptop(site, "colleague"), site.fleet.secret
     staging = site.write_groups({"idle": {"hosts": []}}, "staging")

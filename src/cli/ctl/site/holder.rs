@@ -103,13 +103,18 @@ impl Holder {
     }
 }
 
-/// Returns the error for a secret that is [`Standing::Dropped`] or [`Standing::Foreign`].
-pub(super) fn refuse_secret(standing: Standing, credentials: &Credentials) -> Exit {
-    let mut message = String::from(if standing == Standing::Dropped {
+/// Explains [`Standing::Dropped`] or [`Standing::Foreign`].
+pub(super) fn explain_refusal(standing: Standing) -> &'static str {
+    if standing == Standing::Dropped {
         "this secret was replaced, and never works again: get the new one, and give it to etcdctl site login as --secret-file"
     } else {
-        "the members have another secret, or no managed TLS: check `members`, or give their secret with --secret-file"
-    });
+        "the members have another secret, or no managed TLS: check `members`, or give their secret to etcdctl site login as --secret-file"
+    }
+}
+
+/// Returns the error for a refused secret, in a command that has not tried the secret of an interrupted replacement.
+pub(super) fn refuse_secret(standing: Standing, credentials: &Credentials) -> Exit {
+    let mut message = String::from(explain_refusal(standing));
 
     let pending = credentials.pending_path();
     if pending.exists() {

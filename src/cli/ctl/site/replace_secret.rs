@@ -19,7 +19,7 @@ use oxetcd_system::host::stderr;
 
 use super::consent;
 use super::credentials::{Credentials, derive_ca};
-use super::holder::{Holder, Standing, refuse_secret};
+use super::holder::{Holder, Standing, explain_refusal};
 use super::locate::require_site;
 use super::trusted::Trusted;
 use crate::security::secret::generate;
@@ -130,7 +130,7 @@ async fn prepare<'a>(
         pending = Some(read_secret(&pending_path)?);
     }
 
-    let approver = connect(global, header, credentials, &old, pending.as_ref()).await?;
+    let approver = connect(global, header, &old, pending.as_ref()).await?;
     let trusted = Trusted::fetch(&approver.holder.session).await?;
     let obstacles = trusted.secrets.list_obstacles();
     if !obstacles.is_empty() {
@@ -169,22 +169,26 @@ async fn prepare<'a>(
 async fn connect(
     global: &GlobalOptions,
     header: &Header,
-    credentials: &Credentials,
     old: &Secret,
     pending: Option<&Secret>,
 ) -> Result<Approver, Exit> {
-    let mut standing = Standing::Unknown;
+    let mut refusal = Standing::Foreign;
     for secret in [old].into_iter().chain(pending) {
         let holder = Holder::open(global, header, secret)?;
-        standing = holder.ask_members().await;
+        let standing = holder.ask_members().await;
 
         if matches!(standing, Standing::Accepted | Standing::Unknown) {
             holder.session.sync().await?;
             let secret = secret.clone();
             return Ok(Approver { secret, holder });
         }
+
+        // One dropped secret shows that these are the right members, and that someone else has completed a replacement.
+        if standing == Standing::Dropped {
+            refusal = standing;
+        }
     }
-    Err(refuse_secret(standing, credentials))
+    Err(Exit::unauthenticated(explain_refusal(refusal)))
 }
 
 async fn ask(

@@ -178,6 +178,7 @@ def test_a_misread_value_that_is_no_secret_gets_a_warning(site, text, is_doubtfu
     [
         ("Environment=DB_URL=postgres://app:p%40ss@db/app", ["invalid-specifier"]),
         ("ExecStop=/bin/date +%F", ["invalid-specifier"]),
+        ("[Unit]\nDescription=Uses 50%xy", ["doubtful-specifier"]),
         ("Environment=FILTER=(uid=%s)", ["doubtful-specifier"]),
         ("Environment=TOKEN=ab%hcd", ["doubtful-specifier"]),
         ("ExecStop=/bin/date +%H:%m", ["doubtful-specifier"]),

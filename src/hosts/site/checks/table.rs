@@ -189,7 +189,7 @@ checks! {
     InvalidSpecifier "invalid-specifier" Error V0_6 Yes
         "A unit has a `%` before a letter or a digit that is no specifier, as in `p%40ss`.";
     DoubtfulSpecifier "doubtful-specifier" Warning V0_6 Yes
-        "A unit has a specifier that looks like literal text, as in `(uid=%s)` or `date +%Y`.";
+        "A unit has a specifier that looks like literal text, as in `(uid=%s)` or `date +%Y`, or an invalid one in `Description=` or `Documentation=`.";
 
     // The checkout.
     IncompleteCheckout "incomplete-checkout" Error V0_6 No

@@ -41,7 +41,13 @@ pub(super) fn check<'a>(file: &'a HostFile<'a>) -> Vec<Problem<'a>> {
                 "{name}: systemd rejects the value, because %{} is no specifier; write %% for each literal %",
                 invalid.letter
             );
-            problems.push(file.report(Check::InvalidSpecifier, line, message));
+            // A unit works without the settings that only describe it.
+            let check = if is_in("Description Documentation") {
+                Check::DoubtfulSpecifier
+            } else {
+                Check::InvalidSpecifier
+            };
+            problems.push(file.report(check, line, message));
         } else if is_in(TEXTS)
             && let Some(doubtful) = specifiers.iter().find(|found| found.looks_literal())
         {

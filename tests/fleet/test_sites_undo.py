@@ -193,6 +193,21 @@ def test_an_undo_names_a_displaced_file_that_it_cannot_restore(site):
     assert w1.read("/srv/web.conf") == "from git\n"
 
 
+def test_an_undo_does_not_name_a_file_that_an_earlier_change_has_left(site):
+    w1 = site.hosts["w1"]
+    site.place(web=["w1"])
+    write_private(w1.root / "srv/web.conf", "by hand\n")
+    site.write_service("web", {"/srv/kept": "kept\n", "/srv/web.conf": "by hand\n"})
+    site.apply()
+    (site.path / "services/web/files/srv/web.conf").unlink()
+    site.apply()
+
+    site.write_service("web", {"/srv/kept": "edited\n"})
+    change = site.read_json("apply", ".")["change"]["id"]
+    assert "leftovers" not in site.read_json("undo", str(change), "--wait")
+    assert w1.read("/srv/web.conf") == "by hand\n"
+
+
 def test_an_undo_stops_at_a_unit_that_stays_unhealthy(site):
     w1, w2 = site.hosts.values()
     printed = undo_an_adoption(site, UNTIL_RESTORED)

@@ -53,7 +53,7 @@ pub struct Leftover {
     /// The saved copy of what the hook has replaced or removed at `path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub original: Option<String>,
-    /// The index for which the hook has created or displaced the path, if it has done either.
+    /// The index for which the hook has created, displaced or adopted the path, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub index: Option<u64>,
 }

@@ -598,6 +598,21 @@ fn each_path_that_is_not_restored_is_described_with_its_original() {
 }
 
 #[test]
+fn an_adopted_leftover_has_the_index_of_its_adoption() {
+    let mut host = Host::new(&["a"]);
+    host.apply(&["a"]);
+    host.removals.index = 9;
+    host.apply(&["a", "b"]);
+    host.removals.index = 12;
+    host.apply(&[]);
+
+    let state = host.plan(&Paths::new()).state.clone();
+    let leftovers = describe_present("app", &state, &list_present(&state));
+    let indexes = Vec::from_iter(leftovers.iter().map(|leftover| leftover.index));
+    assert_eq!(indexes, [Some(5)], "{leftovers:?}");
+}
+
+#[test]
 fn a_restore_or_a_new_cluster_prunes_nothing_even_later() {
     for (cluster, index) in [("c2", 9), ("c1", 2)] {
         let mut host = Host::new(&[]);

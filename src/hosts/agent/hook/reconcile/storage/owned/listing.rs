@@ -135,11 +135,14 @@ impl OwnedPaths {
             let copy = displaced.and_then(|_| locate_displaced(state, dest));
             let copy = copy.filter(|copy| copy.symlink_metadata().is_ok());
             let copy = copy.and_then(|copy| std::path::absolute(copy).ok());
+
+            // Date an adopted path too, or every later undo would name it as its own leftover.
+            let named_for = self.paths.get(dest).and_then(|path| path.named_for);
             Leftover {
                 hook: hook.to_owned(),
                 path: dest.display().to_string(),
                 original: copy.map(|copy| copy.display().to_string()),
-                index: created.max(displaced),
+                index: created.max(displaced).or(named_for),
             }
         };
 

@@ -88,6 +88,9 @@ struct OwnedPath {
     is_adopted: bool,
     /// The Unix time at which the hook began to name the path. Of several hooks, the latest owns it.
     named_at_ms: u64,
+    /// The store index for which the hook began to name the path. Releases before 0.6.0 lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    named_for: Option<u64>,
     is_directory: bool,
     /// Whether `is_directory` has changed since the last successful change.
     changes_kind: bool,
@@ -272,7 +275,7 @@ impl OwnedPaths {
             };
         }
 
-        self.name(plan, record, wanted);
+        self.name(plan, record, wanted, removals.index);
         removed
     }
 
@@ -281,13 +284,14 @@ impl OwnedPaths {
         self.unrestored.clear();
         for path in self.paths.values_mut() {
             path.created = path.created.and(Some(0));
+            path.named_for = path.named_for.and(Some(0));
             if let Some(displaced) = &mut path.displaced {
                 displaced.index = 0;
             }
         }
     }
 
-    fn name(&mut self, plan: &StatePlan, record: &RenderRecord, wanted: &[Rendered]) {
+    fn name(&mut self, plan: &StatePlan, record: &RenderRecord, wanted: &[Rendered], index: u64) {
         let now_ms = read_clock_ms();
         let mut neighbors: Option<Neighbors> = None;
 
@@ -310,6 +314,7 @@ impl OwnedPaths {
                 created: None,
                 is_adopted: false,
                 named_at_ms: now_ms,
+                named_for: None,
                 is_directory,
                 changes_kind: false,
                 incoming: None,
@@ -329,6 +334,7 @@ impl OwnedPaths {
             path.is_adopted = was_adopted || path.is_at(dest);
             if path.state != PathState::Named {
                 path.named_at_ms = now_ms;
+                path.named_for = Some(index);
                 if path.created.is_none() {
                     let neighbors = neighbors.get_or_insert_with(|| Neighbors::read(&plan.state));
                     path.is_adopted |= neighbors.have_adopted(&path);

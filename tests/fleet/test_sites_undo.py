@@ -208,6 +208,21 @@ def test_an_undo_does_not_name_a_file_that_an_earlier_change_has_left(site):
     assert w1.read("/srv/web.conf") == "by hand\n"
 
 
+def test_an_undo_that_fails_on_one_host_names_the_leftovers_of_the_other(site):
+    w1, w2 = site.hosts.values()
+    check = "test ! -e /run/broken"
+    site.write_service("web", {"/srv/kept": "kept\n"}, check=check)
+    site.apply()
+    site.write_service("web", {"/srv/kept": "edited\n"}, check=check, files={"/srv/data": {"directory": True}})
+    change = site.read_json("apply", ".")["change"]["id"]
+
+    (w1.root / "srv/data/row").touch()
+    (w2.root / "run/broken").touch()
+    undone = site.read_json("undo", str(change), "--wait", statuses=(FAILED,))
+    assert w1.read("/srv/kept") == "kept\n"
+    assert undone["leftovers"] == [{"path": "/srv/data", "original": None, "hosts": ["w1"]}]
+
+
 def test_an_undo_stops_at_a_unit_that_stays_unhealthy(site):
     w1, w2 = site.hosts.values()
     printed = undo_an_adoption(site, UNTIL_RESTORED)

@@ -37,7 +37,7 @@ pub(super) async fn await_leftovers(
         }
     };
 
-    // The undo has succeeded either way. `report_leftovers` warns of a missing report.
+    // The outcome of the undo stands either way. `report_leftovers` warns of a missing report.
     let _ = timeout(REPORT_TIMEOUT, polling).await;
 }
 

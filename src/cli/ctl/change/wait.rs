@@ -338,9 +338,9 @@ impl ChangeWait<'_> {
         }
         let hosts = self.select_hosts(followed.format_hosts(), followed.has_succeeded());
         self.report.add(field, &hosts, json)?;
+        report_leftovers(self.session, &followed.progress, self.report)?;
 
         if followed.has_succeeded() {
-            report_leftovers(self.session, &followed.progress, self.report)?;
             let results = &followed.progress.hooks;
             return Box::pin(report_running_units(
                 self.session,

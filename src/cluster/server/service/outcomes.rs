@@ -161,7 +161,12 @@ impl Survey<'_> {
                     .find(|later| later.undoes == Some(change.id))
                     .map(|undo| undo.id);
             }
-            if record.outcome == ChangeOutcome::Succeeded {
+
+            // An undo that fails on one host has still left paths on the others.
+            if matches!(
+                record.outcome,
+                ChangeOutcome::Succeeded | ChangeOutcome::Failed { .. }
+            ) {
                 self.add_leftovers(change, &mut progress);
             }
         } else if self.awaits_leader(change, &scopes) {
@@ -195,11 +200,15 @@ impl Survey<'_> {
         };
         // A removed hook may have no result of its own, so also go by the changed keys.
         let defined = BTreeSet::from_iter(undo.keys.keys().map(|key| to_hook_name(key)));
+        let has_succeeded = progress.outcome == Some(ChangeOutcome::Succeeded);
         let mut hosts_by_path = BTreeMap::<_, BTreeSet<String>>::new();
 
         for heard in self.reports.list_heard() {
             let host = &heard.report.name;
-            let results = progress.hooks.iter().filter(|result| result.host == *host);
+            // A host that has not applied a failed undo reports only what it would leave.
+            let results = progress.hooks.iter().filter(|result| {
+                result.host == *host && (has_succeeded || result.stage == HookStage::Applied)
+            });
             let hooks = BTreeSet::from_iter(results.map(|result| result.group.hook.as_str()));
             if hooks.is_empty() || identify_sender(self.store, &heard).is_none() {
                 continue;

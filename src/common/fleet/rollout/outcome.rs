@@ -174,7 +174,7 @@ pub struct ChangeProgress {
     /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
     pub lacks_reports: bool,
-    /// The paths that the queried change has left behind, if it is an undo that has succeeded.
+    /// The paths that the queried change has left behind, if it is an undo that has succeeded or failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<UndoLeftover>,
     /// Whether a host has more leftovers than its report takes.

@@ -1,11 +1,12 @@
 //! `etcd-cloudinit`: applies a cloud-config (called the "document" here) to the host it runs on.
 //!
-//! A document passes through these steps, which add their errors and warnings to a [`report`]:
+//! A document passes through these steps, which add their errors and warnings to a
+//! [`report`](oxetcd_base::yaml::report):
 //!
 //! 1. [`sources`] loads its bytes.
 //! 2. [`form`] decompresses it and detects its format.
 //! 3. [`substitute`] replaces the address variables.
-//! 4. [`read`] parses the YAML.
+//! 4. [`read`](mod@oxetcd_base::yaml::read) parses the YAML.
 //! 5. [`document`] parses the sections.
 //! 6. [`merge`] fills in defaults.
 //! 7. [`check`] verifies that everything can be applied.

@@ -1,4 +1,4 @@
-//! `ctl::Global`, whose successor is [`GlobalOptions`].
+//! `oxetcd::ctl::Global`, whose successor is [`GlobalOptions`].
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
 //! `etcdctl`: one file or folder per command.
 //!
 //! `GROUPS` is the table of commands; help, man pages and completions come from it too. The arguments are
-//! normalized by `config::argv` and parsed by clap, and the flags of every command are read into `GlobalOptions`. A
-//! command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
+//! normalized by `oxetcd_system::config::argv` and parsed by clap, and the flags of every command are read into
+//! `GlobalOptions`. A command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
+//!
+//! `review` checks a change before it is written, and `compat` has the released `Global`.
 
 mod aliases;
 mod announce;

@@ -1,3 +1,11 @@
+//! How a host becomes a member, and how it leaves.
+//!
+//! - `bootstrap`: from the options and the data directory to a member or a standby.
+//! - `membership`: joining, leaving, and the other requests between members.
+//! - `backup`: from the file of a backup to a data directory.
+//! - `upstream`: readers of etcd's files.
+//! - `compat`: the released functions that open a member's data.
+
 pub mod backup;
 pub mod bootstrap;
 mod compat;

@@ -1,3 +1,13 @@
+//! The servers of `etcd` and `etcd-discovery`.
+//!
+//! - `server`: binds the ports, and runs a member, a standby or a worker.
+//! - `http`: the endpoints of both ports.
+//! - `grpc`: the calls of the v3 API.
+//! - `service`: the authorized operations to which `http` and `grpc` translate.
+//! - `console`: the page for browsers.
+//! - `discovery`: the discovery service.
+//! - `compat`: the released functions that start a server.
+
 mod compat;
 pub mod console;
 pub mod discovery;

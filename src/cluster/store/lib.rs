@@ -1,8 +1,8 @@
-//! The replicated store. This module does no I/O and is deterministic, so every member reaches the
+//! The replicated store. This crate does no I/O and is deterministic, so every member reaches the
 //! same state.
 //!
 //! [`Store::apply`] takes a [`Stamped`] command, and produces an [`Event`] or an [`Error`]. The
-//! submodules, in reading order:
+//! modules, in reading order:
 //!
 //! - `command`, `transaction`, `event`, `error`, `time`: the input and output types.
 //! - `tree`: the v2 keys and their listings.
@@ -18,6 +18,7 @@
 //! - `codec`: the encoding of commands.
 //! - `image`: the encoding and the hash of the whole store.
 //! - `encoding`: the primitives that `codec` and `image` share.
+//! - `compat`: the released functions that take a `Caller`.
 
 mod apply;
 mod audit;

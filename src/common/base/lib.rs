@@ -1,3 +1,14 @@
+//! The types and rules that all programs share.
+//!
+//! - `cluster`: members, and the rules for joining and leaving.
+//! - `access`: callers, users and roles, and the rights that a request needs.
+//! - `api`: the choice between the v2 and the v3 API.
+//! - `proto`: the messages of the v3 API.
+//! - `metrics`: the table of metrics, and the formats of Prometheus.
+//! - `yaml`: YAML with positions.
+//! - `util`: utilities for text, time and files.
+//! - `compat`: the released `Caller`, and the functions that take it.
+
 pub mod access;
 pub mod api;
 pub mod cluster;

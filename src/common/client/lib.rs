@@ -1,5 +1,14 @@
 //! The client of the v2 and v3 APIs and of the fleet's routes: several members, pooled connections, redirects, and no
 //! write applied twice. `oxetcd::client` re-exports its released part.
+//!
+//! - `request`, `answer`, `response`, `error`: the inputs and outputs of [`Client`].
+//! - `connection`, `redirect`: how a request reaches a member.
+//! - `fault`, `failover`: the kinds of failure, and the limits of failover.
+//! - `watch`: watches that resume. `liveness` checks their members.
+//! - `v3`: the calls and watches of the v3 API.
+//! - `fleet`, `records`, `report`, `renewal`, `history`, `hook_keys`, `site`: the fleet's routes.
+//! - `daemon`: the daemon of this host.
+//! - `compat`: released trait implementations.
 
 mod answer;
 mod api_error;
@@ -57,7 +66,7 @@ pub use records::RecordError;
 pub use refusal::Refusal;
 pub use request::{Body, Delete, Get, Put, Request, clean_key, clean_key_with_slash};
 
-// What the client's signatures need from the hidden modules.
+// What the client's signatures need from other crates.
 #[doc(inline)]
 use oxetcd_base::cluster::Address;
 #[doc(inline)]

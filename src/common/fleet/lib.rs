@@ -1,5 +1,14 @@
 //! The data that hosts exchange with the cluster: replicated rollout records, and in-memory status
 //! reports.
+//!
+//! - `rollout`: the messages and records of rollouts, drains and reboots.
+//! - `report`: the status reports of hosts.
+//! - `services`: the view of the services.
+//! - `history`: past changes of keys, and atomic writes of several keys.
+//! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
+//! - `hook_keys`, `hook_source`: hooks that are stored in keys.
+//! - `copies`: the limits of the files that hooks copy from keys.
+//! - `renewal`: batched TTL renewals.
 
 pub mod copies;
 pub mod history;

@@ -1,4 +1,9 @@
-//! Helpers that the tests of several crates share. No program depends on this crate.
+//! Helpers that the tests of several crates share.
+//!
+//! - `authority`: a certificate authority.
+//! - `ports`: ports for servers that must know their address before they start.
+//! - `random`: the seeded random numbers of simulations.
+//! - `mutation`: seeded mutations for fuzz tests.
 
 pub mod authority;
 pub mod mutation;

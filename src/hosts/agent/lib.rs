@@ -1,5 +1,12 @@
 //! The agents that run on each host, such as hooks and announcers. Each agent is an `etcdctl`
 //! process, and reaches the cluster only through the client API.
+//!
+//! - `hook` runs commands and writes files when keys change.
+//! - `announce` keeps a service's key while the service is healthy.
+//! - `lock` runs a command while it holds a lock.
+//! - `reboot` coordinates a reboot with the other hosts.
+//! - `drain` follows whether this host is drained.
+//! - `services` reads the state of this host's announcers.
 
 pub mod announce;
 pub mod backups;

@@ -1,4 +1,5 @@
-//! `hook::KEYS` and `hook::TEMPLATE_KEYS`, whose lengths are part of their types: a selection of the rows of the schema.
+//! `KEYS` and `TEMPLATE_KEYS` of `oxetcd::hook`, whose lengths are part of their types: a selection of the rows of the
+//! schema.
 
 use crate::schema::keys::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
 

@@ -1,3 +1,14 @@
+//! The meaning of a hook, apart from running it.
+//!
+//! - `schema` parses and validates hook definitions.
+//! - `wanted` describes what each path of a hook should be.
+//! - `render` passes a hook's templates to the sandbox, and `copies` adds the paths that are not templates.
+//! - `site` finds the variables and secrets of a site's service.
+//! - `offline` renders a hook from keys in memory.
+//! - `steps` finds the commands that an edit of a hook makes necessary.
+//! - `leftovers` describes the files that stay when no hook names them any more.
+//! - `compat` has the released lists of a hook's settings.
+
 pub mod compat;
 pub mod copies;
 pub mod leftovers;

@@ -1,4 +1,4 @@
-//! Reads the templates of a hook, and turns them into jobs for the `sandbox`, which compiles and renders them.
+//! Reads the templates of a hook, and turns them into jobs for the template sandbox, which compiles and renders them.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,10 @@
 //! Sites: directories that describe hosts and their services.
 //!
-//! `load` reads a directory into memory, and is the only module that touches the disk. `compile` turns the sources
-//! into hooks and keys, and `plan` compares those with a cluster.
+//! - `load` reads a directory into memory, and `git` asks about its checkout. No other module touches the disk.
+//! - `compile` turns the sources into hooks and keys.
+//! - `checks` has the table of the checks that a site must pass.
+//! - `plan` compares the hooks and keys with those of a cluster.
+//! - `keys_file` reads and writes the file of `etcdctl diff` and `apply`.
 //!
 //! Equal sources must give equal keys in every later release, or an upgrade of `etcdctl` would restart services.
 

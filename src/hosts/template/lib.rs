@@ -1,6 +1,7 @@
 //! Implements the template language, which turns a template and a snapshot of keys into text. It
 //! knows nothing of hooks or files.
 //!
+//! - `watched` describes the watched keys, reads them, and holds their snapshot.
 //! - `engine` renders a template, and `sandbox` runs the engine in a child process.
 //! - `readers` provides the functions that read keys, and `host` provides the `host` variable.
 //! - `filters`, `quote` and `ansible` provide the filters, and `confd` provides confd's functions.

@@ -1,4 +1,4 @@
-//! Applies a plan to the host. No other part of `cloud_config` modifies the host.
+//! Applies a plan to the host. No other part of this crate modifies the host.
 
 mod disk;
 mod error;

@@ -1,6 +1,6 @@
 //! Resolves paths below a root directory, without letting symbolic links escape that directory.
 //!
-//! To write a file, use `host::target::open_target` instead, which also keeps other users from
+//! To write a file, use `oxetcd_system::host::target::open_target` instead, which also keeps other users from
 //! redirecting the write with their own symbolic links.
 
 use std::fs;

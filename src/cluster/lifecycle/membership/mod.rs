@@ -12,6 +12,7 @@
 //! - `keyring`: the secrets of a member with managed TLS. `replacement`: how members compare them, and pass on a new one.
 //! - `coordination`: requests about rollouts, drains and reboots, on the way to the leader.
 //! - `coordinator_access`: the leader's handler of those requests, and its reply.
+//! - `queue`: why each host waits for its turn.
 //! - `reports`: the reports of hosts, and their exchange between members.
 //! - [`status`]: the status of one member, and how another member requests it.
 

@@ -1,4 +1,4 @@
-//! The proposal for each change, case by case. Who may join is tested in `cluster::admission`.
+//! The proposal for each change, case by case. Who may join is tested in `oxetcd_base::cluster::admission`.
 
 use std::time::Duration;
 

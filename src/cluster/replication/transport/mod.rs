@@ -13,6 +13,7 @@
 //!   hosts that are not known to be members.
 //! - `snapshot`: the transfer of snapshots.
 //! - [`stats`]: what was sent and received, for the statistics endpoints.
+//! - `loopback`: members on the loopback interface, for tests.
 //!
 //! An invalid frame closes its link and has no other effect.
 

@@ -1,5 +1,5 @@
 //! The write-ahead log, snapshot files and the data directory. They contain bytes whose meaning is known
-//! only to `consensus` and `store`.
+//! only to `consensus` and the store.
 //!
 //! - [`disk`]: file access, real or simulated.
 //! - [`log`]: the write-ahead log, its format and its recovery.

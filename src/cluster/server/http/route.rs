@@ -1,4 +1,4 @@
-//! Routing by path and method. The paths of the peer port are in `membership::api`.
+//! Routing by path and method. The paths of the peer port are in `oxetcd_lifecycle::membership::api`.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Stores and queries the records of rollouts and drains. The scheduling logic is in the `fleet`
-//! module.
+//! Stores and queries the records of rollouts and drains. The scheduling logic is in
+//! `oxetcd_rollout`, and that of cluster versions 4 and 5 in `oxetcd_fleet::rollout::legacy`.
 
 use std::sync::Arc;
 

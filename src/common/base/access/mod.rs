@@ -1,6 +1,6 @@
 //! Who may do what: the caller of a request, users and roles, and the rights that a page or a key needs.
 //!
-//! Pure: `http` finds out who sent a request and checks passwords, the store keeps [`Rules`], which every member
+//! Pure: the server finds out who sent a request and checks passwords, the store keeps [`Rules`], which every member
 //! changes in the same way, and they decide.
 
 mod author;

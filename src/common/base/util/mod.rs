@@ -1,4 +1,4 @@
-//! Small utilities for text, time and files, which any other module may use.
+//! Small utilities for text, time and files, which any crate may use.
 
 pub mod backoff;
 pub mod ciphertext;

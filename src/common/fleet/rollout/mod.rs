@@ -1,5 +1,4 @@
-//! The messages, replicated records and rules of rollouts, drains and reboots. This module does no
-//! I/O.
+//! The messages and replicated records of rollouts, drains and reboots. This module does no I/O.
 //!
 //! Terms:
 //!
@@ -22,8 +21,11 @@
 //! - `outcome`: the result of a key change.
 //! - `restart`: the request to run a hook's command without a change.
 //! - `change_queue`: the open key changes that a guarded change waits for.
-//! - `state`, `coordinator`: the records and rules from cluster version 6 on. The coordinator runs
-//!   on the leader.
+//! - `state`: the records from cluster version 6 on. Their rules are in
+//!   `oxetcd_rollout::coordinator`, which runs on the leader.
+//! - `history`, `presence`: the coordinator's view of past key changes, and of announced services.
+//! - `placement`: the hosts to which a site assigns each service.
+//! - `untried`: the steps that an edit of a hook makes necessary.
 //! - `legacy`: the records and rules of cluster versions 4 and 5.
 //! - `instances`: the grouping of announced keys into services.
 //! - `semaphore`: the value of the reboot lock.

@@ -6,16 +6,15 @@
 //! - `event` runs an event hook, whose command runs for each change.
 //! - `reconcile` runs a state hook, which keeps files or a service in sync with the current keys.
 //! - `service` starts one `task` per hook.
-//! - `removal` retires a removed hook, and `leftovers` describes the files that stay.
+//! - `removal` retires a removed hook.
 //! - `command` runs a command, with the variables from `environment`.
 //! - `shutdown` handles signals.
 //!
 //! Loading hooks:
 //!
-//! - `schema` parses hook definitions.
+//! - `oxetcd_hookfile::schema` parses hook definitions.
 //! - `set` loads them from files.
 //! - `source` loads them from keys.
-//! - `site` has what the plan of a site shares with the hosts.
 //!
 //! Reading keys:
 //!

@@ -83,7 +83,7 @@ fn the_reference_follows_from_the_table() {
     } else {
         assert!(
             documented == table,
-            "run UPDATE_DOCS=1 cargo test --lib site::checks"
+            "run UPDATE_DOCS=1 cargo test -p oxetcd-site checks::"
         );
     }
 }

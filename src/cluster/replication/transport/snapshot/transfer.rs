@@ -217,7 +217,7 @@ async fn send(
 /// # Errors
 ///
 /// - [`SendError::Refused`]: the receiver could not store the snapshot.
-/// - [`SendError::UnexpectedAnswer`]: it sent another frame.
+/// - [`SendError::UnexpectedResponse`]: it sent another frame.
 /// - [`SendError::Ended`]: the connection ended, or the response did not come in time.
 async fn read_response<Io>(stream: &mut FrameStream<Io>, wait: Duration) -> Result<(), SendError>
 where

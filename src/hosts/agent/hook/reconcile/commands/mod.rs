@@ -1,7 +1,6 @@
 //! Implements the `etcdctl` commands that use a hook outside the hook service.
 //!
 //! - `once` writes a hook's files for `hook write`.
-//! - `offline` renders templates without a cluster, for `render`.
 //! - `preview` shows how a hook's files would change.
 
 pub(crate) mod once;

@@ -1,6 +1,7 @@
 //! Installs rendered files, runs the hook's command, and rolls back after a failure.
 //!
-//! - `guard` carries out the decisions of the hook's state machine, `rollout::deployer`.
+//! - `guard` carries out the decisions of the hook's state machine,
+//!   `oxetcd_rollout::host::deployer`.
 //! - `trial` compares files, and keeps and restores the last good files.
 //! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.

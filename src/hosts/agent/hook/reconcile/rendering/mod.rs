@@ -1,11 +1,9 @@
 //! Renders a hook's templates in memory, without changing any file.
 //!
-//! - `render` reads the templates and passes them to the sandbox.
+//! - `installed` reads and checks the templates on this host, for `oxetcd_hookfile::render`.
 //! - `prepare` renders all of them from one snapshot of the keys.
-//! - `copies` adds the copies, directories, links and absent paths.
 //! - `latest` cancels a rendering when newer keys arrive.
 //! - `secrecy` keeps the text of secret templates out of messages.
-//! - `site` finds the variables and secrets of a site's service.
 //! - `resolver` looks up the host names of backends.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
 

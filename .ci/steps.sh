@@ -148,8 +148,9 @@ step_test_all() {
 }
 
 run_cargo_test() {
-  # Behind the release build, whose one thread all later suites wait for.
-  counted nice cargo test --quiet --no-fail-fast --jobs "$(count_build_jobs)" -- "$@"
+  # Only the compilers yield to the release build, which all later suites wait for. A starved test would miss its deadlines.
+  counted nice cargo test --quiet --no-run --jobs "$(count_build_jobs)"
+  counted cargo test --quiet --no-fail-fast -- "$@"
 }
 
 define instructions any 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'

@@ -26,9 +26,6 @@ seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 # The job `rollouts` runs these, which take seven times as long without optimization.
 rollout_tests=host::tests::simulation::
 
-# Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
-# modules are partitioned.
-export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
 # Use the options of .cargo/config.toml plus `dirty_decay_ms`, so that rustc keeps the pages that it has freed.
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 

@@ -38,7 +38,7 @@ jobs:
           rustup toolchain install
           apt-get update -q
           apt-get install -y -q --no-install-recommends squashfs-tools
-      - run: packaging/build --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/latest/download/"
+      - run: packaging/build --fastest --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/latest/download/"
       - name: Collect the files that SHA256SUMS lists
         working-directory: target/package
         run: |

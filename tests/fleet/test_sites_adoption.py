@@ -54,7 +54,8 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     printed = site.ctl("apply", ".")
     assert "web.service still runs on w1" in printed and "systemctl" not in printed
     shown = site.ctl("host", "show", "w1")
-    assert "the removed service web has left web.service running, with /" in shown and "stop the unit" not in shown
+    assert "the removed service web has left web.service running, with /" in shown
+    assert "stop the unit" not in shown and "remove what" not in shown
     assert read_tree(host.root, "srv/*") == {"/srv/web.conf": (b"edited by hand\n", 0o600)}
     assert host.take_steps() == []
 

@@ -101,11 +101,13 @@ pub fn list_leftovers(state: &Path) -> Vec<String> {
         if !paths.is_empty() {
             let paths = describe_paths(&paths);
             let remains = match &note.running_unit {
-                Some(unit) => format!("{unit} running, with {paths}"),
-                None => paths,
+                Some(unit) => {
+                    format!("{unit} running, with {paths}, which it may need; keep them")
+                }
+                None => format!("{paths}; remove what you no longer need, or keep it"),
             };
             warnings.push(format!(
-                "the removed {kind} {name} has left {remains}; remove what you no longer need, or keep it by deleting {}",
+                "the removed {kind} {name} has left {remains} by deleting {}",
                 to_path(state, &name).display()
             ));
         }

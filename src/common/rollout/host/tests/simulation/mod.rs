@@ -1,7 +1,7 @@
 //! A seeded simulation of one rollout at each cluster version: the real machines and records, with simulated hosts, disks, network and clock.
 //!
 //! A run begins with faults and overlapping changes. Then, without new faults, a good value must reach all running hosts, and
-//! bad values must stop at the first. `OXETCD_SEED=N` runs one seed and prints its events.
+//! bad values must stop at the first. `seeds` has the variables that select the runs.
 //!
 //! Its hosts announce nothing, and crash at every step. `fleet` adds the queue of cluster version 5, and `health` adds the
 //! services and the balancer on which cluster version 6 decides.
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use oxetcd_testing::random::Random;
 
 use self::replica::Replica;
+use self::seeds::{Seeds, all_seeds};
 use super::*;
 use crate::coordinator::Coordinator;
 
@@ -20,8 +21,7 @@ mod health;
 mod process;
 mod replica;
 mod requests;
-
-const SEEDS: u64 = 1000;
+mod seeds;
 
 /// The duration of the faults, and the limit for a good value to reach all hosts, in milliseconds.
 const FAULTS: u64 = 20_000;
@@ -418,25 +418,23 @@ fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_6() {
 }
 
 fn run_seeds(version: u8) {
-    let only = std::env::var("OXETCD_SEED")
-        .ok()
-        .map(|seed| seed.parse().expect("a number"));
+    let seeds = Seeds::from_environment();
     let mut coverage = BTreeSet::new();
-    for seed in only.map_or(0..SEEDS, |seed| seed..seed + 1) {
+    for seed in seeds.range() {
         let mut world = World::new(version, seed, None);
-        world.is_traced = only.is_some();
+        world.is_traced = seeds.is_traced;
         if let Err(error) = world.run() {
             panic!("OXETCD_SEED={seed}, at {} ms: {error}", world.now);
         }
         coverage.extend(world.coverage);
     }
-    assert!(only.is_some() || coverage.len() == 22, "{coverage:?}");
+    assert!(!seeds.is_full() || coverage.len() == 22, "{coverage:?}");
 }
 
 fn assert_found(bug: Bug) {
     for version in 4..=6 {
         let mut errors =
-            (0..SEEDS).filter_map(|seed| World::new(version, seed, Some(bug)).run().err());
+            all_seeds().filter_map(|seed| World::new(version, seed, Some(bug)).run().err());
         assert!(
             errors.any(|error| error.starts_with("too many hosts")),
             "cluster version {version}"

@@ -6,7 +6,8 @@ use oxetcd_fleet::rollout::legacy::*;
 use oxetcd_fleet::rollout::*;
 use oxetcd_testing::random::Random;
 
-use super::{BREAKS, BTreeMap, BTreeSet, Duration, Finished, Instant, SEEDS, TIMEOUT, Value, name};
+use super::seeds::{Seeds, all_seeds};
+use super::{BREAKS, BTreeMap, BTreeSet, Duration, Finished, Instant, TIMEOUT, Value, name};
 use crate::host::{Action, Machine, Options, Outcome, Progress, Target};
 use crate::tests::samples::{group, view};
 
@@ -283,19 +284,17 @@ impl Fleet {
 
 #[test]
 fn rollouts_reboots_and_drains_follow_one_rule_and_all_finish() {
-    let only = std::env::var("OXETCD_SEED")
-        .ok()
-        .map(|seed| seed.parse().expect("a number"));
+    let seeds = Seeds::from_environment();
     let mut coverage = BTreeSet::new();
-    for seed in only.map_or(0..SEEDS, |seed| seed..seed + 1) {
+    for seed in seeds.range() {
         let mut fleet = Fleet::new(seed, None);
-        fleet.is_traced = only.is_some();
+        fleet.is_traced = seeds.is_traced;
         if let Err(error) = fleet.run() {
             panic!("OXETCD_SEED={seed}, at {} ms: {error}", fleet.now);
         }
         coverage.extend(fleet.coverage);
     }
-    assert!(only.is_some() || coverage.len() == 16, "{coverage:?}");
+    assert!(!seeds.is_full() || coverage.len() == 16, "{coverage:?}");
 }
 
 #[test]
@@ -305,7 +304,7 @@ fn planted_violations_of_the_rule_are_found() {
         (FleetBug::UnknownServices, "the last instance"),
         (FleetBug::EarlyReturn, "no room for a turn"),
     ] {
-        let mut errors = (0..SEEDS).filter_map(|seed| Fleet::new(seed, Some(bug)).run().err());
+        let mut errors = all_seeds().filter_map(|seed| Fleet::new(seed, Some(bug)).run().err());
         assert!(errors.any(|error| error.starts_with(symptom)), "{symptom}");
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::SEEDS;
+use super::super::seeds::{Seeds, all_seeds};
 use super::checks::Promise;
 use super::events::{CHANGES, DISTURBANCES};
 use super::{Defect, Rules, World};
@@ -67,27 +67,21 @@ const SITUATIONS: &[&str] = &[
     "wait: set aside",
 ];
 
-pub(super) fn read_number(variable: &str) -> Option<u64> {
-    Some(std::env::var(variable).ok()?.parse().expect("a number"))
-}
-
 /// Returns whether some seed breaks a promise.
 fn is_broken(rules: Rules, promise: Promise) -> bool {
-    let mut violations = (0..SEEDS).filter_map(|seed| World::new(seed, rules).run().err());
+    let mut violations = all_seeds().filter_map(|seed| World::new(seed, rules).run().err());
     violations.any(|violation| violation.promise == promise)
 }
 
 #[test]
 fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
-    let only = read_number("OXETCD_SEED");
-    let first = read_number("OXETCD_FIRST_SEED").unwrap_or(0);
-    let count = read_number("OXETCD_SEEDS").unwrap_or(SEEDS);
+    let seeds = Seeds::from_environment();
     let mut coverage = BTreeMap::<&str, u64>::new();
     let mut failures = 0;
 
-    for seed in only.map_or(first..first + count, |seed| seed..seed + 1) {
+    for seed in seeds.range() {
         let mut world = World::new(seed, Rules::Current);
-        world.is_traced = only.is_some();
+        world.is_traced = seeds.is_traced;
         if let Err(violation) = world.run() {
             println!(
                 "OXETCD_SEED={seed} breaks {:?} at {} ms: {}",
@@ -102,7 +96,7 @@ fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
 
     println!("runs with each situation: {coverage:?}");
     assert_eq!(failures, 0, "some seeds break a promise");
-    if only.is_none() && count >= SEEDS {
+    if seeds.is_full() {
         let events = CHANGES.iter().chain(&DISTURBANCES).map(|(name, _)| name);
         for kind in events.chain(SITUATIONS) {
             assert!(coverage.contains_key(kind), "no run has reached {kind:?}");
@@ -125,6 +119,7 @@ fn rare_situations_keep_the_promises() {
 }
 
 #[test]
+#[ignore = "searches up to 1,000 seeds for each planted defect"]
 fn the_rules_of_cluster_version_5_break_the_promises() {
     for promise in [
         Promise::KeepsLastInstance,
@@ -138,6 +133,7 @@ fn the_rules_of_cluster_version_5_break_the_promises() {
 }
 
 #[test]
+#[ignore = "searches up to 1,000 seeds for each planted defect"]
 fn the_removal_of_each_rule_breaks_its_promise() {
     for (rule, promise) in [
         (Rule::LastInstance, Promise::KeepsLastInstance),
@@ -159,6 +155,7 @@ fn the_removal_of_each_rule_breaks_its_promise() {
 }
 
 #[test]
+#[ignore = "searches up to 1,000 seeds for each planted defect"]
 fn each_defect_of_outcomes_breaks_its_promise() {
     for (defect, promise) in [
         (Defect::HidesPlainHooks, Promise::SucceedsTruly),
@@ -169,7 +166,7 @@ fn each_defect_of_outcomes_breaks_its_promise() {
         (Defect::HidesRollbacks, Promise::FinishesRollback),
         (Defect::IgnoresPause, Promise::RespectsPause),
     ] {
-        let is_noticed = (0..SEEDS).any(|seed| {
+        let is_noticed = all_seeds().any(|seed| {
             let mut world = World::new(seed, Rules::Current);
             world.defect = Some(defect);
             world

@@ -3,9 +3,6 @@
 //! The coordinator, the deployer of each hook and the machine of each turn are real. The `services`, their `announcers`, the
 //! `balancer`, `hosts`, `keys` and `cluster` are models. A run injects random `events`, and then has an `ending` in which
 //! everything must finish. The `checks` use none of the rollout code, and `checks::allowances` states what they tolerate.
-//!
-//! `OXETCD_SEEDS=N` sets the number of seeds, and `OXETCD_FIRST_SEED=N` the first one.
-//! `OXETCD_SEED=N` runs one seed and prints its trace.
 
 mod announcers;
 mod balancer;

@@ -2,8 +2,7 @@
 
 use oxetcd_fleet::rollout::MinHealthy;
 
-use super::super::SEEDS;
-use super::cases::read_number;
+use super::super::seeds::{Seeds, all_seeds};
 use super::checks::Promise;
 use super::config::Service;
 use super::hosts::Release;
@@ -53,16 +52,15 @@ impl World {
 
 #[test]
 fn a_service_keeps_its_minimum_in_an_unhealthy_fleet() {
-    let only = read_number("OXETCD_SEED");
-    let count = read_number("OXETCD_SEEDS").unwrap_or(SEEDS);
+    let seeds = Seeds::from_environment();
     let mut has_waited = false;
     let mut failures = Vec::new();
 
-    for seed in only.map_or(0..count, |seed| seed..seed + 1) {
+    for seed in seeds.range() {
         let Some(mut world) = World::with_minimum(seed) else {
             continue;
         };
-        world.is_traced = only.is_some();
+        world.is_traced = seeds.is_traced;
         if let Err(violation) = world.run() {
             failures.push(format!(
                 "OXETCD_SEED={seed} breaks {:?}: {}",
@@ -73,13 +71,13 @@ fn a_service_keeps_its_minimum_in_an_unhealthy_fleet() {
     }
 
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(has_waited || only.is_some());
+    assert!(has_waited || !seeds.is_full());
 }
 
 #[test]
 fn the_last_instance_alone_does_not_keep_the_minimum() {
     REMOVED.set(Some(Rule::MinHealthy));
-    let worlds = (0..SEEDS).filter_map(World::with_minimum);
+    let worlds = all_seeds().filter_map(World::with_minimum);
     let mut violations = worlds.filter_map(|mut world| world.run().err());
     let is_noticed = violations.any(|violation| violation.promise == Promise::KeepsMinimum);
     REMOVED.set(None);

@@ -24,7 +24,7 @@ def pytest_addoption(parser):
 
 def pytest_configure():
     for name in list(os.environ):
-        if name.startswith(("ETCD", "PATRONI", "PG")) or name.lower().endswith("_proxy"):
+        if name.startswith(("PATRONI", "PG")) or name.lower().endswith("_proxy"):
             del os.environ[name]
     os.environ["ETCDCTL_CONFIG"] = os.devnull
 

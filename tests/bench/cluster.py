@@ -91,9 +91,8 @@ class Cluster:
 
     def spawn(self, number, args):
         command = [self.path, *args, *self.options]
-        env = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
         with open(os.path.join(self.dir, "m%d.log" % number), "wb") as log:
-            return subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def wait(self, number):
         self.until(number, lambda: fetch("http://%s/version" % self.address(number)))

@@ -1,7 +1,6 @@
 """A cluster of one side of a comparison, from the fixture of the tests."""
 
 import contextlib
-import os
 import sys
 import tempfile
 from pathlib import Path
@@ -19,8 +18,6 @@ def prepare_cluster(side, program, parent, size=3, round_trip_ms=None):
 
     With the shared value `round_trip_ms`, the links between them go through relays.
     """
-    for name in [name for name in os.environ if name.startswith("ETCD")]:
-        del os.environ[name]
     kind = UpstreamCluster if side == "etcd" else Cluster
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="compare-", dir=parent))

@@ -94,7 +94,7 @@ def parse_options():
 def isolate():
     """Keep the caller's settings from the programs, and let the fleets' mounts end with this process."""
     for name in list(os.environ):
-        if name.startswith("ETCD") or name.lower().endswith("_proxy"):
+        if name.lower().endswith("_proxy"):
             del os.environ[name]
     os.environ |= {"ETCDCTL_CONFIG": os.devnull, "ETCDCTL_DEFAULT_API": "2", "LC_ALL": "C"}
     os.umask(0o022)

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Output;
 
 use base64::Engine;
+use oxetcd_testing::process::isolated;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -167,7 +168,7 @@ impl Host {
             .env
             .iter()
             .filter(|(name, _)| name.starts_with("COREOS_"));
-        Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"))
+        isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"))
             .args(document)
             .arg("--root")
             .arg(self.folder.path())

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::atomic::Ordering;
 
+use oxetcd_testing::process::isolated;
 use serde_json::Value;
 
 use crate::case::{Blob, Case, Host};
@@ -31,7 +32,7 @@ pub fn stderr_of(output: &Output) -> String {
 #[test]
 fn usage_errors_and_refused_documents_have_different_exit_statuses() {
     let program = |arguments: &[&str]| {
-        let mut program = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+        let mut program = isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"));
         program
             .args(arguments)
             .output()
@@ -411,7 +412,7 @@ fn a_read_only_path_is_found_before_any_write() {
 
 /// Runs a script in a mount and a network namespace, with the host's root and the program as arguments.
 pub fn in_a_namespace(host: &Host, script: &str) -> Output {
-    Command::new("unshare")
+    isolated("unshare")
         .args(["--user", "--map-root-user", "--mount", "--net", "sh", "-c"])
         .args([script, "sh"])
         .arg(host.path("/"))
@@ -467,7 +468,7 @@ fn links_below_a_home_are_not_followed() {
 fn a_named_pipe_does_not_block() {
     let host = Host::new(&case(""));
     let pipe = host.path("/etc/environment");
-    let made = Command::new("mkfifo").arg(&pipe).status().expect("mkfifo");
+    let made = isolated("mkfifo").arg(&pipe).status().expect("mkfifo");
     assert!(made.success());
     let text = "#cloud-config\nwrite_files:\n  - {path: /etc/environment, content: y}\n";
     let output = run(&host, text, &["--write-environment"]);

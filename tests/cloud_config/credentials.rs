@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
+
+use oxetcd_testing::process::isolated;
 
 use crate::case::Host;
 use crate::command_line::{case, run, stderr_of};
@@ -11,7 +12,7 @@ const SECRET: &str = "/etc/credstore/etcd.peer-secret";
 const DROP_IN: &str = "/run/systemd/system/etcd.service.d/20-cloudinit.conf";
 
 pub fn etcdctl(arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+    let output = isolated(env!("CARGO_BIN_EXE_etcdctl"))
         .args(arguments)
         .output();
     String::from_utf8_lossy(&output.expect("it runs").stdout)

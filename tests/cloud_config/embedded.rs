@@ -1,9 +1,10 @@
 //! The document that user-data embeds in `write_files`.
 
 use std::fs;
-use std::process::{Command, Output};
+use std::process::Output;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use oxetcd_testing::process::isolated;
 
 use crate::case::Host;
 use crate::command_line::{case, run, stderr_of};
@@ -32,7 +33,7 @@ fn boot(user_data: &str, merged: &str, credential: Option<&str>) -> (Output, Str
     if let Some(text) = credential {
         fs::write(host.path("/tmp/etcd.cloud-config"), text).expect("a file");
     }
-    let output = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"))
+    let output = isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"))
         .args([
             "--from-systemd-credentials",
             "--sections",

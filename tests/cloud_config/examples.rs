@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+
+use oxetcd_testing::process::isolated;
 
 use crate::credentials::etcdctl;
 
@@ -60,7 +61,7 @@ fn all_examples_are_valid() {
         let needs_cloud_init = text.contains("\npackages:");
         let whole = (!needs_cloud_init).then(|| format!("--from-file {name}"));
         for options in whole.into_iter().chain([documented]) {
-            let mut program = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+            let mut program = isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"));
             program
                 .current_dir(filled.path())
                 .arg("--validate")

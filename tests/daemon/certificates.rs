@@ -1,10 +1,10 @@
 //! Certificates as OpenSSL makes them.
 
 use std::fs;
-use std::process::Command;
 
 use oxetcd::config::TlsFiles;
 use oxetcd::net::tls::Acceptor;
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::Cluster;
 use crate::user_files::{ETCD, ETCDCTL, run, variants};
@@ -26,7 +26,7 @@ const VERSION_1: &str = include_str!("../data/certificates/version-1.crt");
 
 /// Runs a script in the directory of a cluster.
 fn shell(cluster: &Cluster, script: &str) -> (i32, String) {
-    run(Command::new("sh")
+    run(isolated("sh")
         .args(["-ec", &format!("{FUNCTIONS}{script}")])
         .envs([("daemon", ETCD), ("ctl", ETCDCTL)])
         .env("url", format!("https://{}", cluster.members[0].client))

@@ -4,13 +4,24 @@ use std::io::Read;
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
+
+use nix::sys::stat::{Mode, umask};
+use oxetcd_testing::process::isolated;
 
 use crate::http::{Answer, request};
 pub use crate::wait::TIMEOUT;
 use crate::wait::wait;
 pub use oxetcd_testing::ports::free_ports;
+
+/// The election timeout of every host, unless a test chooses another. It is so long that load causes no election.
+const RARE_ELECTIONS: &str = "-peer-election-timeout=10000";
+
+/// The argument for a test that waits for an election, or for a host to notice that a member is down.
+///
+/// Load may then change the leader at any time, so the test must wait for its writes instead of asserting them.
+pub const QUICK_ELECTIONS: &str = "-peer-election-timeout=1000";
 
 /// A cluster of processes.
 pub struct Cluster {
@@ -49,6 +60,9 @@ impl Cluster {
     /// Prepare a cluster without starting it.
     pub fn prepare(size: usize, arguments: &[&str]) -> Self {
         crate::turn::run_together();
+        // Hooks refuse group-writable files and directories, which a caller's umask of 002 would give to every test.
+        umask(Mode::S_IWGRP | Mode::S_IWOTH);
+
         let directory = tempfile::tempdir().expect("a temporary directory");
         let ports = free_ports(2 * size);
         let first_peer = ports[1];
@@ -60,6 +74,7 @@ impl Cluster {
                 format!("-addr={client}"),
                 format!("-peer-addr={peer}"),
                 format!("-data-dir={}", data.display()),
+                RARE_ELECTIONS.to_owned(),
             ];
             if number > 0 {
                 all.push(format!("-peers={first_peer}"));
@@ -149,16 +164,13 @@ impl Member {
             .open(&self.log)
             .expect("a log");
         let mut words = wrapper.iter().copied().chain([env!("CARGO_BIN_EXE_etcd")]);
-        let mut command = Command::new(words.next().expect("a program"));
+        let mut command = isolated(words.next().expect("a program"));
         command
             .args(words)
             .args(&self.arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ETCD")) {
-            command.env_remove(name);
-        }
         self.process = Some(command.spawn().expect("the daemon starts"));
     }
 
@@ -184,10 +196,7 @@ impl Member {
     /// Sends it a signal. After `-STOP` it waits for all threads: they run on until the one that gets the signal is scheduled.
     pub fn signal(&self, name: &str) {
         let pid = self.pid().to_string();
-        let status = Command::new("kill")
-            .args([name, &pid])
-            .status()
-            .expect("kill");
+        let status = isolated("kill").args([name, &pid]).status().expect("kill");
         assert!(status.success());
         let is_stopped = || {
             let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");

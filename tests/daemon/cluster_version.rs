@@ -4,7 +4,7 @@ use oxetcd::cluster::MemberSpec;
 use oxetcd::store::{HistoryLimits, Store};
 use oxetcd::wal::SnapshotMeta;
 
-use crate::cluster::{Cluster, Member, TIMEOUT};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::http::request_with;
 use crate::recovery::run;
 
@@ -50,7 +50,7 @@ fn a_new_cluster_has_the_latest_version_and_says_so_in_its_snapshot_file() {
 
 #[test]
 fn the_version_is_raised_only_when_every_member_confirms() {
-    let mut cluster = start_at_version_1(&[]);
+    let mut cluster = start_at_version_1(&[QUICK_ELECTIONS]);
     assert_eq!(run(&cluster, "etcdctl status").matches(" 1/8").count(), 3);
     cluster.members[2].kill();
     let refused = cluster.members[0]

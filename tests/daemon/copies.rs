@@ -1,6 +1,6 @@
 //! Exports, imports and backups are exact or say what they lack, and harm no other copy.
 
-use std::process::Command;
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::http::request;
@@ -10,7 +10,7 @@ pub fn succeed(cluster: &Cluster, script: &str) -> String {
     let (etcdctl, member) = (env!("CARGO_BIN_EXE_etcdctl"), cluster.members[0].client);
     let script =
         format!("exec 2>&1; umask 022; ctl() {{ '{etcdctl}' -C {member} \"$@\"; }}; {script}");
-    let output = Command::new("sh")
+    let output = isolated("sh")
         .args(["-ec", &script])
         .current_dir(cluster.directory())
         .output()

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, QUICK_ELECTIONS};
 use crate::discovery_service::Service;
 use crate::mock_discovery::{Mock, Recorded};
 
@@ -331,6 +331,7 @@ fn a_token_is_a_proof_until_it_is_revoked() {
     founder.kill();
     let secret = format!("-peer-secret-file={}", secret.display());
     founder.add_argument(&secret);
+    founder.add_argument(QUICK_ELECTIONS);
     let peers = format!("-peers={}", founder.peer);
     founder.start();
     cluster.wait_for_size(0, 1);
@@ -339,6 +340,7 @@ fn a_token_is_a_proof_until_it_is_revoked() {
     assert!(log.contains("has not proved that it may join"), "{log}");
     let mut friend = prepare(1, &url);
     friend.members[0].add_argument("-name=friend");
+    friend.members[0].add_argument(QUICK_ELECTIONS);
     friend.members[0].start();
     cluster.wait_for_size(0, 2);
     friend.members[0].add_argument(&secret);

@@ -1,8 +1,10 @@
 //! The discovery service under a service manager.
 
 use std::os::unix::net::UnixDatagram;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
+
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{TIMEOUT, free_ports};
 
@@ -37,7 +39,7 @@ fn receive_rest(socket: &UnixDatagram) -> Vec<String> {
 }
 
 fn signal(process: &Child, name: &str) {
-    let sent = Command::new("kill")
+    let sent = isolated("kill")
         .args([name, &process.id().to_string()])
         .status();
     assert!(sent.is_ok_and(|status| status.success()));
@@ -48,7 +50,7 @@ fn the_discovery_service_reports_ready_and_stopping_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
-    let mut process = Command::new(env!("CARGO_BIN_EXE_etcd-discovery"))
+    let mut process = isolated(env!("CARGO_BIN_EXE_etcd-discovery"))
         .arg(format!("-addr={}", free_ports(1)[0]))
         .arg(format!(
             "-data-dir={}",

@@ -3,11 +3,12 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use oxetcd::client::{Client, Request};
 use oxetcd::cluster::Address;
 use oxetcd::net::tls::Connector;
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{TIMEOUT, free_ports};
 use crate::http::{Answer, request};
@@ -60,7 +61,7 @@ impl Service {
             .create(true)
             .append(true)
             .open(self.folder.join("discovery.log"));
-        let process = Command::new(env!("CARGO_BIN_EXE_etcd-discovery"))
+        let process = isolated(env!("CARGO_BIN_EXE_etcd-discovery"))
             .args(&self.arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

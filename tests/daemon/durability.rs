@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::http::Answer;
 use crate::wait::wait;
 use crate::writers::Writers;
@@ -35,7 +35,7 @@ fn one_member_keeps_what_it_acknowledged() {
 /// Members that start together join one after the other; killed together, they form the same cluster again.
 #[test]
 fn five_killed_members_restart() {
-    let mut cluster = Cluster::start(5);
+    let mut cluster = Cluster::start_with(5, &[QUICK_ELECTIONS]);
     let answer = cluster.members[3].put("/v2/keys/kept", "value=x");
     assert_eq!(answer.expect("it serves").status, 201);
     cluster.members.iter_mut().for_each(Member::kill);
@@ -51,9 +51,7 @@ fn five_killed_members_restart() {
 /// A member that was down for longer than the log reaches back gets a snapshot.
 #[test]
 fn a_member_that_was_down_gets_a_snapshot() {
-    // An election would abort the transfer of the snapshot.
-    let options = ["-snapshot-count=100", "-peer-election-timeout=10000"];
-    let mut cluster = Cluster::start_with(3, &options);
+    let mut cluster = Cluster::start_with(3, &["-snapshot-count=100"]);
     cluster.members[2].kill();
     let value = "x".repeat(20_000);
     for number in 0..1_200 {
@@ -84,7 +82,7 @@ fn kills_under_load_lose_no_write() {
         .ok()
         .and_then(|text| text.parse().ok());
     let length = Duration::from_secs(seconds.unwrap_or(STORM_SECONDS));
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let addresses = cluster.members.iter().map(|member| member.client);
     let writers = Writers::start(WRITERS, addresses.collect());
 

@@ -1,11 +1,13 @@
 //! Runs `etcdctl` apart from the configuration of the host.
 
 use std::fmt::Display;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+
+use oxetcd_testing::process::isolated;
 
 /// Runs it with these variables and words; returns its exit status, and stdout followed by stderr.
 pub fn run(variables: &[(&str, &str)], line: &str) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+    let output = isolated(env!("CARGO_BIN_EXE_etcdctl"))
         .env_clear()
         .env("ETCDCTL_CONFIG", "/dev/null")
         .envs(variables.iter().copied())

@@ -5,7 +5,7 @@ use oxetcd::cluster::Address;
 
 use oxetcd_testing::authority::Authority;
 
-use crate::cluster::{Cluster, Member, free_ports};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, free_ports};
 use crate::etcdctl::{at, run};
 use crate::exec_watch::wait;
 
@@ -100,7 +100,7 @@ fn a_member_does_not_respond_for_another() {
 
 #[test]
 fn a_removal_that_was_not_carried_out_does_not_happen_later() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let signal = |name| {
         cluster.members[1..]
             .iter()

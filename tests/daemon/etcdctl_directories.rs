@@ -1,17 +1,17 @@
 //! `etcdctl` commands for directories, and that they leave files alone.
 
 use std::net::SocketAddr;
-use std::process::Command;
+
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::Cluster;
 use crate::mock_discovery::Mock;
 
 /// Run `etcdctl`. Returns its exit status and stderr.
 fn etcdctl(member: SocketAddr, arguments: &[&str]) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+    let output = isolated(env!("CARGO_BIN_EXE_etcdctl"))
         .arg(format!("--peers={member}"))
         .args(arguments)
-        .env_remove("ETCDCTL_PEERS")
         .output()
         .expect("etcdctl starts");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();

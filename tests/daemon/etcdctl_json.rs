@@ -1,7 +1,8 @@
 //! `etcdctl -o json`: every result and every error is JSON.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
+use oxetcd_testing::process::isolated;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -46,8 +47,7 @@ const COMMANDS: &[&str] = &[
 
 fn run(cluster: &Cluster, line: &str) -> Output {
     let directory = cluster.directory().display().to_string();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.env_remove("ETCDCTL_PEERS");
+    let mut command = isolated(env!("CARGO_BIN_EXE_etcdctl"));
     // As people copy it from a browser.
     command.arg(format!("--peers={}/", cluster.members[0].client));
     command.args(["-o", "json"]);

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use oxetcd::config::env::Variables;
 use oxetcd::config::{self, Config, Invocation};
+use oxetcd_testing::process::isolated;
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -216,7 +216,7 @@ fn a_member_enforces_the_options_of_etcd_2_and_refuses_a_typo_at_a_restart() {
     ]);
     let url = format!("https://{}", member.client);
     let set = |flags: &[String]| {
-        run(Command::new(ETCDCTL)
+        run(isolated(ETCDCTL)
             .args(["-C", &url, "--ca-file", &ca, "set", "/a", "1"])
             .args(flags))
     };
@@ -245,7 +245,7 @@ fn a_credential_that_systemd_did_not_pass_is_an_error() {
         ("etcd*", 0, ""),
     ] {
         fs::write(&list, format!("/etc/credstore/{stored}\n")).expect("written");
-        let output = run(Command::new(ETCD)
+        let output = run(isolated(ETCD)
             .args(["-config=", "-print-config"])
             .env("OXETCD_CREDSTORE_LIST", list.path()));
         assert!(
@@ -299,7 +299,7 @@ fn a_cloud_config_passes_verification_on_or_is_refused() {
             format!("#cloud-config\ncoreos: {{{section}}}\n"),
         )
         .expect("written");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"));
         command
             .current_dir(&root)
             .args(["--from-file", "f", "--root"])
@@ -351,9 +351,7 @@ fn a_secret_in_the_wrong_place_is_refused_and_not_printed() {
             let words = arguments
                 .split(' ')
                 .map(|word| word.replacen('@', secret, 1));
-            let (status, said) = run(Command::new(program)
-                .args(words)
-                .current_dir(directory.path()));
+            let (status, said) = run(isolated(program).args(words).current_dir(directory.path()));
             let middle = &secret[secret.len() / 2..][..6];
             assert!(
                 matches!(status, 1 | 78) && !said.contains(middle),

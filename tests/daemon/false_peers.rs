@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 
 /// A host with a peer port of its own.
 struct FalsePeer {
@@ -147,7 +147,7 @@ fn a_lone_member_does_not_believe_a_guest() {
 /// It claims to be another member that moved, so that the others would ask it.
 #[test]
 fn members_do_not_believe_who_claims_the_id_of_another() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     cluster.members[0].set("/kept", "1");
     let (id, ids) = list_members(&cluster.members[0]);
     let liar = FalsePeer::open();

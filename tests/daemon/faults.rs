@@ -4,16 +4,17 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use crate::cluster::{Cluster, Member, TIMEOUT};
+use oxetcd_testing::process::isolated;
+
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::healing::wait_for_witness;
 use crate::sync::slow_down;
 
 /// The case `failover` of `tests/bench/compare` measures how long the replacement takes.
 #[test]
 fn a_lost_leader_is_replaced_and_no_write_is_lost() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     for round in 0..5 {
         let leader = cluster.wait_for_leader(0);
         let survivor = (leader + 1) % 3;
@@ -32,7 +33,7 @@ fn a_lost_leader_is_replaced_and_no_write_is_lost() {
 
 /// Lower the limit on open files of a running member, and let clients use up what is left.
 fn exhaust_descriptors(member: &Member, limit: &str) -> Vec<TcpStream> {
-    let lowered = Command::new("prlimit")
+    let lowered = isolated("prlimit")
         .args([limit, "--pid", &member.pid().to_string()])
         .status();
     assert!(lowered.expect("prlimit").success());
@@ -87,7 +88,7 @@ fn the_log_has_spare_descriptors() {
 /// A member whose data directory is replaced by an older copy receives again what it had acknowledged.
 #[test]
 fn an_older_copy_of_a_directory_catches_up() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let leader = cluster.wait_for_leader(0);
     let victim = (leader + 1) % 3;
     cluster.members[victim].kill();
@@ -144,7 +145,7 @@ fn damage_to_the_last_write_is_noticed() {
 #[test]
 #[ignore = "needs strace"]
 fn a_leader_with_a_hung_disk_gives_way() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let leader = cluster.wait_for_leader(0);
     let other = (leader + 1) % 3;
     let answer = cluster.members[other].put("/v2/keys/short", "value=x&ttl=2");
@@ -159,8 +160,15 @@ fn a_leader_with_a_hung_disk_gives_way() {
             .is_some_and(|name| name != format!("m{leader}"))
     });
     cluster.wait_for(leader, |member| {
+        member.log().contains("ALARM: the disk does not respond")
+    });
+    // The health endpoint has the alarm's text only for a moment, and then the age of the write.
+    cluster.wait_for(leader, |member| {
         member.get("/health").is_ok_and(|answer| {
-            answer.status == 503 && answer.body.contains("the disk does not respond")
+            answer.status == 503
+                && answer
+                    .body
+                    .contains("a write to the log has not been synced")
         })
     });
     cluster.wait_for(other, |member| {
@@ -180,9 +188,6 @@ fn newest_segment(folder: &Path) -> PathBuf {
 }
 
 fn copy_folder(from: &Path, to: &Path) {
-    let copied = std::process::Command::new("cp")
-        .arg("-a")
-        .args([from, to])
-        .status();
+    let copied = isolated("cp").arg("-a").args([from, to]).status();
     assert!(copied.expect("cp").success());
 }

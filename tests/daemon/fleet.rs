@@ -19,7 +19,7 @@ wait: {min: 0}
 rollout: {at-once: 1}
 "#;
 
-fn write_private(path: &Path, text: &str) {
+pub fn write_private(path: &Path, text: &str) {
     let file = OpenOptions::new()
         .create_new(true)
         .write(true)

@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
 use oxetcd::cluster::ClusterId;
 use oxetcd::wal::{DataDir, draw_member};
+use oxetcd_testing::process::isolated;
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 
 fn has(member: &Member, key: &str) -> bool {
     let found = member.get(&format!("/v2/keys/{key}?quorum=true"));
@@ -49,7 +49,7 @@ fn the_key_that_was_set_aside_admits_the_host_again() {
     std::fs::write(&secret, "5".repeat(64)).expect("written");
     std::fs::set_permissions(&secret, std::fs::Permissions::from_mode(0o600)).expect("closed");
     let option = format!("-peer-secret-file={}", secret.display());
-    let mut cluster = Cluster::start_with(3, &[&option]);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS, &option]);
     cluster.members[0].set("/kept", "1");
     cluster.members[2].kill();
     cluster.members[2].remove_argument(&option);
@@ -113,7 +113,7 @@ fn a_restore_deletes_nothing() {
     let directory = cluster.directory().join("m0.etcd");
     let etcdctl = |arguments: &[&std::ffi::OsStr]| {
         let peer = format!("--peers={}", cluster.members[0].client);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_etcdctl"));
         command.arg(peer).args(arguments).output().expect("etcdctl")
     };
     let saved = etcdctl(&["snapshot".as_ref(), "save".as_ref(), backup.as_ref()]);

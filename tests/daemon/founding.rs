@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 
 use oxetcd_testing::authority::Authority;
 
-use crate::cluster::{Cluster, Member, TIMEOUT, exited_with, free_ports};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT, exited_with, free_ports};
 use crate::discovery_service::Service;
 use crate::slow_links::relay;
 
@@ -50,7 +50,7 @@ pub fn reinstall_each(cluster: &mut Cluster) {
 
 /// Prepares hosts with a new token; returns its path too.
 fn with_token(size: usize) -> (Cluster, Service, String) {
-    let mut cluster = Cluster::prepare(size, &["-peers=", "-retry-interval=0.2"]);
+    let mut cluster = Cluster::prepare(size, &[QUICK_ELECTIONS, "-peers=", "-retry-interval=0.2"]);
     let service = Service::start(cluster.directory());
     let token = service.token(0);
     for member in &mut cluster.members {
@@ -69,7 +69,14 @@ fn each_host_of_a_token_rejoins() {
 fn each_host_of_peers_rejoins_and_the_first_also_after_its_removal() {
     // On loopback, the wiped first host waits only 300 ms for a call of the others.
     crate::turn::run_alone();
-    let mut cluster = Cluster::prepare(3, &["-retry-interval=0.2", "-max-retry-attempts=0"]);
+    let mut cluster = Cluster::prepare(
+        3,
+        &[
+            QUICK_ELECTIONS,
+            "-retry-interval=0.2",
+            "-max-retry-attempts=0",
+        ],
+    );
     reinstall_each(&mut cluster);
     wipe(&mut cluster, 0);
     cluster.wait_for(1, |member| {
@@ -84,7 +91,7 @@ fn each_host_of_peers_rejoins_and_the_first_also_after_its_removal() {
 #[test]
 fn a_first_host_that_founded_while_all_were_down_yields_unless_it_has_keys() {
     for is_used in [false, true] {
-        let mut cluster = Cluster::start_with(3, &["-retry-interval=0.2"]);
+        let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS, "-retry-interval=0.2"]);
         cluster.members.iter_mut().for_each(Member::kill);
         wipe(&mut cluster, 0);
         cluster.members[0].start();
@@ -233,7 +240,14 @@ fn a_rebuilt_host_with_another_name_is_told_what_to_remove() {
 
 #[test]
 fn a_standby_follows_the_change_to_tls() {
-    let mut cluster = Cluster::prepare(4, &["-cluster-active-size=3", "-max-retry-attempts=0"]);
+    let mut cluster = Cluster::prepare(
+        4,
+        &[
+            QUICK_ELECTIONS,
+            "-cluster-active-size=3",
+            "-max-retry-attempts=0",
+        ],
+    );
     cluster.members[..3].iter_mut().for_each(Member::start);
     (0..3).for_each(|number| cluster.wait_for_size(number, 3));
     cluster.members[3].start();

@@ -3,7 +3,8 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::http::request;
@@ -21,7 +22,7 @@ impl SmallDisk {
     /// Mounts one at `path`.
     fn mount(path: &Path) -> Self {
         fs::create_dir(path).expect("a directory");
-        let mounted = Command::new("mount")
+        let mounted = isolated("mount")
             .args(["-t", "tmpfs", "-o", SIZE, "tmpfs"])
             .arg(path)
             .output()
@@ -53,7 +54,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.path).status();
+        let _ = isolated("umount").arg("-l").arg(&self.path).status();
     }
 }
 

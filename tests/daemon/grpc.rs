@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -31,6 +32,8 @@ pub struct Channel {
 
 /// An open call. Dropping it cancels the call.
 pub struct Call {
+    /// The limit of the wait for each frame.
+    pub frame_timeout: Duration,
     requests: Option<UnboundedSender<Bytes>>,
     head: HeaderMap,
     body: Incoming,
@@ -118,6 +121,7 @@ impl Channel {
         let response = timeout(TIMEOUT, self.sender.clone().send_request(request)).await;
         let (head, body) = response.expect("a response in time")?.into_parts();
         Ok(Call {
+            frame_timeout: TIMEOUT,
             requests,
             head: head.headers,
             body,
@@ -189,7 +193,7 @@ impl Call {
             if let Some(status) = Status::from_header_map(&self.head) {
                 return Err((status.code(), status.message().to_owned()));
             }
-            let frame = timeout(TIMEOUT, self.body.frame())
+            let frame = timeout(self.frame_timeout, self.body.frame())
                 .await
                 .expect("a frame in time");
             match frame.expect("a status").expect("no reset").into_data() {

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::cluster::{Cluster, Member, TIMEOUT};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::v3_keys::Keys;
 
 const BLOCK: usize = 4096;
@@ -49,7 +49,7 @@ fn id_of(member: &Member, name: &str) -> String {
 /// which has no `-peers`, finds the others by its own record.
 #[test]
 fn a_damaged_member_comes_back_by_itself() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     write(&cluster.members[0], "first");
     let harms: [fn(&Path); 3] = [
         |directory| damage_record(directory, "first"),
@@ -111,7 +111,7 @@ fn a_damaged_member_alone_stops_and_can_go_on_with_what_is_intact() {
 /// With one of three away, the damaged one is needed: it stops, and comes back once the others are there.
 #[test]
 fn a_damaged_member_that_is_needed_waits_for_the_others() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     write(&cluster.members[0], "first");
     cluster.wait_for(1, |member| has(member, "first"));
     cluster.wait_for(2, |member| has(member, "first"));
@@ -211,7 +211,7 @@ fn a_damaged_block_never_leaves_fewer_keys() {
 
 #[test]
 fn a_member_whose_last_block_is_damaged_heals() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     for number in 0..60 {
         write(&cluster.members[2], &format!("key-{number}"));
     }

@@ -2,11 +2,11 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
 use oxetcd_testing::authority::Authority;
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::user_files::{ETCD, run};
@@ -105,7 +105,7 @@ fn a_document_is_fetched_through_the_proxy_unless_its_host_is_exempt() {
     let (proxy, heads) = start_proxy(server);
     let fetch = |host: &str, exempt: &str| {
         let url = format!("http://{host}:{}/doc", server.port());
-        let (status, text) = run(Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"))
+        let (status, text) = run(isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"))
             .args(["--validate", "--from-url", &url])
             .env_clear()
             .envs([("http_proxy", proxy.as_str()), ("NO_PROXY", exempt)]));
@@ -132,7 +132,7 @@ fn a_document_is_fetched_through_the_proxy_unless_its_host_is_exempt() {
 #[test]
 fn an_unusable_proxy_is_refused_without_its_password() {
     let (status, text) =
-        run(Command::new(ETCD).args(["-check", "-discovery-proxy", "socks5://u:hunter2@proxy:1"]));
+        run(isolated(ETCD).args(["-check", "-discovery-proxy", "socks5://u:hunter2@proxy:1"]));
     assert!(
         status == 78 && text.contains("not an HTTP proxy") && !text.contains("hunter2"),
         "{text}"

@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::cluster::{Cluster, Member, TIMEOUT};
+use oxetcd_testing::process::isolated;
+
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::http::request;
 
 fn writes(member: &Member, key: &str) -> bool {
@@ -33,7 +35,7 @@ fn wait_until_three_vote(cluster: &Cluster) {
 /// The host is rebuilt before its absence is noticed.
 #[test]
 fn a_rebuilt_member_is_a_voter_again() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     wait_until_three_vote(&cluster);
     assert!(writes(&cluster.members[0], "before"));
     cluster.members[2].kill();
@@ -52,7 +54,7 @@ fn a_rebuilt_member_is_a_voter_again() {
 
 #[test]
 fn a_member_that_moved_is_found() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     cluster.members[2].kill();
     let elsewhere = Cluster::prepare(1, &[]);
     let (client, peer) = (elsewhere.members[0].client, elsewhere.members[0].peer);
@@ -73,7 +75,7 @@ fn a_member_that_moved_is_found() {
 /// No leader can be elected while both members use old addresses.
 #[test]
 fn two_members_that_both_moved_find_each_other() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     wait_until_three_vote(&cluster);
     assert!(writes(&cluster.members[0], "before"));
     let elsewhere = Cluster::prepare(2, &[]);
@@ -99,7 +101,7 @@ fn two_members_that_both_moved_find_each_other() {
 /// No member knows an address of another one, except by its options.
 #[test]
 fn members_that_all_moved_find_each_other() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     wait_until_three_vote(&cluster);
     assert!(writes(&cluster.members[0], "before"));
     let elsewhere = Cluster::prepare(3, &[]);
@@ -129,7 +131,7 @@ fn members_that_all_moved_find_each_other() {
 /// Each starts at an address that is on record as the other's.
 #[test]
 fn two_members_exchange_their_addresses() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     wait_until_three_vote(&cluster);
     let places =
         [1, 2].map(|number| (cluster.members[number].client, cluster.members[number].peer));
@@ -165,7 +167,7 @@ fn two_members_exchange_their_addresses() {
 /// The member goes on where it is, and the copy is told of both.
 #[test]
 fn a_copied_directory_is_refused() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let original = (cluster.wait_for_leader(0) + 1) % 3;
     let (client, peer) = (
         cluster.members[original].client,
@@ -174,16 +176,14 @@ fn a_copied_directory_is_refused() {
     cluster.members[original].kill();
     let directory = cluster.directory().join(format!("m{original}.etcd"));
     let copy = cluster.directory().join("copy.etcd");
-    let copied = std::process::Command::new("cp")
-        .arg("-a")
-        .args([&directory, &copy])
-        .status();
+    let copied = isolated("cp").arg("-a").args([&directory, &copy]).status();
     assert!(copied.expect("cp").success());
     cluster.members[original].start();
     cluster.wait_for_size(original, 3);
     let mut twin = Cluster::prepare(
         1,
         &[
+            QUICK_ELECTIONS,
             &format!("-name=m{original}"),
             &format!("-data-dir={}", copy.display()),
         ],
@@ -201,7 +201,7 @@ fn a_copied_directory_is_refused() {
 
 #[test]
 fn name_and_address_of_a_running_member_are_refused() {
-    let cluster = Cluster::start(2);
+    let cluster = Cluster::start_with(2, &[QUICK_ELECTIONS]);
     let peers = format!("-peers={}", cluster.members[0].peer);
     let mut namesake = Cluster::prepare(1, &["-name=m1", &peers]);
     let log = namesake.members[0].start_failing(1);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, Member, exited_with};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, exited_with};
 use crate::http::{open_watch, receive};
 
 /// `TimeoutStopSec` of the unit, after which systemd kills the daemon.
@@ -127,7 +127,7 @@ fn a_check_prints_warnings_and_starts_nothing() {
 
 #[test]
 fn hosts_with_the_same_peers_form_one_cluster() {
-    let mut cluster = Cluster::prepare(3, &["-cluster-size=3"]);
+    let mut cluster = Cluster::prepare(3, &[QUICK_ELECTIONS, "-cluster-size=3"]);
     let peers: Vec<String> = cluster
         .members
         .iter()

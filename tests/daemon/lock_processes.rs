@@ -2,7 +2,9 @@
 
 use std::fs;
 use std::io::Write;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
+
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::Cluster;
 use crate::copies::succeed;
@@ -102,7 +104,7 @@ impl Terminal {
     fn run(cluster: &Cluster, script: &str) -> Self {
         let (etcdctl, member) = (env!("CARGO_BIN_EXE_etcdctl"), cluster.members[0].client);
         // A test that runs in the background inherits ignored signals.
-        let child = Command::new("env")
+        let child = isolated("env")
             .args([
                 "--default-signal",
                 "script",

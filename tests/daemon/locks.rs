@@ -4,9 +4,11 @@ use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use oxetcd_testing::process::isolated;
+
+use crate::cluster::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 use crate::exec_watch::{Watcher, wait};
 use crate::http::request;
 use crate::proxy::start_proxy;
@@ -94,17 +96,17 @@ fn locks_are_granted_in_order_and_released() {
 
 #[test]
 fn a_command_is_terminated_when_its_lock_is_lost() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let members: Vec<SocketAddr> = cluster.members.iter().map(|member| member.client).collect();
     check_lock_loss(cluster, &members);
 }
 
 #[test]
 fn a_command_is_terminated_when_its_lock_is_lost_through_a_worker() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     // Begin at the leader, so that its loss makes the worker fail over.
     let leader = cluster.members[cluster.wait_for_leader(0)].client;
-    let worker = start_proxy(&[&format!("-peers={leader}")]);
+    let worker = start_proxy(&[QUICK_ELECTIONS, &format!("-peers={leader}")]);
     check_lock_loss(cluster, &[worker.members[0].client]);
 }
 
@@ -154,7 +156,7 @@ fn a_command_on_a_terminal_can_read_from_it() {
         "{etcdctl} -C {} lock /lock head -n 1",
         cluster.members[0].client
     );
-    let mut script = Command::new("script")
+    let mut script = isolated("script")
         .args(["--quiet", "--return", "--command", &line, "/dev/null"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -1,11 +1,12 @@
 //! Passwords, challenges, and requests through a proxy.
 
 use std::io::Read;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::sys::termios::{LocalFlags, tcgetattr};
 use nix::unistd::Pid;
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::http::{Answer, request_with};
@@ -28,7 +29,7 @@ fn start_with_root() -> Cluster {
     let endpoint = cluster.members[0].client.to_string();
     for arguments in ["user add root:pw", "auth enable"] {
         assert_eq!(
-            run(Command::new(ETCDCTL)
+            run(isolated(ETCDCTL)
                 .args(["-C", &endpoint])
                 .args(arguments.split(' ')))
             .0,
@@ -99,7 +100,7 @@ fn the_prompt_restores_the_echo_however_it_ends() {
                     .contains(LocalFlags::ECHO)
             };
             // A shell starts background jobs, such as this test, with SIGINT ignored.
-            let mut child = Command::new("env")
+            let mut child = isolated("env")
                 .args(["--default-signal", ETCDCTL, "-C", &endpoint])
                 .args(arguments)
                 .stdin(terminal.slave.try_clone().expect("a copy"))

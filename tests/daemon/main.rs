@@ -55,6 +55,7 @@ mod quota;
 mod recovery;
 mod releases;
 mod resize;
+mod site;
 mod slow_links;
 mod snapshot;
 mod standby;

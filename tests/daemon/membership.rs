@@ -1,6 +1,6 @@
 //! Removed members, and members that come back.
 
-use crate::cluster::{Cluster, Member, TIMEOUT};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::http::request;
 
 /// The shortest interval at which a standby tries to join.
@@ -65,7 +65,7 @@ fn the_leader_can_be_removed() {
 /// The founding host, rebuilt with an empty disk under the same name.
 #[test]
 fn a_lost_directory_is_replaced_without_a_command() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let answer = cluster.members[0].put("/v2/keys/kept", "value=x");
     assert_eq!(answer.expect("it serves").status, 201);
     cluster.members[0].kill();
@@ -88,7 +88,7 @@ fn a_lost_directory_is_replaced_without_a_command() {
 /// A member that is paused for longer than the remove delay is removed, learns this, and comes back.
 #[test]
 fn a_paused_member_comes_back() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     cluster.configure(0, r#"{"removeDelay":2,"syncInterval":1}"#);
     let paused = (cluster.wait_for_leader(0) + 1) % 3;
     let other = (paused + 1) % 3;
@@ -117,7 +117,7 @@ fn a_member_removed_while_down_comes_back() {
 /// A removal that would cost the quorum is refused.
 #[test]
 fn a_removal_keeps_the_quorum() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     cluster.configure(0, QUICK);
     let leader = cluster.wait_for_leader(0);
     let (away, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -139,7 +139,7 @@ fn a_removal_keeps_the_quorum() {
 /// With and without a data directory.
 #[test]
 fn a_peer_address_belongs_to_one_name() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     cluster.members[2].kill();
     let (client, peer) = (cluster.members[2].client, cluster.members[2].peer);
     let mut other = Cluster::prepare(2, &[]);

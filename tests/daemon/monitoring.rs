@@ -7,7 +7,7 @@ use oxetcd::metrics::TABLE;
 
 use oxetcd_testing::authority::Authority;
 
-use crate::cluster::{Cluster, Member, TIMEOUT, free_ports};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT, free_ports};
 use crate::http::{Answer, request, request_with};
 
 fn get(address: SocketAddr, path: &str) -> std::io::Result<Answer> {
@@ -106,7 +106,7 @@ fn a_member_has_every_metric_of_the_table() {
 
 #[test]
 fn a_member_without_a_leader_lives_and_is_not_ready() {
-    let mut cluster = Cluster::start(2);
+    let mut cluster = Cluster::start_with(2, &[QUICK_ELECTIONS]);
     let ready = cluster.members[0]
         .get("/readyz?verbose")
         .expect("an answer");

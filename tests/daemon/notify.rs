@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, QUICK_ELECTIONS, TIMEOUT};
 
 /// A mock of a service manager that receives notifications.
 struct MockManager {
@@ -118,7 +118,7 @@ fn a_reload_reads_its_options() {
 
 #[test]
 fn it_waits_for_a_leader_if_configured() {
-    let mut cluster = Cluster::prepare(2, &["-ready=quorum"]);
+    let mut cluster = Cluster::prepare(2, &[QUICK_ELECTIONS, "-ready=quorum"]);
     let mut manager = MockManager::beside(&cluster);
     // The status is updated at the watchdog interval.
     let often = ["WATCHDOG_USEC=300000"];

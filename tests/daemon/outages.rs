@@ -1,6 +1,6 @@
 //! Repeated kills, as in the functional tests of etcd 0.4.
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 
 /// Default number of rounds; `OXETCD_OUTAGES` sets another one.
 const ROUNDS: usize = 2;
@@ -12,7 +12,7 @@ fn rounds() -> usize {
 
 #[test]
 fn repeated_kills_of_the_leader() {
-    let mut cluster = Cluster::start(5);
+    let mut cluster = Cluster::start_with(5, &[QUICK_ELECTIONS]);
     for round in 0..rounds() {
         let leader = cluster.wait_for_leader(round % 5);
         cluster.members[leader].kill();
@@ -27,7 +27,7 @@ fn repeated_kills_of_the_leader() {
 
 #[test]
 fn repeated_kills_of_all_members() {
-    let mut cluster = Cluster::start_with(3, &["-snapshot-count=20"]);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS, "-snapshot-count=20"]);
     for round in 0..rounds() {
         for number in 0..30 {
             write(&cluster, number % 3, round);
@@ -47,7 +47,7 @@ fn repeated_kills_of_all_members() {
 
 #[test]
 fn repeated_kills_of_four_of_nine() {
-    let mut cluster = Cluster::start(9);
+    let mut cluster = Cluster::start_with(9, &[QUICK_ELECTIONS]);
     for round in 0..rounds() {
         let victims: Vec<_> = (0..4).map(|offset| (round * 4 + offset) % 9).collect();
         for victim in &victims {

@@ -5,8 +5,9 @@ use std::net::TcpStream;
 use std::sync::{Arc, OnceLock};
 
 use oxetcd_testing::authority::Authority;
+use oxetcd_testing::process::isolated;
 
-use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT, exited_with};
 use crate::discovery_service::Service;
 use crate::founding::equip;
 use crate::founding::wipe;
@@ -47,9 +48,12 @@ pub fn find_member_in_use(proxy: &Cluster) -> usize {
 
 #[test]
 fn it_follows_new_members_and_restarts_without_its_peer() {
-    let mut cluster = Cluster::prepare(3, &[]);
+    let mut cluster = Cluster::prepare(3, &[QUICK_ELECTIONS]);
     cluster.members[0].start();
-    let mut proxy = start_proxy(&[&format!("-peers={}", cluster.members[0].peer)]);
+    let mut proxy = start_proxy(&[
+        QUICK_ELECTIONS,
+        &format!("-peers={}", cluster.members[0].peer),
+    ]);
     cluster.members[1..].iter_mut().for_each(Member::start);
     cluster.wait_until_formed();
     proxy.wait_for(0, |proxy| proxy.log().contains("members=3"));
@@ -163,7 +167,7 @@ fn callers_are_neither_local_nor_the_user_of_the_certificate() {
     };
     assert_eq!(backup_status("Connection: via\r\n"), 403);
     for command in ["user add root:pw", "auth enable"] {
-        let mut etcdctl = std::process::Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut etcdctl = isolated(env!("CARGO_BIN_EXE_etcdctl"));
         let output = etcdctl
             .args(["-C", &format!("unix://{socket}")])
             .args(command.split(' '))

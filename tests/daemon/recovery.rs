@@ -1,7 +1,8 @@
 //! Every recovery gives a new cluster id, indices above all earlier ones, and the member's real addresses.
 
 use std::fs;
-use std::process::Command;
+
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::Cluster;
 use crate::v3_keys::Keys;
@@ -13,7 +14,7 @@ pub fn run(cluster: &Cluster, line: &str) -> String {
         .next()
         .expect("a program")
         .replace("etcdctl", env!("CARGO_BIN_EXE_etcdctl"));
-    let output = Command::new(program)
+    let output = isolated(program)
         .args(words)
         .current_dir(cluster.directory())
         .env("ETCDCTL_PEERS", cluster.members[0].client.to_string())

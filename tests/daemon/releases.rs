@@ -4,11 +4,11 @@ use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
+use oxetcd_testing::process::isolated;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::copies::succeed;
 use crate::discovery_service::Service;
 use crate::exec_watch::{TIMEOUT, Watcher, wait_for_lines};
@@ -46,7 +46,7 @@ struct Fixture {
 }
 
 fn shell(directory: &Path, script: &str) -> String {
-    let output = Command::new("sh")
+    let output = isolated("sh")
         .args(["-ec", script])
         .current_dir(directory)
         .output()
@@ -104,7 +104,7 @@ fn reserve(address: SocketAddr) -> UdpSocket {
 impl Fixture {
     fn new(release: Release, folder: &str, size: usize) -> Self {
         let address = |port| SocketAddr::from(([127, 33, 0, release.1], port));
-        let mut cluster = Cluster::prepare(size, &[]);
+        let mut cluster = Cluster::prepare(size, &[QUICK_ELECTIONS]);
         let _addresses = reserve(address(10400));
         unpack(
             release,
@@ -301,7 +301,7 @@ fn a_migration_on_a_full_disk_changes_nothing() {
     struct Mount(PathBuf);
     impl Drop for Mount {
         fn drop(&mut self) {
-            let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+            let _ = isolated("umount").arg("-l").arg(&self.0).status();
         }
     }
     let mut fixture = Fixture::new(FIRST, "single", 1);

@@ -1,8 +1,6 @@
 //! A cluster that grows from one to five members and shrinks to one again under writes.
 
-use std::time::Duration;
-
-use crate::cluster::{Cluster, Member, exited_with};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT, exited_with};
 use crate::writers::Writers;
 
 /// Number of writers.
@@ -14,13 +12,10 @@ const WRITES_MIN: usize = 30;
 /// The fewest members that the settings allow; removed members do not come back during the test.
 const SMALL_AND_CALM: &str = r#"{"activeSize":3,"syncInterval":600}"#;
 
-/// Maximum time of a stop.
-const STOP_MAX: Duration = Duration::from_secs(10);
-
 /// Writes go to the current members. Where a member has to leave, it is the leader.
 #[test]
 fn from_one_to_five_and_back_under_writes() {
-    let mut cluster = Cluster::prepare(5, &[]);
+    let mut cluster = Cluster::prepare(5, &[QUICK_ELECTIONS]);
     cluster.members[0].start();
     cluster.wait_for_size(0, 1);
     let writers = Writers::start(WRITERS, vec![cluster.members[0].client]);
@@ -35,7 +30,7 @@ fn from_one_to_five_and_back_under_writes() {
     // Stopped, then removed.
     let gone = cluster.wait_for_leader(three[0]);
     cluster.members[gone].signal("-TERM");
-    let status = cluster.members[gone].end(STOP_MAX).expect("it stops");
+    let status = cluster.members[gone].end(TIMEOUT).expect("it stops");
     assert!(exited_with(status, 0), "{status:?}");
     let two = without(&three, gone);
     remove_member(&cluster, two[0], gone);

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, Member};
 use crate::wait::eventually;
@@ -13,8 +15,7 @@ use crate::wait::eventually;
 const WRITERS: usize = 64;
 
 fn etcdctl(member: Option<&Member>, arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-    command.env_remove("ETCDCTL_PEERS");
+    let mut command = isolated(env!("CARGO_BIN_EXE_etcdctl"));
     if let Some(member) = member {
         command.arg(format!("--peers={}", member.client));
     }
@@ -58,8 +59,7 @@ fn keys(member: &Member) -> BTreeMap<String, (usize, u64)> {
 
 #[test]
 fn a_backup_under_load_is_restored_at_exactly_one_index() {
-    // Every write must succeed, so the load must not cause an election.
-    let cluster = Cluster::start_with(3, &["-peer-election-timeout=10000"]);
+    let cluster = Cluster::start(3);
     let backup = cluster.directory().join("backup.snap");
     let path = backup.to_str().expect("text");
     let stop = AtomicBool::new(false);

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::{Cluster, Member, TIMEOUT};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::http::request;
 
 /// The fewest members and the shortest sync interval that the settings allow.
 const SMALL: &str = r#"{"activeSize":3,"syncInterval":1}"#;
 
 /// Three members and a standby.
-pub fn with_a_standby() -> Cluster {
-    let mut cluster = Cluster::prepare(4, &[]);
+pub fn with_a_standby(arguments: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(4, arguments);
     start_first(&mut cluster, 3);
     cluster.configure(1, SMALL);
     cluster.members[3].start();
@@ -32,7 +32,7 @@ fn start_first(cluster: &mut Cluster, size: usize) {
 
 #[test]
 fn a_standby_redirects_clients_to_the_leader() {
-    let cluster = with_a_standby();
+    let cluster = with_a_standby(&[]);
     let leader = cluster.wait_for_leader(0);
     let leader = cluster.members[leader].client;
     let standby = &cluster.members[3];
@@ -68,7 +68,7 @@ fn a_standby_redirects_clients_to_the_leader() {
 
 #[test]
 fn a_standby_follows_a_new_leader() {
-    let mut cluster = with_a_standby();
+    let mut cluster = with_a_standby(&[QUICK_ELECTIONS]);
     let old = cluster.wait_for_leader(0);
     cluster.members[old].kill();
     let other = (old + 1) % 3;
@@ -94,7 +94,7 @@ fn a_standby_follows_a_new_leader() {
 /// It remembers the members of the cluster, although its only configured peer is down.
 #[test]
 fn a_standby_finds_the_cluster_again_and_joins() {
-    let mut cluster = with_a_standby();
+    let mut cluster = with_a_standby(&[]);
     cluster.members[3].kill();
     let _ = cluster.members[0].request_peer("DELETE", "/v2/admin/machines/m0", "");
     cluster.wait_for(1, |member| member.members() == ["m1", "m2"]);
@@ -148,7 +148,7 @@ fn the_active_size_limits_the_members() {
 
 #[test]
 fn a_standby_reports_an_unreachable_cluster() {
-    let mut cluster = with_a_standby();
+    let mut cluster = with_a_standby(&[QUICK_ELECTIONS]);
     cluster.members[..3].iter_mut().for_each(Member::kill);
     cluster.wait_for(3, |standby| {
         let answer = standby.get("/v2/keys/a");
@@ -172,7 +172,7 @@ fn a_standby_reports_an_unreachable_cluster() {
 
 #[test]
 fn a_host_that_lost_the_file_of_a_standby_founds_no_cluster() {
-    let mut cluster = with_a_standby();
+    let mut cluster = with_a_standby(&[]);
     cluster.members[3].kill();
     let directory = cluster.directory().join("m3.etcd");
     std::fs::remove_file(directory.join("standby")).expect("it was there");

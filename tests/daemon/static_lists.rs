@@ -3,9 +3,10 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
 
-use crate::cluster::{Cluster, Member};
+use oxetcd_testing::process::isolated;
+
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::discovery_service::Service;
 use crate::founding::{count_founded, reinstall_each, wipe};
 
@@ -16,7 +17,7 @@ fn in_namespace(test: impl FnOnce()) {
         return test();
     }
     let setup = "ip link set lo up && ip address add 192.0.2.1/24 dev lo && exec \"$@\"";
-    let output = Command::new("unshare")
+    let output = isolated("unshare")
         .args(["--net", "sh", "-c", setup, "sh"])
         .arg(std::env::current_exe().expect("this program"))
         .args([
@@ -35,7 +36,12 @@ fn in_namespace(test: impl FnOnce()) {
 fn prepare(size: usize) -> Cluster {
     let mut cluster = Cluster::prepare(
         size,
-        &["-peers=", "-retry-interval=0.2", "-max-retry-attempts=0"],
+        &[
+            QUICK_ELECTIONS,
+            "-peers=",
+            "-retry-interval=0.2",
+            "-max-retry-attempts=0",
+        ],
     );
     for (host, member) in (1..).zip(&mut cluster.members) {
         let moved = |old: SocketAddr| SocketAddr::from(([192, 0, 2, host], old.port()));
@@ -139,7 +145,7 @@ fn each_host_of_an_etcd2_document_rejoins() {
                 list.join(",")
             );
             fs::write(&document, text).expect("written");
-            let mut apply = Command::new(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+            let mut apply = isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"));
             let output = apply
                 .arg("--root")
                 .arg(&root)

@@ -1,9 +1,10 @@
 //! No write is answered before its sync returned. A kill cannot show this, since the page cache survives it; slow
 //! syncs can.
 
-use std::process::{Child, Command};
+use std::process::Child;
 use std::time::{Duration, Instant};
 
+use oxetcd_testing::process::isolated;
 use tempfile::NamedTempFile;
 
 use crate::cluster::{Cluster, Member};
@@ -118,7 +119,7 @@ pub fn slow_down(member: &Member, delay: Duration) -> Tracer {
     let inject = format!("inject=fdatasync,fsync:delay_enter={}", delay.as_micros());
     // Use a file, because strace reports each new thread. A closed pipe would then end strace, and the delay with it.
     let trace = NamedTempFile::new().expect("a file");
-    let process = Command::new("strace")
+    let process = isolated("strace")
         .args(["-f", "-e", "trace=fdatasync,fsync", "-e"])
         .args([&inject, "-p", &member.pid().to_string()])
         .stderr(trace.reopen().expect("the file"))

@@ -1,12 +1,12 @@
 //! TLS on both ports, with certificates of a test authority.
 
 use std::path::Path;
-use std::process::Command;
 
 use oxetcd::client::{Client, Get, Put};
 use oxetcd::cluster::Address;
 use oxetcd::config::TlsFiles;
 use oxetcd::net::tls::{Connector, Trust};
+use oxetcd_testing::process::isolated;
 
 use oxetcd_testing::authority::Authority;
 
@@ -124,7 +124,7 @@ fn etcdctl_uses_its_certificate_and_authority() {
     let (cert, key) = authority.sign("ctl");
     let url = format!("https://{}", cluster.members[0].client);
     let etcdctl = |files: &[(&str, &Path)]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_etcdctl"));
         command.env_clear().args(["-C", &url]);
         for (flag, file) in files {
             command.arg(flag).arg(file);
@@ -153,7 +153,7 @@ fn etcdctl_uses_its_certificate_and_authority() {
     let (strange, _, said) = etcdctl(&shows);
     assert_eq!(strange, Some(3), "{said}");
     assert!(said.contains("signed by an unknown CA"), "{said}");
-    let plain = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+    let plain = isolated(env!("CARGO_BIN_EXE_etcdctl"))
         .env_clear()
         .env("ETCDCTL_CA_FILE", &ca)
         .env("ETCDCTL_CERT_FILE", &cert)
@@ -276,7 +276,7 @@ fn bench_works_with_tls() {
     let good = connector(&ca);
     cluster.wait_for(0, |_| ask(&cluster, good.clone()).is_ok());
     let bench = |ca: &Path| {
-        Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        isolated(env!("CARGO_BIN_EXE_etcdctl"))
             .arg(format!("--peers=https://{}", cluster.members[0].client))
             .arg(format!("--ca-file={}", ca.display()))
             .arg(format!("--cert-file={}", cert.display()))
@@ -311,7 +311,7 @@ fn etcdctl_says_why_it_reaches_no_member() {
         ),
         (format!("http://{}", member.peer), "not an etcd server"),
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        let output = isolated(env!("CARGO_BIN_EXE_etcdctl"))
             .args(["-C", &address, "ls"])
             .output()
             .expect("etcdctl starts");

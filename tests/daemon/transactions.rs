@@ -1,8 +1,9 @@
 //! Transactions and idempotency keys, at all members of a cluster.
 
 use std::io::Write;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
+use oxetcd_testing::process::isolated;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Member, TIMEOUT};
@@ -93,10 +94,9 @@ fn a_request_with_a_known_key_is_answered_and_not_applied() {
 fn etcdctl_prints_the_results_of_a_transaction() {
     let cluster = Cluster::start(1);
     let run = |transaction: &Value| {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        let mut child = isolated(env!("CARGO_BIN_EXE_etcdctl"))
             .arg(format!("--peers={}", cluster.members[0].client))
             .arg("txn")
-            .env_remove("ETCDCTL_PEERS")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()

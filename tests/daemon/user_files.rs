@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
+use oxetcd_testing::process::isolated;
+
 use crate::cluster::Cluster;
 
 pub const ETCD: &str = env!("CARGO_BIN_EXE_etcd");
@@ -23,7 +25,7 @@ fn run_with_file(program: &str, arguments: &str, content: impl AsRef<[u8]>) -> (
     fs::write(&path, content).expect("written");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("private");
     let script = format!("ulimit -d 250000 && ulimit -t 2 && exec \"$0\" {arguments}");
-    run(Command::new("sh")
+    run(isolated("sh")
         .args(["-c", &script, program])
         .current_dir(&directory))
 }

@@ -368,8 +368,7 @@ fn v3_addresses_are_announced_after_the_cluster_version_is_raised() {
 
 #[test]
 fn members_agree_on_hashes_and_move_leadership_on_request() {
-    // A transfer is given up after one election timeout, and no election may undo it.
-    let cluster = Cluster::start_with(3, &["-peer-election-timeout=3000"]);
+    let cluster = Cluster::start(3);
     let clients = [0, 1, 2].map(|number| Client::of(&cluster, number));
     let status = |number: usize| clients[number].call("maintenance/status", &json!({}));
     let hash = |client: &Client, revision: u64| {

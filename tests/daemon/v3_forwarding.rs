@@ -12,7 +12,7 @@ use tonic::Code;
 
 use oxetcd_testing::authority::Authority;
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::founding::equip;
 use crate::grpc::Channel;
 use crate::proxy::{find_member_in_use, start_proxy, wait_for_write};
@@ -21,7 +21,7 @@ use crate::v3_transport::{KEY, PUT, READING_TXN, post, proxy_of};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standby_forwards_calls() {
-    let cluster = with_a_standby();
+    let cluster = with_a_standby(&[]);
     cluster.wait_for(3, |standby| standby.log().contains("forwarding"));
     let standby = cluster.members[3].client;
     let channel = Channel::connect(standby).await;
@@ -39,9 +39,12 @@ async fn a_standby_forwards_calls() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proxy_fails_over_and_keeps_its_clients() {
-    let mut cluster = Cluster::prepare(3, &[]);
+    let mut cluster = Cluster::prepare(3, &[QUICK_ELECTIONS]);
     cluster.members[0].start();
-    let proxy = start_proxy(&[&format!("-peers={}", cluster.members[0].client)]);
+    let proxy = start_proxy(&[
+        QUICK_ELECTIONS,
+        &format!("-peers={}", cluster.members[0].client),
+    ]);
     cluster.members[1..].iter_mut().for_each(Member::start);
     cluster.wait_until_formed();
     proxy.wait_for(0, |proxy| proxy.log().contains("members=3"));
@@ -72,9 +75,10 @@ async fn a_proxy_fails_over_and_keeps_its_clients() {
     wait_for_write(&proxy);
     let mut watch = channel.with("hasleader", "true").watch().await;
     channel.call("KV/Put", PUT).await.expect("written");
-    assert_eq!(watch.next().await["events"][0]["kv"]["value"], "MQ==");
-    for resumed in &mut watches {
-        assert_eq!(resumed.next().await["events"][0]["kv"]["value"], "MQ==");
+    for waiting in [&mut watch].into_iter().chain(&mut watches) {
+        // An event may wait until the proxy has resumed all streams, which takes many seconds of CPU time.
+        waiting.frame_timeout = 10 * TIMEOUT;
+        assert_eq!(waiting.next().await["events"][0]["kv"]["value"], "MQ==");
     }
 
     // The other streams keep waiting for a member.

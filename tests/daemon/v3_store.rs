@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::grpc::Channel;
 use crate::recovery::run;
 use crate::v3_keys::{Keys, decode, encode};
@@ -77,7 +77,7 @@ fn a_member_with_only_v3_keys_is_not_set_aside_as_empty() {
 
 #[test]
 fn a_damaged_member_gets_its_versions_and_leases_back() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let keys = keys_at(&cluster, 0);
     keys.grant(7, 600);
     keys.call(

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use crate::cluster::{Cluster, TIMEOUT, exited_with, free_ports};
+use crate::cluster::{Cluster, QUICK_ELECTIONS, TIMEOUT, exited_with, free_ports};
 use crate::grpc::{Channel, frame};
 use crate::http::{Answer, request, request_with};
 use crate::proxy::start_proxy;
@@ -426,7 +426,7 @@ fn pings_are_answered_without_a_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_that_require_a_leader_end_without_one() {
-    let mut cluster = Cluster::start(2);
+    let mut cluster = Cluster::start_with(2, &[QUICK_ELECTIONS]);
     let address = cluster.members[0].client;
     let plain = Channel::connect(address).await;
     let strict = plain.with("hasleader", "true");

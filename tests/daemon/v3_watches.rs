@@ -156,7 +156,7 @@ enum Route {
 }
 
 async fn check_watches_at_a_paused_follower(route: Route) {
-    let cluster = Cluster::start_with(3, &["-peer-election-timeout=3000"]);
+    let cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader(0);
     let follower = &cluster.members[(leader + 1) % 3];
     let keys = Keys::at(cluster.members[leader].client);
@@ -166,7 +166,7 @@ async fn check_watches_at_a_paused_follower(route: Route) {
         Route::Direct => follower.client,
         Route::Worker => {
             let peers = format!("-peers={}", follower.client);
-            worker = start_proxy(&[&peers, "-peer-election-timeout=3000"]);
+            worker = start_proxy(&[&peers]);
             worker.members[0].client
         }
     };

@@ -1,6 +1,6 @@
 //! A member whose data directory vanishes acknowledges nothing more, is not healthy, and stops with status 65.
 
-use crate::cluster::{Cluster, Member, TIMEOUT, exited_with};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT, exited_with};
 use crate::copies::succeed;
 use crate::etcdctl::run;
 
@@ -72,7 +72,7 @@ fn an_idle_member_is_not_healthy_and_continues_once_its_directory_is_back() {
 
 #[test]
 fn one_of_three_stops_and_joins_again_and_two_acknowledge_nothing() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     succeed(&cluster, "rm -r m2.etcd/*");
     assert!(!is_acknowledged(&cluster.members[2], "forwarded"));
     assert_stops(&mut cluster.members[2]);

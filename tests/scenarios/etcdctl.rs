@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::os::unix::fs::FileExt;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use oxetcd_testing::process::isolated;
 
 /// Interval of checks for its exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -35,9 +36,8 @@ impl Run {
         input.write_all(stdin.as_bytes()).expect("written");
         input.rewind().expect("a file");
         let clone = |file: &File| Stdio::from(file.try_clone().expect("one more handle"));
-        let process = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+        let process = isolated(env!("CARGO_BIN_EXE_etcdctl"))
             .args(arguments)
-            .env_remove("ETCDCTL_PEERS")
             .envs(variables.iter().cloned())
             .stdin(Stdio::from(input))
             .stdout(clone(&stdout))

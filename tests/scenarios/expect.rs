@@ -97,6 +97,18 @@ pub fn command_differences(
     if pending != outcome.code.is_none() || code != outcome.code.map(i64::from) {
         found.push(format!("code: expected {code:?}, got {:?}", outcome.code));
     }
+    found.extend(output_differences(step, outcome, fill));
+    found
+}
+
+/// The differences in what a command has printed so far, whatever its exit status.
+pub fn output_differences(
+    step: &Value,
+    outcome: &Outcome,
+    fill: &dyn Fn(&str) -> String,
+) -> Vec<String> {
+    let expect = &step["expect"];
+    let mut found = Vec::new();
     let arranged = |text: &str| {
         let mut lines: Vec<&str> = text.split_inclusive('\n').collect();
         if step["unordered"] == true {

@@ -11,23 +11,17 @@ use crate::exchange::{Exchange, Request};
 use crate::expect;
 use crate::server::Server;
 
-/// Timeout of an answer that does not wait for an event.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
+/// The limit of every wait for a response or a command. It is generous, because it only bounds a failure.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
 
-/// Timeout of the response head of a request in the background.
-const HEAD_MAX: Duration = Duration::from_secs(5);
+/// The default time for which a request or command must stay pending, in seconds.
+const PENDING_SECONDS: f64 = 5.0;
 
-/// Default timeout of an `await` step, in seconds.
-const AWAIT_MAX: f64 = 5.0;
+/// The default time for which a command runs before its interrupt, in seconds.
+const INTERRUPT_SECONDS: f64 = 0.3;
 
-/// Timeout until a command in the background watches; some commands never do.
-const WATCH_MAX: Duration = Duration::from_secs(5);
-
-/// Interval of checks for its watch.
+/// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// Factor for the recorded waits before an interrupt.
-const INTERRUPT_FACTOR: u32 = 3;
 
 /// A file of recorded scenarios.
 pub struct File {
@@ -118,8 +112,36 @@ impl Scenario {
                 failures.push(format!("{} #{number} {what}: {difference}", self.name));
             }
         }
+
+        // Leave the server clean, because the next scenario counts its watchers.
+        drop(player);
+        poll(|| watchers(server) == 0);
+        if watchers(server) > 0 {
+            failures.push(format!("{}: a watch outlives its client", self.name));
+        }
         fetch(&server.client, &wipe);
         failures
+    }
+}
+
+fn is_pending(step: &Value) -> bool {
+    step["expect"]["pending"] == true
+}
+
+/// Returns how long to wait for the end of a request or command. The recorded time counts only if no end is expected.
+fn time_to_wait(step: &Value) -> Duration {
+    if is_pending(step) {
+        Duration::from_secs_f64(step["within"].as_f64().unwrap_or(PENDING_SECONDS))
+    } else {
+        ANSWER_MAX
+    }
+}
+
+/// Waits until a condition holds, for at most [`ANSWER_MAX`]. The comparison that follows reports a failure.
+fn poll(mut holds: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !holds() && started.elapsed() < ANSWER_MAX {
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -141,12 +163,17 @@ impl Player<'_> {
         }
         if let Some(name) = step["await"].as_str() {
             let (exchange, target) = &self.waiting[name];
-            exchange.wait(Duration::from_secs_f64(
-                step["within"].as_f64().unwrap_or(AWAIT_MAX),
-            ));
-            return expect::differences(step, target, exchange.answer().as_ref(), &|text| {
-                self.fill(text)
-            });
+            let compare = || {
+                let answer = exchange.answer();
+                expect::differences(step, target, answer.as_ref(), &|text| self.fill(text))
+            };
+
+            // A stream stays pending, so first wait for what it must have delivered.
+            if is_pending(step) {
+                poll(|| compare().is_empty());
+            }
+            exchange.wait(time_to_wait(step));
+            return compare();
         }
         let to = if step["on"] == "peer" {
             &self.server.peer
@@ -160,7 +187,7 @@ impl Player<'_> {
         let target = request.target.clone();
         let exchange = Exchange::start(to, request);
         if let Some(name) = step["bg"].as_str() {
-            exchange.wait_for_head(HEAD_MAX);
+            exchange.wait_for_head(ANSWER_MAX);
             self.waiting.insert(name.to_owned(), (exchange, target));
             return Vec::new();
         }
@@ -188,10 +215,7 @@ impl Player<'_> {
         let before = watchers(self.server);
         let mut run = Run::start(&arguments, &stdin, &variables);
         if let Some(name) = step["bg"].as_str() {
-            let started = Instant::now();
-            while watchers(self.server) <= before && started.elapsed() < WATCH_MAX {
-                std::thread::sleep(POLL_INTERVAL);
-            }
+            poll(|| watchers(self.server) > before || run.outcome().code.is_some());
             self.commands.insert(name.to_owned(), run);
             return Vec::new();
         }
@@ -202,14 +226,23 @@ impl Player<'_> {
     /// Check a command in the background after an interrupt or its exit.
     fn end(&mut self, name: &str, step: &Value) -> Vec<String> {
         let mut run = self.commands.remove(name).expect("it was started");
-        if step["interrupt"].is_string() {
-            // Longer than recorded, since a busy host may take longer.
-            let after = step["after"].as_f64().unwrap_or(0.3);
-            std::thread::sleep(Duration::from_secs_f64(after) * INTERRUPT_FACTOR);
+        let is_interrupted = step["interrupt"].is_string();
+
+        // The command does not end by itself, so first wait for what it must have printed.
+        if is_interrupted || is_pending(step) {
+            poll(|| {
+                let outcome = run.outcome();
+                let missing = expect::output_differences(step, &outcome, &|text| self.fill(text));
+                missing.is_empty() || outcome.code.is_some()
+            });
+        }
+        if is_interrupted {
+            let after = step["after"].as_f64().unwrap_or(INTERRUPT_SECONDS);
+            std::thread::sleep(Duration::from_secs_f64(after));
             run.interrupt();
         }
-        let within = step["within"].as_f64().unwrap_or(AWAIT_MAX);
-        run.wait(Duration::from_secs_f64(within));
+
+        run.wait(time_to_wait(step));
         let outcome = run.outcome();
         // It may be checked again.
         self.commands.insert(name.to_owned(), run);

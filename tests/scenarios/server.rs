@@ -1,15 +1,19 @@
 //! The server that scenarios are played against.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use oxetcd_testing::ports::free_ports;
+use oxetcd_testing::process::isolated;
 
 use crate::exchange::{Exchange, Request};
 
 /// Timeout of a start, also on a busy host.
 const START_MAX: Duration = Duration::from_secs(120);
+
+/// An election timeout so long that a proxy does not give up on its member under load.
+const RARE_ELECTIONS: &str = "-peer-election-timeout=10000";
 
 /// Gives every server its own name.
 static NUMBER: AtomicUsize = AtomicUsize::new(0);
@@ -40,7 +44,7 @@ impl Server {
         let [client, peer] = [(); 2].map(|()| free_ports(1)[0].to_string());
         // More than the hard limit is refused, and the limit stays as it is.
         let limited = format!("ulimit -n {files_max} 2>/dev/null; exec \"$0\" \"$@\"");
-        let process = Command::new("sh")
+        let process = isolated("sh")
             .args(["-c", &limited, env!("CARGO_BIN_EXE_etcd")])
             .arg(format!("-name={name}"))
             .arg(format!("-addr={client}"))
@@ -49,6 +53,7 @@ impl Server {
                 "-data-dir={}",
                 directory.path().join("data").display()
             ))
+            .arg(RARE_ELECTIONS)
             .args(options)
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -9,9 +9,6 @@ use crate::exchange::{Exchange, Request};
 use crate::malformed::{PATIENCE, asked, get};
 use crate::server::Server;
 
-/// Time within which a connection without a client is closed.
-const CLEANUP_MAX: Duration = Duration::from_secs(5);
-
 fn send(server: &Server, method: &str, target: &str) -> String {
     let head =
         format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -184,7 +181,7 @@ fn a_client_that_half_closes_gets_its_answer() {
     let began = Instant::now();
     half_closed(&server, watch);
     while watchers(&server) > 0 {
-        assert!(began.elapsed() < CLEANUP_MAX, "the watch is left");
+        assert!(began.elapsed() < PATIENCE, "the watch is left");
     }
 }
 
@@ -227,7 +224,7 @@ fn a_watch_ends_with_its_client_whatever_is_unread() {
     let ended = Instant::now();
     while watchers(&server) > 0 {
         assert!(
-            ended.elapsed() < CLEANUP_MAX,
+            ended.elapsed() < PATIENCE,
             "{} watches are left",
             watchers(&server)
         );

@@ -1,4 +1,4 @@
-//! What is said once: status numbers, the paths of the peer port, and the rules about who may join.
+//! What is said once: status numbers, the paths of the peer port, the rules about who may join, and how tests start programs.
 
 use crate::report;
 use crate::source::{code, is_test, names, sources};
@@ -99,6 +99,22 @@ fn rules_about_members_are_written_once() {
         }
     }
     assert!(found > 0, "the rules were not found");
+    report(&complaints);
+}
+
+#[test]
+fn tests_start_programs_without_the_settings_of_the_caller() {
+    let mut complaints = Vec::new();
+    for source in sources("tests") {
+        for (number, line) in code(&source.text) {
+            if names(&line, "Command::new") {
+                complaints.push(format!(
+                    "{}:{number}: use oxetcd_testing::process::isolated, so that the child inherits no ETCD_* variable",
+                    source.path
+                ));
+            }
+        }
+    }
     report(&complaints);
 }
 

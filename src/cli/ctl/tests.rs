@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use oxetcd_testing::process::run_isolated;
+
 use super::*;
 
 fn fail(words: &str) -> Exit {
@@ -126,29 +128,31 @@ fn the_help_of_a_command_has_an_example_and_only_its_own_flags() {
 
 #[test]
 fn a_value_may_be_the_name_of_another_command() {
-    for (mode, line, command, is_etcd) in [
-        (
-            Mode::Own,
-            "etcdctl announce --api v3 /k v",
-            "announce",
-            false,
-        ),
-        (Mode::Own, "etcdctl -u host set get set", "set", false),
-        (
-            Mode::Own,
-            "etcdctl -u host endpoint status",
-            "endpoint",
-            true,
-        ),
-        (Mode::Etcd, "etcdctl --user get put ls put", "put", true),
-    ] {
-        let words = Vec::from_iter(line.split(' ').map(OsString::from));
-        let parsed = Parser::new(mode).try_parse(&words).expect(line);
-        assert_eq!(
-            (parsed.0.subcommand_name(), parsed.1),
-            (Some(command), is_etcd)
-        );
-    }
+    run_isolated(|| {
+        for (mode, line, command, is_etcd) in [
+            (
+                Mode::Own,
+                "etcdctl announce --api v3 /k v",
+                "announce",
+                false,
+            ),
+            (Mode::Own, "etcdctl -u host set get set", "set", false),
+            (
+                Mode::Own,
+                "etcdctl -u host endpoint status",
+                "endpoint",
+                true,
+            ),
+            (Mode::Etcd, "etcdctl --user get put ls put", "put", true),
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(OsString::from));
+            let parsed = Parser::new(mode).try_parse(&words).expect(line);
+            assert_eq!(
+                (parsed.0.subcommand_name(), parsed.1),
+                (Some(command), is_etcd)
+            );
+        }
+    });
 }
 
 #[test]
@@ -169,100 +173,108 @@ fn the_definitions_are_valid() {
 
 #[test]
 fn errors_name_the_argument() {
-    for (words, fault) in [
-        ("etcdctl sett a b", "'set'"),
-        ("etcdctl put a b", "'etcdctl set'"),
-        ("etcdctl del a", "'etcdctl rm'"),
-        ("etcdctl -C a -o json del a", "'etcdctl rm'"),
-        ("etcdctl put a b", "ETCDCTL_DEFAULT_API=3"),
-        ("etcdctl get a --prefix", "'etcdctl v3 get'"),
-        ("etcdctl member list -w table", "'etcdctl v3 member'"),
-        ("etcdctl set a b --tll 5", "'--ttl'"),
-        ("etcdctl set a b --ttl=-1", "--ttl"),
-        ("etcdctl set a b --ttl 1.5", "--ttl"),
-        ("etcdctl rm a --with-index x", "--with-index"),
-        ("etcdctl -C ftp://a get b", "--peers: \"ftp://a\""),
-        ("etcdctl --cert-file c get b", "--key-file"),
-        ("etcdctl --ca-file /no/such/file get b", "/no/such/file"),
-        ("etcdctl -C 127.0.0.1:99999 get b", "--peers"),
-        ("etcdctl --timeout 0 get a", "--timeout"),
-        ("etcdctl --timeout NaN get a", "--timeout"),
-        ("etcdctl config set activeSise 3", "'activeSize'"),
-        ("etcdctl config set activeSize x", "0 or more"),
-        ("etcdctl discovery new", "--url"),
-        ("etcdctl completion tcsh", "tcsh"),
-        ("etcdctl member", "list"),
-        ("etcdctl import /no/such/file", "/no/such/file"),
-    ] {
-        let exit = fail(words);
-        assert_eq!(exit.code, 1, "{words}");
-        assert!(exit.message.contains(fault), "{words}: {}", exit.message);
-    }
-    assert!(!fail("etcdctl user del a").message.contains("etcdctl rm"));
+    run_isolated(|| {
+        for (words, fault) in [
+            ("etcdctl sett a b", "'set'"),
+            ("etcdctl put a b", "'etcdctl set'"),
+            ("etcdctl del a", "'etcdctl rm'"),
+            ("etcdctl -C a -o json del a", "'etcdctl rm'"),
+            ("etcdctl put a b", "ETCDCTL_DEFAULT_API=3"),
+            ("etcdctl get a --prefix", "'etcdctl v3 get'"),
+            ("etcdctl member list -w table", "'etcdctl v3 member'"),
+            ("etcdctl set a b --tll 5", "'--ttl'"),
+            ("etcdctl set a b --ttl=-1", "--ttl"),
+            ("etcdctl set a b --ttl 1.5", "--ttl"),
+            ("etcdctl rm a --with-index x", "--with-index"),
+            ("etcdctl -C ftp://a get b", "--peers: \"ftp://a\""),
+            ("etcdctl --cert-file c get b", "--key-file"),
+            ("etcdctl --ca-file /no/such/file get b", "/no/such/file"),
+            ("etcdctl -C 127.0.0.1:99999 get b", "--peers"),
+            ("etcdctl --timeout 0 get a", "--timeout"),
+            ("etcdctl --timeout NaN get a", "--timeout"),
+            ("etcdctl config set activeSise 3", "'activeSize'"),
+            ("etcdctl config set activeSize x", "0 or more"),
+            ("etcdctl discovery new", "--url"),
+            ("etcdctl completion tcsh", "tcsh"),
+            ("etcdctl member", "list"),
+            ("etcdctl import /no/such/file", "/no/such/file"),
+        ] {
+            let exit = fail(words);
+            assert_eq!(exit.code, 1, "{words}");
+            assert!(exit.message.contains(fault), "{words}: {}", exit.message);
+        }
+        assert!(!fail("etcdctl user del a").message.contains("etcdctl rm"));
+    });
 }
 
 #[test]
 fn an_error_is_json_if_the_output_is() {
-    let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
-    assert!(wants_json(words("etcdctl get a -o json")));
-    assert!(wants_json(words("etcdctl -o json sett a")));
-    assert!(!wants_json(words("etcdctl -o json -o simple get a")));
-    assert!(!wants_json(words(
-        "etcdctl exec-watch a -- x --output=json"
-    )));
-    let exit = fail("etcdctl -C ftp://a get b");
-    let json: serde_json::Value = serde_json::from_str(&exit.to_json()).expect("JSON");
-    assert_eq!(json["exitCode"], 1);
-    let message = json["message"].as_str().expect("a message");
-    assert!(message.starts_with("--peers"), "{message}");
+    run_isolated(|| {
+        let words = |line: &str| line.split(' ').map(OsString::from).collect::<Vec<_>>();
+        assert!(wants_json(words("etcdctl get a -o json")));
+        assert!(wants_json(words("etcdctl -o json sett a")));
+        assert!(!wants_json(words("etcdctl -o json -o simple get a")));
+        assert!(!wants_json(words(
+            "etcdctl exec-watch a -- x --output=json"
+        )));
+        let exit = fail("etcdctl -C ftp://a get b");
+        let json: serde_json::Value = serde_json::from_str(&exit.to_json()).expect("JSON");
+        assert_eq!(json["exitCode"], 1);
+        let message = json["message"].as_str().expect("a message");
+        assert!(message.starts_with("--peers"), "{message}");
+    });
 }
 
 #[test]
 fn an_unknown_format_has_the_message_of_0_4() {
-    for (format, message) in [
-        ("xml", "Unsupported output format: xml"),
-        ("", "Unsupported output format: "),
-    ] {
-        let words = ["etcdctl", "-o", format, "get", "a"].map(OsString::from);
-        assert_eq!(execute(Mode::Own, &words), Err(Exit::plain(1, message)));
-    }
+    run_isolated(|| {
+        for (format, message) in [
+            ("xml", "Unsupported output format: xml"),
+            ("", "Unsupported output format: "),
+        ] {
+            let words = ["etcdctl", "-o", format, "get", "a"].map(OsString::from);
+            assert_eq!(execute(Mode::Own, &words), Err(Exit::plain(1, message)));
+        }
+    });
 }
 
 #[test]
 fn flags_are_read_at_any_position() {
-    let read = |words: &str| {
-        let mut command = command(Mode::Own);
-        let words = words.split(' ').map(OsString::from);
-        let words = argv::normalize(&command, words).expect("words");
-        let matches = command.try_get_matches_from_mut(words).expect("good");
-        let (name, inner) = matches.subcommand().expect("a command");
-        let verb = super::verbs().find(|verb| verb.name == name);
-        let policy = (verb.expect("a row").policy)(inner);
-        GlobalOptions::read(Mode::Own, policy, &matches).expect("flags")
-    };
-    for words in [
-        "etcdctl -C a,http://b:5 -C c --debug -o json get --timeout 1.5 x",
-        "etcdctl get x -o extended -o json --C a,b:5 --C http://c/ --debug --timeout=1.5",
-        "etcdctl member --debug -o json list -C a,b:5,c --timeout 1.5",
-    ] {
-        let global = read(words);
-        let members: Vec<String> = global.members.iter().map(ToString::to_string).collect();
-        assert_eq!(members, ["a:4001", "b:5", "c:4001"], "{words}");
-        assert!(global.debug && global.sync && global.output == Output::Json);
-        assert_eq!(global.timeout, Some(Duration::from_millis(1500)));
-    }
-    assert!(!read("etcdctl --no-sync -C a get x").sync);
-    for (words, limit, follows_files) in [
-        ("get x", Some(Duration::from_secs(2)), false),
-        ("watch x", None, false),
-        ("status --watch", None, false),
-        ("announce x 1", None, true),
-        ("lock x -- true", None, true),
-        ("with-lock x -- true", None, true),
-        ("hook check", Some(Duration::from_secs(2)), true),
-    ] {
-        let global = read(&format!("etcdctl --total-timeout 2 -C a {words}"));
-        assert_eq!(global.total_timeout, limit, "{words}");
-        assert_eq!(global.credential_files.is_some(), follows_files, "{words}");
-    }
+    run_isolated(|| {
+        let read = |words: &str| {
+            let mut command = command(Mode::Own);
+            let words = words.split(' ').map(OsString::from);
+            let words = argv::normalize(&command, words).expect("words");
+            let matches = command.try_get_matches_from_mut(words).expect("good");
+            let (name, inner) = matches.subcommand().expect("a command");
+            let verb = super::verbs().find(|verb| verb.name == name);
+            let policy = (verb.expect("a row").policy)(inner);
+            GlobalOptions::read(Mode::Own, policy, &matches).expect("flags")
+        };
+        for words in [
+            "etcdctl -C a,http://b:5 -C c --debug -o json get --timeout 1.5 x",
+            "etcdctl get x -o extended -o json --C a,b:5 --C http://c/ --debug --timeout=1.5",
+            "etcdctl member --debug -o json list -C a,b:5,c --timeout 1.5",
+        ] {
+            let global = read(words);
+            let members: Vec<String> = global.members.iter().map(ToString::to_string).collect();
+            assert_eq!(members, ["a:4001", "b:5", "c:4001"], "{words}");
+            assert!(global.debug && global.sync && global.output == Output::Json);
+            assert_eq!(global.timeout, Some(Duration::from_millis(1500)));
+        }
+        assert!(!read("etcdctl --no-sync -C a get x").sync);
+        for (words, limit, follows_files) in [
+            ("get x", Some(Duration::from_secs(2)), false),
+            ("watch x", None, false),
+            ("status --watch", None, false),
+            ("announce x 1", None, true),
+            ("lock x -- true", None, true),
+            ("with-lock x -- true", None, true),
+            ("hook check", Some(Duration::from_secs(2)), true),
+        ] {
+            let global = read(&format!("etcdctl --total-timeout 2 -C a {words}"));
+            assert_eq!(global.total_timeout, limit, "{words}");
+            assert_eq!(global.credential_files.is_some(), follows_files, "{words}");
+        }
+    });
 }

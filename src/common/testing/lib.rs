@@ -2,12 +2,14 @@
 //!
 //! - `authority`: a certificate authority.
 //! - `ports`: ports for servers that must know their address before they start.
+//! - `process`: child processes without the caller's settings.
 //! - `random`: the seeded random numbers of simulations.
 //! - `mutation`: seeded mutations for fuzz tests.
 
 pub mod authority;
 pub mod mutation;
 pub mod ports;
+pub mod process;
 pub mod random;
 
 /// The top folder of the repository. Cargo runs the unit tests of a crate in that crate's own folder.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::proxy::Proxy;
 use super::{Watcher, lines, wait};
-use crate::cluster::{Cluster, Member};
+use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::http::request;
 
 const CONCURRENCY: usize = 8;
@@ -38,7 +38,7 @@ struct Written {
 
 impl Storm {
     fn start() -> Self {
-        let cluster = Cluster::start(3);
+        let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
         let proxy = Proxy::start(cluster.members[0].client);
         Self {
             cluster,

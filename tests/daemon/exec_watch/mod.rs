@@ -22,7 +22,9 @@ mod watch_forever;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ExitStatus, Stdio};
+
+use oxetcd_testing::process::isolated;
 
 pub use crate::wait::{TIMEOUT, wait};
 
@@ -46,21 +48,26 @@ impl Watcher {
         variables: &[(&str, &str)],
     ) -> Self {
         let members: Vec<String> = members.iter().map(SocketAddr::to_string).collect();
+        Self::start_at(directory, &members.join(","), arguments, variables)
+    }
+
+    /// Starts it with endpoints of any kind, such as a Unix socket.
+    pub fn start_at(
+        directory: &Path,
+        endpoints: &str,
+        arguments: &[&str],
+        variables: &[(&str, &str)],
+    ) -> Self {
         let err = directory.join("err");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        let mut command = isolated(env!("CARGO_BIN_EXE_etcdctl"));
         command
-            .args(["--no-sync", "-C", &members.join(",")])
+            .args(["--no-sync", "-C", endpoints])
             .args(arguments)
             .current_dir(directory)
-            .env_remove("NOTIFY_SOCKET")
-            .env_remove("STATE_DIRECTORY")
             .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(append(&directory.join("out")))
             .stderr(append(&err));
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ETCD")) {
-            command.env_remove(name);
-        }
         let process = command.spawn().expect("etcdctl starts");
         Self { process, err }
     }
@@ -72,7 +79,7 @@ impl Watcher {
     /// Send it a signal.
     pub fn signal(&self, name: &str) {
         let id = self.id().to_string();
-        let status = Command::new("kill").args([name, &id]).status();
+        let status = isolated("kill").args([name, &id]).status();
         assert!(status.expect("kill").success());
     }
 

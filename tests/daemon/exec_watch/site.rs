@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
+use oxetcd_testing::process::isolated;
 use serde_json::{Value, json};
 
 use super::commands::PRINT_CHANGE;
@@ -60,7 +60,7 @@ impl Site {
     pub fn shell(&self, line: &str) -> Ran {
         let member = self.0.scene.cluster.members[0].client;
         let script = format!("etcdctl() {{ \"$0\" --no-sync -C {member} \"$@\"; }}; {line}");
-        let mut command = Command::new("sh");
+        let mut command = isolated("sh");
         command.args(["-c", &script, env!("CARGO_BIN_EXE_etcdctl")]);
         let output = command
             .current_dir(self.path(""))

@@ -10,7 +10,7 @@ use oxetcd_testing::authority::Authority;
 use super::proxy::Proxy;
 use super::site::Site;
 use super::{Watcher, wait, wait_for_lines};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, QUICK_ELECTIONS};
 use crate::etcdctl::{at, lock_down};
 use crate::founding::wipe;
 use crate::v3_keys::{Keys, encode};
@@ -278,7 +278,7 @@ fn exec_watch_and_the_tools_take_the_api() {
 
 #[test]
 fn hooks_leave_a_member_that_is_silent_or_lost() {
-    let (site, mut cluster) = (Site::new(&[]), Cluster::start(3));
+    let (site, mut cluster) = (Site::new(&[]), Cluster::start_with(3, &[QUICK_ELECTIONS]));
     let leader = cluster.wait_for_leader(0);
     let [silent, last] = [1, 2].map(|offset| cluster.members[(leader + offset) % 3].client);
     let (proxy, keys) = (Proxy::start(silent), Keys::at(last));

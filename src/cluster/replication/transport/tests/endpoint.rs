@@ -20,7 +20,7 @@ use crate::transport::{
 };
 
 /// A timeout that is much longer than any step.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The members that every listener knows at first.
 const KNOWN: std::ops::Range<u64> = 1..9;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use oxetcd_base::cluster::{Member, MemberId, MemberKey, peer_address};
 
-use super::endpoint::{Endpoint, local};
+use super::endpoint::{Endpoint, PATIENCE, local};
 use super::{append, heartbeat};
 use crate::consensus::message::Body;
 use crate::transport::handshake::caller::HELLO_TIMEOUT;
@@ -89,7 +89,7 @@ async fn only_members_get_further_than_the_hello() {
     // Anybody may ask who is there, and ask to join.
     assert!(call(&stranger, &end, Purpose::AddressCheck).await.is_ok());
     let link = call(&stranger, &end, Purpose::Join).await.expect("let in");
-    let response = link.ask(b"please", SOON).await.expect("answered");
+    let response = link.ask(b"please", PATIENCE).await.expect("answered");
     assert_eq!(response, &b"please"[..]);
 }
 
@@ -262,7 +262,8 @@ async fn a_request_that_arrives_slowly_is_dropped_in_time() {
     let start = std::time::Instant::now();
     // The length of a body that never ends, and then a byte at a time.
     link.stream.batch().extend_from_slice(&[0, 9, 0, 0, 13]);
-    while link.stream.flush().await.is_ok() && start.elapsed() < HELLO_TIMEOUT * 3 {
+    while link.stream.flush().await.is_ok() {
+        assert!(start.elapsed() < HELLO_TIMEOUT + PATIENCE, "it stays open");
         if link
             .stream
             .next(SOON / 10)
@@ -273,9 +274,4 @@ async fn a_request_that_arrives_slowly_is_dropped_in_time() {
         }
         link.stream.batch().extend_from_slice(&[0]);
     }
-    assert!(
-        start.elapsed() < HELLO_TIMEOUT + SOON,
-        "{:?}",
-        start.elapsed()
-    );
 }

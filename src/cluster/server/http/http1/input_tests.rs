@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use hyper::Response;
 use proptest::prelude::*;
 use tokio::io::{
-    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex,
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, Join, ReadBuf, duplex,
 };
 use tokio::sync::watch;
 
@@ -284,7 +284,7 @@ async fn an_idle_connection_serves_the_next_request() {
 }
 
 /// Takes what it cannot send yet, as TLS does.
-struct Buffering(DuplexStream, Vec<u8>);
+struct Buffering(Join<DuplexStream, DuplexStream>, Vec<u8>);
 
 impl AsyncRead for Buffering {
     fn poll_read(
@@ -329,11 +329,16 @@ async fn a_client_that_reads_late_gets_the_whole_response() {
         read: check * 100,
         ..Limits::default()
     };
-    let (mut client, server) = duplex(1024);
-    serve_stream(Buffering(server, Vec::new()), limits, peer_port(1024));
     let value = "x".repeat(20_000);
     let request = format!("PUT /a HTTP/1.1\r\nHost: h\r\nContent-Length: 20000\r\n\r\n{value}");
-    client.write_all(request.as_bytes()).await.expect("sent");
+
+    // Send the whole request before the server starts, so that load cannot make it miss the read timeout.
+    let (mut sender, requests) = duplex(request.len());
+    sender.write_all(request.as_bytes()).await.expect("sent");
+    let (mut client, responses) = duplex(1024);
+    let server = Buffering(tokio::io::join(requests, responses), Vec::new());
+    serve_stream(server, limits, peer_port(1024));
+
     // The connection is checked meanwhile, and looks idle.
     tokio::time::sleep(check * 250).await;
     let mut text = vec![0; value.len()];

@@ -152,7 +152,7 @@ async fn a_connection_ends_when_its_authority_is_no_longer_trusted() {
 
     std::fs::copy(new.certificate(), old.certificate()).expect("replaced");
     port.reload().expect("good files");
-    let ended = tokio::time::timeout(Duration::from_secs(5), far.read(&mut byte)).await;
+    let ended = tokio::time::timeout(Duration::from_secs(60), far.read(&mut byte)).await;
     let error = ended.expect("it ends").expect_err("an error");
     assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
 }

@@ -16,6 +16,17 @@ const INDEPENDENT: &[(&str, &str, &str)] = &[
         "hosts know the API, not the server",
     ),
     ("src/cluster/", "src/hosts/", "the server runs no hook"),
+    ("src/cluster/", "src/cli/", "nothing points back up"),
+    (
+        "src/cluster/store/",
+        "src/common/client/",
+        "the store is pure",
+    ),
+    (
+        "src/cluster/replication/",
+        "src/common/client/",
+        "members replicate over their own links",
+    ),
     (
         "src/cluster/store/",
         "src/common/rollout/",
@@ -35,6 +46,16 @@ const INDEPENDENT: &[(&str, &str, &str)] = &[
     (
         "src/cli/",
         "src/cluster/server/",
+        "a command line knows the API, not the server",
+    ),
+    (
+        "src/cli/",
+        "src/cluster/store/",
+        "a command line knows the API, not the server",
+    ),
+    (
+        "src/cli/",
+        "src/cluster/replication/",
         "a command line knows the API, not the server",
     ),
     ("src/", "src/common/testing/", "only tests use it"),

@@ -98,6 +98,11 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         "the records of a rollout are plain data",
     ),
     (
+        "src/hosts",
+        &["clap"],
+        "the command line calls the agent and the compiler of sites",
+    ),
+    (
         "src/cli/ctl/review",
         &["std::fs", "std::env", "std::process", "println!", "stderr"],
         "the check of a pull request must not touch the host that runs it",
@@ -143,13 +148,19 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ),
     (
         "src/cluster/replication/wal",
-        &["oxetcd_system::config", "tokio", "hyper"],
-        "the log knows no configuration, and blocks its own thread only",
+        &[
+            "crate::consensus",
+            "crate::transport",
+            "oxetcd_system::config",
+            "tokio",
+            "hyper",
+        ],
+        "the log knows neither its callers nor the configuration, and blocks its own thread only",
     ),
     (
         "src/cluster/replication/consensus",
-        &["hyper"],
-        "the driver answers by channels",
+        &["crate::transport", "hyper"],
+        "the driver answers by channels, never by a call upward",
     ),
     (
         "src/cluster/server/service",
@@ -159,6 +170,9 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
             "serde_json",
             "tonic",
             "prost",
+            "crate::grpc",
+            "crate::http",
+            "crate::server",
             "oxetcd_base::proto",
             "oxetcd_replication::transport",
             "oxetcd_replication::wal",
@@ -179,13 +193,24 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ),
     (
         "src/cluster/server/grpc",
-        &["hyper", "oxetcd_replication::transport", "oxetcd_client"],
+        &[
+            "hyper",
+            "crate::http",
+            "crate::server",
+            "oxetcd_replication::transport",
+            "oxetcd_client",
+        ],
         "a call knows no transport",
     ),
     (
         "src/cluster/server/http",
-        &["oxetcd_client", "oxetcd_replication::wal"],
-        "handlers reach the data through the service",
+        &[
+            "crate::server",
+            "crate::discovery",
+            "oxetcd_client",
+            "oxetcd_replication::wal",
+        ],
+        "nothing points back up, and handlers reach the data through the service",
     ),
     (
         "src/cluster/server/discovery",

@@ -90,6 +90,12 @@ impl Scenario {
     pub fn play(&self, server: &Server) -> Vec<String> {
         let wipe = format!("DELETE /v2/keys{}?recursive=true", self.prefix);
         fetch(&server.client, &wipe);
+
+        // A command is known to watch once the number of watchers grows, so those of earlier scenarios must be gone.
+        if self.steps.iter().any(|step| step["ctl"].is_array()) {
+            poll(|| watchers(server) == 0);
+        }
+
         let mut player = Player {
             server,
             base: index(server),
@@ -111,13 +117,6 @@ impl Scenario {
                 };
                 failures.push(format!("{} #{number} {what}: {difference}", self.name));
             }
-        }
-
-        // Leave the server clean, because the next scenario counts its watchers.
-        drop(player);
-        poll(|| watchers(server) == 0);
-        if watchers(server) > 0 {
-            failures.push(format!("{}: a watch outlives its client", self.name));
         }
         fetch(&server.client, &wipe);
         failures

@@ -133,6 +133,19 @@ def test_a_secret_that_systemd_alters_is_refused(site, value, secret, is_altered
 
 
 @pytest.mark.parametrize(
+    ("value", "secret", "check"),
+    [
+        ("{{ ' -p ' ~ key.split(':')[1] }}", "u:hunter2", "doubtful-environment-secret"),
+        ("{{ (key | from_json).a ~ '\\n' }}B=1", '{"a": "hunter2"}', "doubtful-environment-secret"),
+        ("\"{{ key | b64decode | replace('$', '\\\\$') }}\"", encode("hunter$2"), "doubtful-environment-secret"),
+        ("{{ key.split(' ')[1] }}", "u 'hunter2'", "altered-environment-secret"),
+    ],
+)
+def test_a_loss_that_the_tag_itself_may_have_written_is_only_a_warning(site, value, secret, check):
+    assert list_checks(site, {**READS_FILE, f"{ENVIRONMENT}.j2": f"A={value}\n"}, [secret]) == [check]
+
+
+@pytest.mark.parametrize(
     ("unit", "path", "value", "checks"),
     [
         ({f"{SERVICE}.d/a.conf": "[Service]\nEnvironmentFile=%E/%N/*"}, ENVIRONMENT, "key", ["altered-environment-secret"]),

@@ -107,7 +107,7 @@ checks! {
     AlteredEnvironmentSecret "altered-environment-secret" Error V0_6 Yes
         "systemd or Podman would alter a secret in a file that one of the site's units on the host names in `EnvironmentFile=`.";
     DoubtfulEnvironmentSecret "doubtful-environment-secret" Warning V0_6 Yes
-        "systemd would alter a secret in a file of `NAME=value` lines, which a package's unit may read, or would remove quotes that a template may have written itself.";
+        "systemd would alter a secret in a file of `NAME=value` lines, which a package's unit may read, or would remove quotes, escapes or blanks that a template may have written itself.";
     AppliedSecretFault "applied-secret-fault" Warning V0_6 Yes
         "A service that the plan does not change fails `secret-in-unit` or `altered-environment-secret`.";
     EncryptedText "encrypted-text" Warning V0_5 Yes

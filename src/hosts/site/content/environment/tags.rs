@@ -10,8 +10,8 @@ use super::readers::Reader;
 /// The filters that put quotes around a value.
 const ENCODERS: [&str; 4] = ["quote", "to_json", "to_nice_json", "tojson"];
 
-/// The parts of an expression that writes quotes or escapes by hand.
-const ESCAPES: [&str; 4] = ["'\"", "\"'", r"\\\\", "\\\""];
+/// The ends of the calls whose first argument is a pattern, and so is never printed.
+const SEARCHES: [&str; 5] = ["split(", "strip(", "replace(", "search(", "findall("];
 
 /// The ways in which a template, rather than a secret, can put quotes, escapes or blanks into a tag's output.
 pub(crate) struct TagSyntax {
@@ -34,12 +34,51 @@ impl TagSyntax {
 
         let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         let has_encoder = words.any(|word| ENCODERS.contains(&word));
-        is_handwritten |= ESCAPES.iter().any(|escape| code.contains(*escape));
+        is_handwritten |= has_fragile_literal(&code);
         Self {
             has_encoder,
             is_handwritten,
         }
     }
+}
+
+/// Returns whether `code` may print a string literal that has a quote, a backslash or an outer blank.
+fn has_fragile_literal(code: &str) -> bool {
+    let mut rest = code;
+    while let Some(start) = rest.find(['\'', '"'])
+        && let Some((literal, after)) = split_literal(&rest[start..])
+    {
+        let call = rest[..start].trim_end();
+        let is_pattern = SEARCHES.iter().any(|search| call.ends_with(*search));
+
+        // A backslash before a digit only refers to a group of a regular expression.
+        let has_backslash = literal.match_indices('\\').any(|(at, _)| {
+            let escaped = literal[at..].trim_start_matches('\\');
+            !escaped.starts_with(|letter: char| letter.is_ascii_digit())
+        });
+        let is_fragile =
+            has_backslash || literal.contains(['\'', '"']) || literal.trim() != literal;
+        if is_fragile && !is_pattern {
+            return true;
+        }
+        rest = after;
+    }
+    false
+}
+
+/// Splits off the string literal with which `code` begins, and returns its source without the quotes.
+fn split_literal(code: &str) -> Option<(&str, &str)> {
+    let quote = code.chars().next()?;
+    let inner = code.strip_prefix(['\'', '"'])?;
+
+    let mut is_escaped = false;
+    for (at, letter) in inner.char_indices() {
+        if letter == quote && !is_escaped {
+            return Some((&inner[..at], &inner[at + 1..]));
+        }
+        is_escaped = letter == '\\' && !is_escaped;
+    }
+    None
 }
 
 /// Returns `template` with marks around each tag.

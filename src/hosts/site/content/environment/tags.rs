@@ -86,8 +86,17 @@ pub(crate) fn mark_tags(template: &str) -> String {
     let mut marked = String::new();
     for (number, (literal, tag)) in split_tags(template).into_iter().enumerate() {
         marked += literal;
-        if !tag.is_empty() {
-            marked += &format!("{OPEN}'{number}{BODY}{tag}{CLOSE}");
+        if tag.is_empty() {
+            continue;
+        }
+
+        // The marks separate the tag from the white space that it should strip, so an empty tag strips that instead.
+        if tag.starts_with("{{-") {
+            marked += "{{- '' }}";
+        }
+        marked += &format!("{OPEN}'{number}{BODY}{tag}{CLOSE}");
+        if tag.ends_with("-}}") {
+            marked += "{{ '' -}}";
         }
     }
     marked

@@ -105,6 +105,7 @@ def test_a_unit_may_depend_on_a_secret_that_it_does_not_show(site):
         ('"{{ key | b64decode }}"', encode('hunter"2'), True),
         ("{{ key | b64decode | to_json }}", encode("hunter\n2"), True),
         ("{{ key.split(':')[1] }}", "u: hunter2", True),
+        ("{{ key | b64decode }}\nB={{ {'a': {'b': 1}} | to_json | quote }}", encode(" hunter2"), True),
         ("{{ key | b64decode -}}\n:1", encode("hunter\\\\2"), True),
         ("{{ key | regex_replace('^u:', '') }}", 'u:"hunter2"', True),
         ("1\n{% for k, v in (key | from_json).items() %}{{ k }}={{ v }}\n{% endfor %}", '{"B": " hunter2"}', True),

@@ -170,13 +170,39 @@ fn split_tags(template: &str) -> Vec<(&str, &str)> {
     let mut parts = Vec::new();
     let mut rest = template;
     while let Some(start) = rest.find("{{")
-        && let Some(length) = rest[start..].find("}}")
+        && let Some(after) = skip_tag(&rest[start..])
     {
-        let end = start + length + "}}".len();
+        let end = rest.len() - after.len();
         parts.push((&rest[..start], &rest[start..end]));
         rest = &rest[end..];
     }
 
     parts.push((rest, ""));
     parts
+}
+
+/// Returns the text after the tag with which `text` begins. A mapping or a string literal in the tag may contain `}}`.
+fn skip_tag(text: &str) -> Option<&str> {
+    let mut depth = 0_usize;
+    let mut rest = text;
+    while let Some(at) = rest.find(['{', '}', '\'', '"']) {
+        rest = &rest[at..];
+        if let Some((_, after)) = split_literal(rest) {
+            rest = after;
+            continue;
+        }
+
+        if rest.starts_with('{') {
+            depth += 1;
+        } else if rest.starts_with('}') {
+            depth -= 1;
+        }
+        rest = &rest[1..];
+        if depth == 0 {
+            return Some(rest);
+        }
+    }
+
+    // The text of a comment or a raw block need not be balanced.
+    text.split_once("}}").map(|(_, after)| after)
 }

@@ -101,13 +101,11 @@ pub fn list_leftovers(state: &Path) -> Vec<String> {
         if !paths.is_empty() {
             let paths = describe_paths(&paths);
             let remains = match &note.running_unit {
-                Some(unit) => {
-                    format!("{unit} running, with {paths}, which it may need; keep them")
-                }
-                None => format!("{paths}; remove what you no longer need, or keep it"),
+                Some(unit) => format!("{unit} running, with {paths}, which the unit may need"),
+                None => format!("{paths}; remove what you no longer need"),
             };
             warnings.push(format!(
-                "the removed {kind} {name} has left {remains} by deleting {}",
+                "the removed {kind} {name} has left {remains}; to end this warning, delete {}",
                 to_path(state, &name).display()
             ));
         }

@@ -119,6 +119,7 @@ pub(crate) fn list_altered_outputs<'t>(
 
     for mut span in spans {
         let (_, tag) = parts[span.number];
+        span.whole.start += measure_name(tag, &text[span.whole.clone()]);
         let output = &text[span.whole.clone()];
 
         // Skip the template's own text, and a secret that arrives whole, however the tag has escaped it.
@@ -148,6 +149,25 @@ pub(crate) fn list_altered_outputs<'t>(
         ));
     }
     alterations
+}
+
+/// Returns the length of the `NAME=` with which `tag` itself begins its `output`, as in `{{ 'KEY=' ~ value }}`.
+/// Without that, the output would count as a whole assignment that a secret has supplied.
+fn measure_name(tag: &str, output: &str) -> usize {
+    let Some((name, _)) = output.split_once('=') else {
+        return 0;
+    };
+    let is_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
+    let is_literal = ['\'', '"']
+        .iter()
+        .any(|quote| tag.contains(&format!("{quote}{name}=")));
+    let prints_several_lines = tag.contains("\\n");
+
+    if !name.is_empty() && name.chars().all(is_name) && is_literal && !prints_several_lines {
+        name.len() + "=".len()
+    } else {
+        0
+    }
 }
 
 /// Narrows the body of `span` to the text within its outer blanks, and returns what that text stands for.

@@ -63,13 +63,32 @@ fn the_module_graph_has_no_circle() {
 
 #[test]
 fn no_module_uses_a_type_that_is_kept_for_compatibility() {
+    let crates = BTreeMap::from_iter(members().into_iter().map(|member| {
+        let name = member
+            .trim_end_matches('/')
+            .rsplit('/')
+            .next()
+            .expect("a name");
+        (
+            format!("oxetcd_{name}"),
+            Modules::read(&member, &sources(&member)),
+        )
+    }));
+
     let mut complaints = Vec::new();
-    for member in members() {
-        for (from, targets) in Modules::read(&member, &sources(&member)).arrows() {
-            let uses = targets
-                .iter()
-                .filter(|(to, _)| is_compat(to) && !is_compat(&from));
-            complaints.extend(uses.map(|(_, name)| format!("{from}: use the successor of {name}")));
+    for modules in crates.values() {
+        for (module, paths) in &modules.named {
+            let from = &modules.files[module];
+            for path in paths {
+                let (owner, inner) = match path.split_first() {
+                    Some((name, inner)) if crates.contains_key(name) => (&crates[name], inner),
+                    Some(_) | None => (modules, &path[..]),
+                };
+                let to = owner.files.get(&owner.definer(inner));
+                if to.is_some_and(|to| is_compat(to)) && !is_compat(from) {
+                    complaints.push(format!("{from}: use the successor of {}", path.join("::")));
+                }
+            }
         }
     }
     report(&complaints);
@@ -123,7 +142,7 @@ impl Modules {
         self.named.insert(module, named);
     }
 
-    /// The path from the crate's root; none if it leads out of the crate.
+    /// The path from the crate's root, or from the name of another member; none if it leads out of the workspace.
     fn absolute(&self, module: &[String], path: &[String]) -> Option<Names> {
         let mut base = module.to_vec();
         let mut rest = path;
@@ -133,6 +152,7 @@ impl Modules {
                 rest = &rest[1..];
             }
             "self" => rest = &rest[1..],
+            member if member.starts_with("oxetcd_") => base.clear(),
             "super" => {
                 while rest.first().is_some_and(|name| name == "super") {
                     base.pop()?;

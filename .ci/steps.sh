@@ -26,7 +26,7 @@ seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 # The job `rollouts` runs these, which take seven times as long without optimization.
 rollout_tests=host::tests::simulation::
 
-# Use the options of .cargo/config.toml plus `dirty_decay_ms`, so that rustc keeps the pages that it has freed.
+# Trade memory for time: let rustc use transparent huge pages, and keep the pages that it has freed.
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 
 # count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at

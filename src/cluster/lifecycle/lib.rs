@@ -1,4 +1,4 @@
-//! How a host becomes a member, and how it leaves.
+//! The lifecycle of a member: bootstrap, membership changes, backup and restore.
 //!
 //! - `bootstrap`: from the options and the data directory to a member or a standby.
 //! - `membership`: joining, leaving, and the other requests between members.

@@ -157,6 +157,15 @@ impl Document {
             Shape::Scalar(_) if self.is_template(node) => {}
             Shape::Scalar(kind) => self.check_literal(&what, node, kind, findings),
             Shape::List(kind) => self.check_list(&what, node, kind, findings),
+            Shape::Values(kind) => {
+                let single = Setting {
+                    shape: Shape::Scalar(kind),
+                    ..*setting
+                };
+                for item in list_values(node) {
+                    self.check_setting(&single, item, findings);
+                }
+            }
             Shape::Addresses | Shape::Variables => {
                 self.expect_mapping(&what, node, findings);
             }
@@ -231,6 +240,14 @@ pub(super) fn read_names(section: &Node, name: &str) -> Names {
     items
         .filter_map(|item| Some((item.scalar()?.to_owned(), item.position.line)))
         .collect()
+}
+
+/// Returns the items of a list, or any other node as the only item.
+pub(super) fn list_values(node: &Node) -> &[Node] {
+    if let Value::List(items) = &node.value {
+        return items;
+    }
+    std::slice::from_ref(node)
 }
 
 /// Returns the entries of the mapping setting `name`.

@@ -32,9 +32,9 @@ pub(super) struct Resolved<'a> {
     pub(super) usage: Usage<'a>,
 }
 
-/// The canonical text of each setting, by its path and its name.
+/// The canonical values of each setting, by its path and its name.
 #[derive(Default, PartialEq, Eq)]
-pub(super) struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'static str, String>>);
+pub(super) struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'static str, Vec<String>>>);
 
 /// The inputs that a service's templates use.
 #[derive(Default)]
@@ -53,7 +53,13 @@ impl Values<'_> {
     }
 
     pub(super) fn get_for_path(&self, path: &str, name: &str) -> Option<&str> {
-        self.0.get(path)?.get(name).map(String::as_str)
+        self.0.get(path)?.get(name)?.first().map(String::as_str)
+    }
+
+    /// Returns all values of a setting of the service, in their written order.
+    pub(super) fn list(&self, name: &str) -> &[String] {
+        let values = self.0.get("").and_then(|settings| settings.get(name));
+        values.map(Vec::as_slice).unwrap_or_default()
     }
 
     pub(super) fn unit(&self) -> Option<&str> {
@@ -249,11 +255,14 @@ fn evaluate_settings<'a>(
                 let message = format!("`{}` on {target}: {reason}", field.name);
                 return findings.reject(&service.file, field.position.line, message);
             };
-            values
-                .0
-                .entry(field.path.as_str())
-                .or_default()
-                .insert(field.name, canonical);
+
+            let settings = values.0.entry(field.path.as_str()).or_default();
+            let items = settings.entry(field.name).or_default();
+            if items.contains(&canonical) {
+                let message = format!("`{}` has {canonical} twice; keep only one", field.name);
+                return findings.reject(&service.file, field.position.line, message);
+            }
+            items.push(canonical);
         }
 
         check_health(service, &values, findings);

@@ -35,6 +35,10 @@ fn describe_table(table: &[Setting]) -> Value {
             Shape::List(kind) => {
                 json!({"type": "array", "items": describe_scalar(kind), "uniqueItems": true})
             }
+            Shape::Values(kind) => {
+                let item = describe_scalar(kind);
+                json!({"anyOf": [item, {"type": "array", "items": item, "uniqueItems": true}]})
+            }
             Shape::Addresses => {
                 json!({"type": "object", "additionalProperties": {"type": "string"}})
             }

@@ -10,7 +10,7 @@ use oxetcd_base::yaml::report::{Position, suggestion};
 use oxetcd_template::site::Layer;
 
 use super::checks::{Check, Extent};
-use super::document::{Document, Names, read_exemptions, read_names, read_pairs};
+use super::document::{Document, Names, list_values, read_exemptions, read_names, read_pairs};
 use super::findings::Findings;
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
@@ -32,7 +32,7 @@ pub(super) struct Service<'s> {
     pub(super) overrides: Layer,
 }
 
-/// A scalar setting of a service, or of one of its paths.
+/// A scalar setting of a service or of one of its paths, or one item of a setting with several values.
 pub(super) struct Field {
     /// The path that has the setting. It is empty for a setting of the service.
     pub(super) path: String,
@@ -282,19 +282,22 @@ impl<'s> Service<'s> {
 }
 
 fn list_fields(document: &Document, path: &str, section: &Node, table: &[Setting]) -> Vec<Field> {
-    let to_field = |setting: &Setting| {
-        let Shape::Scalar(kind) = setting.shape else {
-            return None;
+    let mut fields = Vec::new();
+    for setting in table {
+        let (kind, nodes) = match (setting.shape, section.get(setting.name)) {
+            (Shape::Scalar(kind), Some(node)) => (kind, std::slice::from_ref(node)),
+            (Shape::Values(kind), Some(node)) => (kind, list_values(node)),
+            _ => continue,
         };
-        let node = section.get(setting.name)?;
-        Some(Field {
+
+        fields.extend(nodes.iter().map(|node| Field {
             path: path.to_owned(),
             name: setting.name,
             kind,
             text: node.scalar().unwrap_or_default().to_owned(),
             is_template: document.is_template(node),
             position: node.position,
-        })
-    };
-    table.iter().filter_map(to_field).collect()
+        }));
+    }
+    fields
 }

@@ -40,6 +40,8 @@ pub(super) struct Setting {
 pub(super) enum Shape {
     Scalar(Kind),
     List(Kind),
+    /// One scalar or a list of them. Unlike in a `List`, each may use variables.
+    Values(Kind),
     /// A mapping of host names to addresses.
     Addresses,
     Variables,

@@ -15,9 +15,11 @@ use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
 
 /// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 8] = [
     ("prepare", "/prepare"),
     ("check", "/check"),
+    ("before-start", "/site/before-start"),
+    ("after-start", "/site/after-start"),
     ("port", "/site/port"),
     ("health-timeout", "/verify-timeout"),
     ("healthy-for", "/healthy-for"),
@@ -205,7 +207,12 @@ fn describe_settings(hook: &Value) -> Vec<String> {
     if let Some(unit) = hook["site"]["unit"].as_str() {
         let withdraws = hook["withdraw"].as_bool().unwrap_or(true);
         let verb = if withdraws { "restart" } else { "reload" };
-        settings.push(format!("{verb}: {unit}"));
+        let mut units = vec![unit];
+        units.extend(list_texts(&hook["site"]["more-units"]));
+        settings.push(format!("{verb}: {}", units.join(", ")));
+    }
+    for path in list_texts(&hook["site"]["reloading-paths"]) {
+        settings.push(format!("{path}: on-change \"reload\""));
     }
     if let Some([.., flag, health]) = hook["verify"].as_array().map(Vec::as_slice)
         && matches!(flag.as_str(), Some("--path" | "--command"))
@@ -224,4 +231,11 @@ fn describe_settings(hook: &Value) -> Vec<String> {
         }
     }
     settings
+}
+
+fn list_texts(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
 }

@@ -10,8 +10,9 @@ use tokio::time::timeout;
 /// The timeout for one run of `systemctl`.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The timeout for `daemon-reload`, which is as long as systemd waits for its generators.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(90);
+/// The timeout for `daemon-reload`, and for a query that may have to wait for one. It is as long as
+/// systemd waits for its generators.
+pub(super) const SLOW_TIMEOUT: Duration = Duration::from_secs(90);
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,MainPID,StateChangeTimestampMonotonic,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic,NRestarts,BindsTo,Requires,PartOf";
 
@@ -139,7 +140,7 @@ pub(super) async fn needs_daemon_reload(unit: &str) -> bool {
 /// Makes systemd read all unit files again, and returns whether that has succeeded.
 pub(super) async fn reload_daemon() -> bool {
     let arguments = ["daemon-reload", "--no-ask-password"];
-    run_systemctl_within(RELOAD_TIMEOUT, &arguments)
+    run_systemctl_within(SLOW_TIMEOUT, &arguments)
         .await
         .is_some()
 }
@@ -149,7 +150,7 @@ pub(super) async fn run_systemctl(arguments: &[&str]) -> Option<String> {
     run_systemctl_within(QUERY_TIMEOUT, arguments).await
 }
 
-async fn run_systemctl_within(limit: Duration, arguments: &[&str]) -> Option<String> {
+pub(super) async fn run_systemctl_within(limit: Duration, arguments: &[&str]) -> Option<String> {
     let running = Command::new("systemctl")
         .args(arguments)
         .env_remove("NOTIFY_SOCKET")
@@ -165,6 +166,6 @@ async fn run_systemctl_within(limit: Duration, arguments: &[&str]) -> Option<Str
 }
 
 /// Undoes the quoting that `systemctl show` applies to a unit name with a backslash.
-fn unquote(name: &str) -> String {
+pub(super) fn unquote(name: &str) -> String {
     name.trim_matches('"').replace(r"\\", r"\")
 }

@@ -6,6 +6,7 @@
 //! - `site` finds the variables and secrets of a site's service.
 //! - `offline` renders a hook from keys in memory.
 //! - `steps` finds the commands that an edit of a hook makes necessary.
+//! - `units` relates paths to the units of systemd.
 //! - `leftovers` describes the files that stay when no hook names them any more.
 //! - `compat` has the released lists of a hook's settings.
 
@@ -17,4 +18,5 @@ pub mod render;
 pub mod schema;
 pub mod site;
 pub mod steps;
+pub mod units;
 pub mod wanted;

@@ -44,7 +44,10 @@ pub fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
         let modes = old.find_default_mode(dest).zip(new.find_default_mode(dest));
         modes.is_some_and(|(before, after)| before != after)
     });
-    if has_other_default_mode {
+    let sites = old.site.as_ref().zip(new.site.as_ref());
+    let has_other_start_commands =
+        sites.is_some_and(|(old, new)| old.list_start_commands() != new.list_start_commands());
+    if has_other_default_mode || has_other_start_commands {
         return UntriedSteps::Command;
     }
     compare(old, new)

@@ -358,6 +358,8 @@ fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
     match failure.step {
         "prepare" if failure.reason.starts_with("prepare:") => &["prepare"],
         "check" if failure.reason.starts_with("check:") => &["check"],
+        "command" if failure.reason.starts_with("before-start:") => &["before-start"],
+        "command" if failure.reason.starts_with("after-start:") => &["after-start"],
         "command" => &["restart", "reload"],
         _ if failure.reason == "a service has died" => &["restart", "reload"],
         "verify" if is_inactive => &["restart", "reload", "health"],

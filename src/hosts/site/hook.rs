@@ -71,20 +71,16 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
         hook["site"]["port"] = to_number(port);
     }
 
-    if let Some(unit) = values.unit() {
-        let reloads = values.get("reload").is_some();
-        let verb = if reloads {
-            "reload-or-restart"
-        } else {
-            "restart"
-        };
-        hook["site"]["unit"] = json!(unit);
-        hook["services"] = json!([unit.strip_suffix(".service").unwrap_or(unit)]);
-        hook["command"] = Value::from(format!(
-            "systemctl enable {unit} && systemctl {verb} {unit}"
-        ));
-        if reloads {
-            hook["withdraw"] = json!(false);
+    add_units(&mut hook, resolved, values);
+
+    for command in ["before-start", "after-start"] {
+        if let Some(text) = values.get(command) {
+            hook["site"][command] = json!(text);
+            hook["on-failure"] = json!("rollback");
+            // These steps run around the hook's command, so a service without a unit needs one too.
+            if values.unit().is_none() {
+                hook["command"] = json!("true");
+            }
         }
     }
 
@@ -97,6 +93,39 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
         hook["healthy-for"] = to_number(seconds);
     }
     hook
+}
+
+fn add_units(hook: &mut Value, resolved: &Resolved<'_>, values: &Values<'_>) {
+    let units = values.units();
+    let (Some((first, others)), Some(main)) = (units.split_first(), values.unit()) else {
+        return;
+    };
+
+    hook["site"]["unit"] = json!(first);
+    if !others.is_empty() {
+        hook["site"]["more-units"] = json!(others);
+    }
+    hook["services"] = json!([main.strip_suffix(".service").unwrap_or(main)]);
+
+    let reloads = values.get("reload").is_some();
+    let verb = if reloads {
+        "reload-or-restart"
+    } else {
+        "restart"
+    };
+    let names = units.join(" ");
+    hook["command"] = Value::from(format!(
+        "systemctl enable {names} && systemctl {verb} {names}"
+    ));
+    if reloads {
+        hook["withdraw"] = json!(false);
+    }
+
+    let mut paths = Vec::from_iter(resolved.service.paths.keys());
+    paths.retain(|dest| values.get_for_path(dest, "on-change").is_some());
+    if !paths.is_empty() {
+        hook["site"]["reloading-paths"] = json!(paths);
+    }
 }
 
 fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<Value> {
@@ -151,8 +180,8 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
 /// Returns the words of the health check, which the hook and the announcer share.
 fn build_probe<'v>(values: &'v Values<'_>) -> Vec<&'v str> {
     let mut words = vec!["etcdctl", "site", "probe"];
-    if let Some(unit) = values.unit() {
-        words.extend(["--unit", unit]);
+    for unit in values.units() {
+        words.extend(["--unit", unit.as_str()]);
     }
     if let Some(port) = values.get("port") {
         words.extend(["--port", port]);

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_hookfile::schema::site::find_main_unit;
 use oxetcd_template::engine::RenderError;
 use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan};
 
@@ -62,8 +63,15 @@ impl Values<'_> {
         values.map(Vec::as_slice).unwrap_or_default()
     }
 
+    pub(super) fn units(&self) -> &[String] {
+        match self.list("restart") {
+            [] => self.list("reload"),
+            units => units,
+        }
+    }
+
     pub(super) fn unit(&self) -> Option<&str> {
-        self.get("restart").or_else(|| self.get("reload"))
+        find_main_unit(self.units())
     }
 }
 

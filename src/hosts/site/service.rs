@@ -117,8 +117,10 @@ impl<'s> Service<'s> {
             text: document.text,
         };
         service.check_combinations(findings);
-        service.check_unit_name(findings);
-        service.check_packaged_unit(findings);
+        for unit in service.list_units() {
+            service.check_unit_name(unit, findings);
+            service.check_packaged_unit(unit, findings);
+        }
         service.check_prepare(findings);
         service.check_placeholder(findings);
         Some(service)
@@ -153,8 +155,8 @@ impl<'s> Service<'s> {
         }
     }
 
-    fn find_unit(&self) -> Option<&Field> {
-        self.get("restart").or_else(|| self.get("reload"))
+    fn list_units(&self) -> impl Iterator<Item = &Field> {
+        self.fields.iter().filter(|field| field.kind == Kind::Unit)
     }
 
     fn check_combinations(&self, findings: &mut Findings) {
@@ -165,10 +167,15 @@ impl<'s> Service<'s> {
                 findings,
             );
         }
-        if self.find_unit().is_some() {
+        if self.list_units().next().is_some() {
             return;
         }
 
+        self.refuse(
+            "on-change",
+            "`on-change` needs a unit to reload; add `restart`",
+            findings,
+        );
         self.refuse(
             "port",
             "`port` needs the unit that listens there; add `restart` or `reload`",
@@ -187,13 +194,10 @@ impl<'s> Service<'s> {
     }
 
     /// Refuses a unit whose name nearly matches a unit file of the service.
-    fn check_unit_name(&self, findings: &mut Findings) {
-        let Some(field) = self
-            .find_unit()
-            .filter(|field| !field.text.contains(['.', '@', '{']))
-        else {
+    fn check_unit_name(&self, field: &Field, findings: &mut Findings) {
+        if field.text.contains(['.', '@', '{']) {
             return;
-        };
+        }
         let files = self
             .paths
             .iter()
@@ -210,15 +214,17 @@ impl<'s> Service<'s> {
             let message = format!(
                 "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
             );
-            self.report(Check::MistypedUnit, field.name, message, findings);
+            findings.report(
+                Check::MistypedUnit,
+                &self.file,
+                field.position.line,
+                message,
+            );
         }
     }
 
     /// Refuses a unit that nothing else names, and that nearly matches the program of `check` or a directory in /etc.
-    fn check_packaged_unit(&self, findings: &mut Findings) {
-        let Some(field) = self.find_unit() else {
-            return;
-        };
+    fn check_packaged_unit(&self, field: &Field, findings: &mut Findings) {
         let written = field.text.as_str();
         let is_plain_word = written.chars().all(char::is_alphanumeric);
         let is_named_elsewhere = self.text.matches(written).count() > 1
@@ -241,7 +247,12 @@ impl<'s> Service<'s> {
                 let message = format!(
                     "the service configures {meant}; write {meant}, or {written}.service if you mean another unit"
                 );
-                self.report(Check::MistypedUnit, field.name, message, findings);
+                findings.report(
+                    Check::MistypedUnit,
+                    &self.file,
+                    field.position.line,
+                    message,
+                );
             }
         }
     }

@@ -65,6 +65,7 @@ pub(super) enum Kind {
     Time,
     Boolean,
     True,
+    Reload,
     Path,
     Mode,
     Owner,
@@ -127,14 +128,24 @@ pub(super) const SERVICE: &[Setting] = &[
         "A command that must pass with the new files in place.",
     ),
     scalar(
+        "before-start",
+        Kind::Command,
+        "An idempotent command that runs before the units, such as a migration.",
+    ),
+    setting(
         "restart",
-        Kind::Unit,
-        "The systemd unit to enable and restart after a change.",
+        Shape::Values(Kind::Unit),
+        "The systemd units to enable and restart after a change.",
+    ),
+    setting(
+        "reload",
+        Shape::Values(Kind::Unit),
+        "The systemd units to enable and reload after a change.",
     ),
     scalar(
-        "reload",
-        Kind::Unit,
-        "The systemd unit to enable and reload after a change.",
+        "after-start",
+        Kind::Command,
+        "An idempotent command that runs after the units have started or reloaded.",
     ),
     scalar(
         "port",
@@ -188,6 +199,11 @@ pub(super) const PATH: &[Setting] = &[
         Kind::True,
         "Removes a file, a link or an empty directory.",
     ),
+    scalar(
+        "on-change",
+        Kind::Reload,
+        "With `reload`, a change of only such paths reloads the units instead of restarting them.",
+    ),
     setting(
         "allow",
         Shape::List(Kind::Check),
@@ -215,7 +231,7 @@ impl Kind {
             }
             Self::Variable => "a variable's name of letters, digits and _ that is not built in",
             Self::Command => "a shell command (use | for several lines)",
-            Self::Unit => "the name of one systemd unit, such as nginx",
+            Self::Unit => "the name of one systemd unit, such as nginx, or a list such as [a, b]",
             Self::Port => "a port from 1 to 65535",
             Self::Health => {
                 "an HTTP path such as /health, or a command such as `exec /opt/check --quick`"
@@ -224,6 +240,7 @@ impl Kind {
             Self::Time => "seconds or a duration such as 2m, at most 24h",
             Self::Boolean => "true or false",
             Self::True => "true",
+            Self::Reload => "reload",
             Self::Path => {
                 "an absolute path such as /etc/shop.env, without a variable, //, .. or a final /"
             }
@@ -277,6 +294,7 @@ impl Kind {
             Self::True => parse_bool(text)
                 .filter(|flag| *flag)
                 .map(|flag| flag.to_string()),
+            Self::Reload => keep_if(text == "reload"),
             Self::Path => keep_if(is_path(text)),
             Self::Mode => (is_string && is_mode(text)).then(|| format!("{text:0>4}")),
             Self::Owner => keep_if(is_owner(text)),

@@ -4,7 +4,7 @@
 use std::process::{self, Stdio};
 use std::time::Duration;
 
-use clap::{ArgMatches, Command};
+use clap::{ArgAction, ArgMatches, Command};
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::header::{ACCEPT, CONNECTION, USER_AGENT};
@@ -34,7 +34,12 @@ pub(crate) fn command() -> Command {
         .about("Check the health of a service on this host.")
         .after_help("Example: etcdctl site probe --unit shop.service --port 8000 --path /health")
         .args([
-            args::option("unit", "UNIT", "Unit that must be active."),
+            args::option(
+                "unit",
+                "UNIT",
+                "Unit that must be active, without a failed part. It may be repeated.",
+            )
+            .action(ArgAction::Append),
             args::option(
                 "port",
                 "PORT",
@@ -57,7 +62,7 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    if let Some(unit) = args::text(matches, "unit") {
+    for unit in matches.get_many::<String>("unit").into_iter().flatten() {
         check_unit(unit)?;
     }
 
@@ -77,17 +82,59 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
 }
 
 fn check_unit(unit: &str) -> Result<(), Exit> {
-    let output = process::Command::new("systemctl")
-        .args(["is-active", unit])
-        .stderr(Stdio::inherit())
-        .output();
-    let output = output.map_err(|error| fail(format!("cannot run systemctl: {error}")))?;
-    if output.status.success() {
+    let shown = show_units(&[unit])?;
+    let state = find_property(&shown, "ActiveState");
+    if !matches!(state, "active" | "reloading" | "refreshing") {
+        return Err(fail(format!("{unit} is not active: {state}")));
+    }
+
+    // An umbrella unit, such as Debian's postgresql.service, stays active when its server fails.
+    let parts = find_property(&shown, "ConsistsOf").split_whitespace();
+    let parts = Vec::from_iter(parts.map(|name| name.trim_matches('"').replace(r"\\", r"\")));
+    if parts.is_empty() {
         return Ok(());
     }
 
-    let state = String::from_utf8_lossy(&output.stdout);
-    Err(fail(format!("{unit} is not active: {}", state.trim())))
+    let shown = show_units(&Vec::from_iter(parts.iter().map(String::as_str)))?;
+    match shown.split("\n\n").find(|part| is_failed_daemon(part)) {
+        Some(part) => Err(fail(format!(
+            "{} is not active: failed, and it is part of {unit}",
+            find_property(part, "Id")
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a unit has failed. A timer's job does not count, because it stays failed until its next run.
+fn is_failed_daemon(shown: &str) -> bool {
+    let has_failed = find_property(shown, "ActiveState") == "failed"
+        || find_property(shown, "SubState").contains("auto-restart");
+    has_failed && !find_property(shown, "TriggeredBy").contains(".timer")
+}
+
+/// Returns the properties of `units`, with an empty line between two units.
+fn show_units(units: &[&str]) -> Result<String, Exit> {
+    let output = process::Command::new("systemctl")
+        .args([
+            "show",
+            "--property=Id,ActiveState,SubState,ConsistsOf,TriggeredBy",
+            "--",
+        ])
+        .args(units)
+        .stderr(Stdio::inherit())
+        .output();
+    let output = output.map_err(|error| fail(format!("cannot run systemctl: {error}")))?;
+
+    if !output.status.success() {
+        return Err(fail(format!("systemctl show failed ({})", output.status)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn find_property<'s>(shown: &'s str, name: &str) -> &'s str {
+    let mut lines = shown.lines();
+    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+    value.unwrap_or_default()
 }
 
 async fn check_port(address: &Address, path: Option<&str>) -> Result<(), Exit> {

@@ -67,7 +67,7 @@ pub struct CommandSpec {
 
 /// The environment and stdin for one run of a hook's command.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Input {
+pub(crate) struct Input {
     /// Default environment variables, which [`CommandSpec::environment`] may override.
     pub(super) context: Vec<(&'static str, String)>,
     /// Variables that take precedence over the command's configured environment.
@@ -166,6 +166,8 @@ pub(crate) enum Outcome {
         code: i32,
         cause: String,
     },
+    /// A site's `before-start` or `after-start` has failed. Holds that name, and how the step ended.
+    InStep(&'static str, Box<Outcome>),
     /// The result of the command is unknown. Holds the reason.
     Lost(String),
 }
@@ -184,6 +186,7 @@ impl Outcome {
             Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
             Self::TimedOut(_) => CODE_TIMED_OUT,
             Self::NotLoaded(_) => 1,
+            Self::InStep(_, outcome) => outcome.code(),
             Self::Stopped => {
                 u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
             }
@@ -210,6 +213,7 @@ impl fmt::Display for Outcome {
                 write!(f, "cannot be started: {program}: {cause}")
             }
             Self::LacksProgram { code, cause } => write!(f, "exited with code {code}: {cause}"),
+            Self::InStep(step, outcome) => write!(f, "failed, because `{step}` {outcome}"),
             Self::Lost(reason) => write!(f, "has an unknown result: {reason}"),
         }
     }
@@ -229,6 +233,7 @@ impl Outcome {
                 format!("{program} cannot be started: {cause}")
             }
             Self::LacksProgram { code, cause } => format!("exit {code}: {cause}"),
+            Self::InStep(step, outcome) => format!("{step}: {}", outcome.summary()),
             Self::Lost(reason) => format!("unknown result: {reason}"),
         }
     }

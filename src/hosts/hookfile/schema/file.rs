@@ -123,9 +123,16 @@ impl Hook {
         self.site.as_ref().map(|site| site.name.as_str())
     }
 
-    /// Returns the unit that a site's service restarts or reloads.
+    /// Returns the main unit that a site's service restarts or reloads.
     pub fn site_unit(&self) -> Option<&str> {
-        self.site.as_ref()?.unit.as_deref()
+        self.site.as_ref()?.unit()
+    }
+
+    pub fn site_units(&self) -> &[String] {
+        match &self.site {
+            Some(site) => &site.units,
+            None => &[],
+        }
     }
 
     /// Returns the services of the site whose instances the templates list.

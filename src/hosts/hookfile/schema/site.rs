@@ -1,7 +1,7 @@
 //! Parses the settings that only the generated hooks of a site have: `site`, `targets` and
 //! `default-mode`. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::access::site_layout::UNIT_DIRECTORY;
@@ -15,7 +15,12 @@ use super::template::{self, optional};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteSettings {
     pub name: String,
-    pub unit: Option<String>,
+    /// The units of `restart` or `reload`.
+    pub units: Vec<String>,
+    /// The paths with `on-change: reload`.
+    pub reloading_paths: BTreeSet<PathBuf>,
+    pub before_start: Option<String>,
+    pub after_start: Option<String>,
     pub port: Option<u16>,
     /// The services whose instances the templates list.
     pub backends: Vec<String>,
@@ -23,6 +28,23 @@ pub struct SiteSettings {
     pub overwrites: bool,
     /// The `default-mode` of each file that has one, by destination.
     pub default_modes: BTreeMap<PathBuf, u32>,
+}
+
+impl SiteSettings {
+    pub fn unit(&self) -> Option<&str> {
+        find_main_unit(&self.units)
+    }
+
+    /// Returns `before-start` and `after-start`.
+    pub fn list_start_commands(&self) -> [Option<&str>; 2] {
+        [self.before_start.as_deref(), self.after_start.as_deref()]
+    }
+}
+
+/// Returns the unit to which a service's announcer is bound: the first `.service`, or else the first unit.
+pub fn find_main_unit(units: &[String]) -> Option<&str> {
+    let service = units.iter().find(|unit| unit.ends_with(".service"));
+    service.or(units.first()).map(String::as_str)
 }
 
 /// Returns whether `path` configures only an announcer, so that a change of it restarts no service.
@@ -89,25 +111,48 @@ fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result
 }
 
 fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
-    const WHAT: &str =
-        "only `name`, `unit`, `port`, `backends` and `overwrite` (upgrade this host)";
-    template::check_names(
-        node,
-        &["name", "unit", "port", "backends", "overwrite"],
-        WHAT,
-    )?;
+    const NAMES: &[&str] = &[
+        "name",
+        "unit",
+        "more-units",
+        "reloading-paths",
+        "before-start",
+        "after-start",
+        "port",
+        "backends",
+        "overwrite",
+    ];
+    const WHAT: &str = "only the settings that this release knows (upgrade this host)";
+    template::check_names(node, NAMES, WHAT)?;
     if node.get("name").and_then(Node::scalar) != Some(name) {
         return expected("the `name` of the site that stores the hook", node);
     }
 
+    let mut units = Vec::from_iter(optional(node, "unit", unit)?);
+    for item in list_items(node, "more-units") {
+        units.push(unit(item)?);
+    }
+    let reloading_paths = list_items(node, "reloading-paths").map(template::dest_path);
+
     Ok(SiteSettings {
         name: name.to_owned(),
-        unit: optional(node, "unit", unit)?,
+        units,
+        reloading_paths: reloading_paths.collect::<Result<_, _>>()?,
+        before_start: optional(node, "before-start", script)?,
+        after_start: optional(node, "after-start", script)?,
         port: optional(node, "port", port)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),
         overwrites: optional(node, "overwrite", field::boolean)?.unwrap_or(false),
         default_modes: BTreeMap::new(),
     })
+}
+
+fn list_items<'n>(node: &'n Node, name: &str) -> impl Iterator<Item = &'n Node> {
+    node.get(name).into_iter().flat_map(Node::children)
+}
+
+fn script(node: &Node) -> Result<String, Expected> {
+    require(node.scalar(), "a shell command", node).map(String::from)
 }
 
 fn unit(node: &Node) -> Result<String, Expected> {

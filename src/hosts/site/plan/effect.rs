@@ -9,17 +9,19 @@ use similar::TextDiff;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::steps::predict_steps;
+use oxetcd_hookfile::units::UnitFile;
 use oxetcd_hookfile::wanted::Content;
 
 use super::model::{Action, CommandKind, Effect, FileChange, PlannedCommand};
 use super::rendering::{HostRendering, PathState};
+use super::units::{Edit, shorten};
 
 /// The time after which a longer diff is accepted, because the shortest takes quadratic time.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 const UNKNOWN_SECRET: &str = "it uses a secret that is missing or unreadable";
 const UNKNOWN_ATTRIBUTE: &str = "unless the path already has this mode and owner";
-const IF_PATHS_CHANGE: &str = "unless the host already has this state";
+pub(super) const IF_PATHS_CHANGE: &str = "unless the host already has this state";
 const IF_UNPREPARED: &str = "unless it has run on the host before";
 const IF_CREATED: &str = "if the site has created the unit";
 const IF_RUNNING: &str = "if the unit keeps running and can reload";
@@ -72,13 +74,19 @@ impl Comparer {
             possible.extend(new.paths.keys().cloned());
         }
 
+        let edit = Edit {
+            old: old.map(|old| old.hook),
+            new: new.hook,
+            certain: &certain,
+            possible: &possible,
+        };
         let mut commands = list_stops(&files);
-        commands.extend(list_commands(
-            old.map(|old| old.hook),
-            new.hook,
-            &certain,
-            &possible,
-        ));
+        commands.extend(list_commands(edit.old, new.hook, &certain, &possible));
+        commands.extend(edit.list_activations(&files));
+        for file in &mut files {
+            file.details.extend(edit.describe_untouched_unit(file));
+        }
+
         Effect {
             action: if old.is_some() {
                 Action::Change
@@ -169,14 +177,15 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
         .extend(paths.iter().map(|path| describe_pruned(path)));
     effect.commands = list_stops(&effect.files);
 
-    if let Some(unit) = find_unit(hook) {
+    if !hook.site_units().is_empty() {
         let check = find_text(hook.files.check.as_deref());
         effect
             .commands
             .extend(check.map(|text| to_command(CommandKind::Check, text, Some(IF_RUNNING))));
-        effect
-            .commands
-            .push(to_command(CommandKind::Reload, unit, Some(IF_RUNNING)));
+        for unit in hook.site_units() {
+            let reload = to_command(CommandKind::Reload, shorten(unit), Some(IF_RUNNING));
+            effect.commands.push(reload);
+        }
     }
     effect
 }
@@ -195,7 +204,7 @@ fn list_stops(files: &[FileChange]) -> Vec<PlannedCommand> {
     let removed = files.iter().filter(|file| file.action == Action::Remove);
     removed
         .filter_map(|file| to_unit_name(&file.path))
-        .map(|unit| to_command(CommandKind::Stop, unit, Some(IF_CREATED)))
+        .map(|unit| to_command(CommandKind::Stop, &unit, Some(IF_CREATED)))
         .collect()
 }
 
@@ -209,8 +218,8 @@ fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
 
     let mut edits = Vec::new();
     for (name, flags) in settings {
-        let before = find_probe_value(old, flags).unwrap_or("none");
-        let after = find_probe_value(new, flags).unwrap_or("none");
+        let before = format_probe_values(old, flags);
+        let after = format_probe_values(new, flags);
         if before != after {
             edits.push(format!("{name} {before} -> {after}"));
         }
@@ -218,12 +227,14 @@ fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
     edits
 }
 
-fn find_probe_value<'h>(hook: &'h Hook, flags: &[&str]) -> Option<&'h str> {
-    let words = hook.verify.as_deref()?;
-    let position = words
-        .iter()
-        .position(|word| flags.contains(&word.as_str()))?;
-    words.get(position + 1).map(String::as_str)
+fn format_probe_values(hook: &Hook, flags: &[&str]) -> String {
+    let pairs = hook.verify.as_deref().unwrap_or_default().windows(2);
+    let values = pairs.filter(|pair| flags.contains(&pair[0].as_str()));
+    let values = Vec::from_iter(values.map(|pair| pair[1].as_str()));
+    if values.is_empty() {
+        return String::from("none");
+    }
+    values.join(", ")
 }
 
 fn describe_new(path: &Path, new: &PathState) -> FileChange {
@@ -296,7 +307,7 @@ fn describe_kind(path: &PathState) -> Option<String> {
     }
 }
 
-/// Lists the commands that run if the `possible` paths change, and marks those that do not run if
+/// Lists the commands before the units that run if the `possible` paths change, and marks those that do not run if
 /// only the `certain` paths change.
 fn list_commands(
     old: Option<&Hook>,
@@ -308,11 +319,6 @@ fn list_commands(
     // A host may already run a service that is new in the site, as after a rebuild of the cluster.
     let least = predict_steps(old.or(Some(new)), new, certain);
 
-    let activation = if new.turn.withdraws {
-        CommandKind::Restart
-    } else {
-        CommandKind::Reload
-    };
     let steps = [
         (
             CommandKind::Prepare,
@@ -326,7 +332,6 @@ fn list_commands(
             least.check,
             most.check,
         ),
-        (activation, find_unit(new), least.command, most.command),
     ];
 
     let mut commands = Vec::new();
@@ -334,10 +339,8 @@ fn list_commands(
         let unknown = match kind {
             _ if must_run => None,
             _ if !may_run => continue,
-            CommandKind::Prepare => Some(IF_UNPREPARED),
-            CommandKind::Check | CommandKind::Restart | CommandKind::Reload | CommandKind::Stop => {
-                Some(IF_PATHS_CHANGE)
-            }
+            _ if kind == CommandKind::Prepare => Some(IF_UNPREPARED),
+            _ => Some(IF_PATHS_CHANGE),
         };
         commands.extend(text.map(|text| to_command(kind, text, unknown)));
     }
@@ -349,18 +352,11 @@ fn find_text(words: Option<&[String]>) -> Option<&str> {
     words?.last().map(String::as_str)
 }
 
-fn find_unit(hook: &Hook) -> Option<&str> {
-    let unit = hook.site_unit()?;
-    Some(unit.trim_end_matches(".service"))
-}
-
 /// Returns the name of the unit that `path` defines, unless that is an announcer.
-pub(super) fn to_unit_name(path: &Path) -> Option<&str> {
-    let is_unit = path.parent()?.ends_with("systemd/system") && path.extension()? != "d";
-    if !is_unit || is_announcer_path(path) {
-        return None;
-    }
-    Some(path.file_name()?.to_str()?.trim_end_matches(".service"))
+pub(super) fn to_unit_name(path: &Path) -> Option<String> {
+    let file = UnitFile::parse_installed(path)?;
+    let is_main_file = !file.is_drop_in && !is_announcer_path(path);
+    is_main_file.then(|| shorten(&file.unit).to_owned())
 }
 
 /// Returns a unified diff, or `None` if the contents are equal or binary.
@@ -394,7 +390,11 @@ fn to_change(path: &Path, action: Action) -> FileChange {
     }
 }
 
-fn to_command(kind: CommandKind, text: &str, unknown: Option<&'static str>) -> PlannedCommand {
+pub(super) fn to_command(
+    kind: CommandKind,
+    text: &str,
+    unknown: Option<&'static str>,
+) -> PlannedCommand {
     PlannedCommand {
         kind,
         text: text.to_owned(),

@@ -33,7 +33,7 @@ pub(super) fn inspect(
     }));
     let main = rendering.hook.site.as_ref().and_then(|site| {
         Some(MainUnit {
-            name: site.unit.as_deref()?,
+            name: site.unit()?,
             must_reload: !rendering.hook.turn.withdraws
                 && site.port.is_some()
                 && site.backends.is_empty(),

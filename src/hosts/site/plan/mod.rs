@@ -28,6 +28,7 @@ mod rendering;
 mod secrets;
 mod survey;
 mod takeover;
+mod units;
 mod version;
 
 #[cfg(test)]

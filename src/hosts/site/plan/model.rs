@@ -81,8 +81,10 @@ pub struct PlannedCommand {
 pub enum CommandKind {
     Prepare,
     Check,
+    BeforeStart,
     Restart,
     Reload,
+    AfterStart,
     Stop,
 }
 
@@ -134,6 +136,8 @@ impl CommandKind {
         match self {
             Self::Prepare => "prepare",
             Self::Check => "check",
+            Self::BeforeStart => "before-start",
+            Self::AfterStart => "after-start",
             Self::Restart => "restart",
             Self::Reload => "reload",
             Self::Stop => "stop",

@@ -355,8 +355,8 @@ impl<'a> Transition<'a> {
                         service: name,
                         old_port,
                         new_port,
-                        old_unit: before.unit.as_deref(),
-                        new_unit: after.unit.as_deref(),
+                        old_unit: before.unit(),
+                        new_unit: after.unit(),
                     });
                 }
             }
@@ -372,7 +372,7 @@ impl<'a> Transition<'a> {
                 if let Some(settings) = service.find_settings(&service.hosts[host])
                     && let Some(port) = settings.port
                 {
-                    released.insert((host, port), (name, &settings.unit));
+                    released.insert((host, port), (name, settings.unit()));
                 }
             }
         }
@@ -383,7 +383,7 @@ impl<'a> Transition<'a> {
                 if let Some(settings) = service.find_settings(&service.hosts[host])
                     && let Some(port) = settings.port
                     && let Some(&(leaving, unit)) = released.get(&(host, port))
-                    && *unit != settings.unit
+                    && unit != settings.unit()
                 {
                     waits.push(PortWait {
                         host,

@@ -388,7 +388,7 @@ impl Planner<'_> {
             file.unknown = Some(reason);
             let unit = to_unit_name(&file.path);
             for command in &mut effect.commands {
-                if command.kind == CommandKind::Stop && unit == Some(command.text.as_str()) {
+                if command.kind == CommandKind::Stop && unit.as_ref() == Some(&command.text) {
                     command.unknown = Some(UNIT_HANDED_OVER);
                 }
             }

@@ -122,8 +122,5 @@ fn runs(site: &SiteVersion, name: &str, host: &str) -> bool {
 }
 
 fn find_unit<'a>(service: &'a ServiceVersion, host: &str) -> Option<&'a str> {
-    service
-        .find_settings(service.hosts.get(host)?)?
-        .unit
-        .as_deref()
+    service.find_settings(service.hosts.get(host)?)?.unit()
 }

@@ -49,6 +49,10 @@ impl StatePlan {
         parts.extend(settings.map(String::into_bytes));
 
         parts.extend(self.digest_prepare().map(String::into_bytes));
+        if let Some(site) = &self.hook.site {
+            let commands = site.list_start_commands().into_iter().flatten();
+            parts.extend(commands.map(Vec::from));
+        }
 
         let turn = &self.hook.turn;
         if let Some(limit) = turn.verify_timeout {

@@ -8,6 +8,7 @@
 //! - `edits` has the digests that reveal edited settings.
 //! - `versions` handles edits to a hook that is defined in a key.
 //! - `site` has what only the hooks of a site do.
+//! - `units` starts, restarts and reloads the units of a site's service.
 //! - `retirement` stops and prunes what a removed hook has created.
 //! - `commands` supports one-off commands such as `etcdctl hook write`.
 //!
@@ -44,6 +45,7 @@ mod signature;
 mod site;
 pub(super) mod storage;
 mod undo;
+mod units;
 mod versions;
 mod writable;
 

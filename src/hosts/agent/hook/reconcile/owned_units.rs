@@ -1,10 +1,16 @@
 //! Determines the systemd units and announcers that cannot exist without a hook's files.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::loading::{SYSTEMD_MARKER, UNIT_DIRECTORIES};
+use oxetcd_hookfile::units::{UNIT_DIRECTORIES, needs_daemon_reload};
+
+use super::loading::SYSTEMD_MARKER;
 use crate::unit::reload_daemon;
+
+/// The directory in which generators normally put their units.
+const GENERATED_DIRECTORY: &str = "/run/systemd/generator";
 
 const ANNOUNCER_DIRECTORY: &str = "/etc/etcd/announce.d";
 pub(super) const ANNOUNCER: &str = "etcd-announce@";
@@ -24,7 +30,33 @@ pub(super) fn list_owned_units(pruned: &[PathBuf]) -> Vec<String> {
         target.is_ok_and(|target| target.file_name() != file.file_name())
     };
     let files = Vec::from_iter(pruned.iter().filter(|file| !is_alias(file)).cloned());
-    select_units(&files, Path::exists)
+
+    let mut units = select_units(&files, Path::exists);
+    if files.iter().any(|file| needs_daemon_reload(file)) {
+        units.extend(list_generated_services(&files));
+    }
+    units
+}
+
+/// Lists the services that a generator has made from one of `sources`, such as a Quadlet file.
+fn list_generated_services(sources: &[PathBuf]) -> BTreeSet<String> {
+    let is_generated_from_sources = |name: &String| {
+        let text = fs::read_to_string(Path::new(GENERATED_DIRECTORY).join(name));
+        let text = text.unwrap_or_default();
+        let mut paths = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("SourcePath="));
+        paths.any(|path| sources.iter().any(|source| source == Path::new(path)))
+    };
+
+    let entries = fs::read_dir(GENERATED_DIRECTORY)
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| name.ends_with(".service") && is_generated_from_sources(name))
+        .collect()
 }
 
 fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<String> {
@@ -63,12 +95,7 @@ fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<Strin
 
 /// Makes systemd forget the `pruned` unit files and drop-ins.
 pub(super) async fn unload_pruned(pruned: &BTreeSet<PathBuf>) {
-    let is_unit_file = |file: &PathBuf| {
-        UNIT_DIRECTORIES
-            .iter()
-            .any(|directory| file.starts_with(directory))
-    };
-    if pruned.iter().any(is_unit_file) && has_systemd() {
+    if pruned.iter().any(|file| needs_daemon_reload(file)) && has_systemd() {
         // Ignore a failure, because the hook's command may have more privileges, as with `sudo`.
         reload_daemon().await;
     }

@@ -26,6 +26,7 @@ use super::output::directory::resolve;
 use super::output::{self, Signature, WriteError};
 use super::rendering::resolver::Resolver;
 use super::secrecy_cache::SecrecyCache;
+use super::units::UnitTurn;
 use crate::hook::command::CommandSpec;
 use crate::hook::hold::ACCEPT;
 use crate::hook::user::{self, UserError};
@@ -91,6 +92,8 @@ pub struct StatePlan {
     pub(super) secrecy: Arc<SecrecyCache>,
     pub(super) resolver: Resolver,
     pub(super) unit_files: UnitFiles,
+    /// The decisions about the units of a site's service. Only the plan for one turn has them.
+    pub(super) unit_turn: Option<Arc<UnitTurn>>,
 }
 
 /// The resolved settings of one item of `templates` or `files`.
@@ -148,6 +151,7 @@ impl StatePlan {
             secrecy: Arc::default(),
             resolver: Resolver::default(),
             unit_files: UnitFiles::default(),
+            unit_turn: None,
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {
@@ -178,6 +182,12 @@ impl StatePlan {
 
     pub fn has_templates(&self) -> bool {
         !self.files.is_empty() || self.prunes()
+    }
+
+    /// Returns whether a site's service has a `health` that is a command.
+    pub(super) fn has_health_command(&self) -> bool {
+        let mut words = self.hook.verify.iter().flatten();
+        self.hook.site.is_some() && words.any(|word| word == "--command")
     }
 
     pub(super) fn prunes(&self) -> bool {
@@ -226,7 +236,11 @@ impl StatePlan {
 
     /// Returns whether the hook keeps its services unannounced during a change, until `verify` has passed.
     pub(super) fn withholds(&self) -> bool {
-        self.hook.turn.withdraws && !self.named_services().is_empty()
+        let withdraws = match &self.unit_turn {
+            Some(turn) => turn.withdraws,
+            None => self.hook.turn.withdraws,
+        };
+        withdraws && !self.named_services().is_empty()
     }
 
     /// Returns the timeout for `verify` to pass and for the services to be announced again.

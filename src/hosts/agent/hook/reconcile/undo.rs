@@ -113,6 +113,41 @@ pub(super) async fn find_for_hook(client: &Client, plan: &StatePlan, index: u64)
     find_in_keys(client, plan, index).await.ok()?
 }
 
+/// Returns the undo that the keys at `index` add to those at `passed`, unless it restores a change
+/// by taking back that change's undo.
+pub(super) async fn find_reversal(
+    client: &Client,
+    plan: &StatePlan,
+    passed: u64,
+    index: u64,
+) -> Result<Option<Undo>, HistoryError> {
+    let last = fetch_last_of_hook(client, plan).await?;
+    let Some(last) = last.filter(|last| last.index > passed) else {
+        return Ok(None);
+    };
+
+    let mut is_reversal = false;
+    let mut undone = last.undoes;
+    while let Some(id) = undone {
+        is_reversal = !is_reversal;
+        let query = HistoryQuery {
+            api: last.api,
+            before: Some(id + 1),
+            limit: Some(1),
+            ..HistoryQuery::default()
+        };
+        let change = Box::pin(client.fetch_history(&query)).await?.changes.pop();
+        undone = change
+            .filter(|change| change.id == id)
+            .and_then(|change| change.undoes);
+    }
+
+    if !is_reversal {
+        return Ok(None);
+    }
+    find_undo(client, &last, index).await
+}
+
 /// Calls [`find_undo`] for the last change of a running hook's keys or definition.
 async fn find_in_keys(
     client: &Client,

@@ -302,7 +302,7 @@ impl Removals {
             if let Some(site) = &hook.site
                 && presence != Presence::Leaving
             {
-                site_units.extend(site.unit.clone());
+                site_units.extend(site.units.clone());
             }
 
             let record = RenderRecord::peek(&to_record_path(&self.state, name));

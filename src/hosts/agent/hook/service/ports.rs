@@ -56,7 +56,7 @@ impl Service {
 
 /// Returns whether two services need one port. A renamed service keeps its unit, and takes it over.
 fn has_conflict(old: &SiteSettings, new: &SiteSettings) -> bool {
-    new.port.is_some() && new.port == old.port && new.unit != old.unit
+    new.port.is_some() && new.port == old.port && new.unit() != old.unit()
 }
 
 #[cfg(test)]

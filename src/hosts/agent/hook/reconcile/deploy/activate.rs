@@ -19,7 +19,7 @@ use super::apply::{ApplyError, Attempt};
 use super::observer::Observer;
 use super::process::TurnProcess;
 use crate::announce::withhold::{Selection, is_supported_by};
-use crate::hook::command::Outcome;
+use crate::hook::command::{self, Outcome};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::plan::StatePlan;
@@ -234,14 +234,15 @@ impl Attempt {
     pub(crate) async fn probe_service(&self) -> Option<bool> {
         // If the hook's definition has changed but the old files are still in place, run the old
         // definition's `verify`. The new `verify` may not work with those files.
-        let previous = self.plan.find_previous(&self.record);
-        let mut spec = match previous {
-            Some(previous) if !self.record.is_command_pending => previous.verify.clone()?,
-            Some(_) | None => self.plan.verify.clone()?,
+        let plan = match self.plan.find_previous(&self.record) {
+            Some(previous) if !self.record.is_command_pending => previous,
+            Some(_) | None => &self.plan,
         };
-
+        let mut spec = plan.verify.clone()?;
         spec.timeout = spec.timeout.min(Some(PROBE_TIMEOUT));
-        let outcome = self.execute(Arc::new(spec)).await;
+
+        let input = self.begin_verify_input(plan);
+        let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
         (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
     }
 
@@ -271,7 +272,11 @@ impl Attempt {
         });
 
         let hook = &self.plan.hook;
-        let command_timeout = self.plan.spec.timeout.unwrap_or_default();
+        // The turn of a site's service limits each of its steps by itself.
+        let command_timeout = match self.plan.unit_turn {
+            Some(_) => Duration::MAX,
+            None => self.plan.spec.timeout.unwrap_or_default(),
+        };
         TurnPlan {
             is_rollback: terms.is_rollback,
             is_resumed,
@@ -350,7 +355,7 @@ impl Attempt {
                 }
                 TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
                 TurnAction::Verify => match &self.plan.verify {
-                    Some(verify) => activation.process = TurnProcess::start(self, verify),
+                    Some(verify) => activation.process = TurnProcess::start_verify(self, verify),
                     None => activation.turn.finished(true),
                 },
                 TurnAction::Terminate => {

@@ -12,9 +12,11 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::apply::{ApplyError, Attempt};
-use crate::hook::command::{self, CommandSpec, Outcome};
+use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::reconcile::loading;
+use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::shutdown::Stage;
+use crate::hook::unconfined;
 
 /// The interval at which a turn's state machine is polled.
 const TICK: Duration = Duration::from_millis(50);
@@ -72,9 +74,9 @@ impl TurnProcess {
         }
     }
 
-    pub(crate) fn start(attempt: &Attempt, spec: &CommandSpec) -> Self {
+    pub(crate) fn start_verify(attempt: &Attempt, spec: &CommandSpec) -> Self {
         Self::spawn(spec, |spec, stage| {
-            command::run(spec, attempt.begin_input(), stage)
+            command::run(spec, attempt.begin_verify_input(&attempt.plan), stage)
         })
     }
 
@@ -138,5 +140,17 @@ impl TurnProcess {
         if stage > *self.stage.borrow() {
             self.stage.send_replace(stage);
         }
+    }
+}
+
+impl Attempt {
+    /// Returns the `Input` for the next run of the `verify` of `plan`. A site's `health` command leaves
+    /// the sandbox, so that it can do what root can do by hand, such as `podman exec`.
+    pub(crate) fn begin_verify_input(&self, plan: &StatePlan) -> Input {
+        let mut input = self.begin_input();
+        if plan.has_health_command() {
+            input.unit = unconfined::choose_unit(&plan.name, &plan.state);
+        }
+        input
     }
 }

@@ -13,16 +13,19 @@ mod units;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
 use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
-pub(super) use self::units::{UNIT_DIRECTORIES, UnitFiles};
+pub(super) use self::units::UnitFiles;
 use super::plan::StatePlan;
+use super::units::{UnitTurn, activate};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
+use crate::hook::unconfined;
 use crate::unit::run_systemctl;
 
 /// The directory that exists only if systemd has booted the host.
@@ -39,24 +42,90 @@ struct NotLoaded {
 /// Runs the hook's command `spec`, which may be empty, and waits until its effects are loaded. The
 /// new files must already be in place.
 ///
-/// The caller enforces the timeout, by raising `stage`.
+/// The caller enforces the timeout, by raising `stage`. In the turn of a site's service, each step
+/// has a timeout of its own instead.
 pub(super) async fn run_command(
     plan: Arc<StatePlan>,
     spec: Arc<CommandSpec>,
     input: Input,
     stage: watch::Receiver<Stage>,
 ) -> Outcome {
-    if !Path::new(SYSTEMD_MARKER).exists() {
-        return run_if_any(spec, input, stage).await;
+    let (Some(turn), Some(site)) = (&plan.unit_turn, &plan.hook.site) else {
+        return load(&plan, spec, input, stage).await;
+    };
+
+    if turn.runs_before_start
+        && let Some(script) = &site.before_start
+        && let Err(failure) = run_step(&plan, "before-start", script, &input, &stage).await
+    {
+        return failure;
     }
 
-    let words = split_words(&spec);
+    let outcome = Box::pin(load(&plan, spec, input.clone(), stage.clone())).await;
+    if outcome.is_success()
+        && let Some(script) = &site.after_start
+        && let Err(failure) = run_step(&plan, "after-start", script, &input, &stage).await
+    {
+        return failure;
+    }
+    outcome
+}
+
+/// Runs the `script` of a site's setting `step`, outside the sandbox of the hook service.
+async fn run_step(
+    plan: &StatePlan,
+    step: &'static str,
+    script: &str,
+    input: &Input,
+    stage: &watch::Receiver<Stage>,
+) -> Result<(), Outcome> {
+    let spec = plan.to_spec(&["/bin/sh", "-c", script].map(String::from));
+    let input = Input {
+        unit: unconfined::choose_unit(&plan.name, &plan.state),
+        ..input.clone()
+    };
+    let tail = input.tail.clone().unwrap_or_default();
+
+    // Keep the output of the other steps out of the report of a failure.
+    tail.take();
+    let outcome = Box::pin(command::run(Arc::new(spec), input, stage.clone())).await;
+    if outcome.is_success() {
+        tail.take();
+        Ok(())
+    } else if outcome == Outcome::Stopped {
+        Err(outcome)
+    } else {
+        Err(Outcome::InStep(step, Box::new(outcome)))
+    }
+}
+
+/// Makes systemd read the new files, runs `spec` or activates a site's units, and confirms the result.
+async fn load(
+    plan: &StatePlan,
+    spec: Arc<CommandSpec>,
+    input: Input,
+    stage: watch::Receiver<Stage>,
+) -> Outcome {
+    let turn = plan.unit_turn.as_deref();
+    let timeout = turn.and(plan.spec.timeout);
+    if !Path::new(SYSTEMD_MARKER).exists() {
+        let spec = CommandSpec {
+            timeout,
+            ..CommandSpec::clone(&spec)
+        };
+        return run_if_any(Arc::new(spec), input, stage).await;
+    }
+
+    let reload = turn.and_then(UnitTurn::describe_reload);
+    let words = reload.unwrap_or_else(|| split_words(&spec));
     let dests: Vec<PathBuf> = plan.files.iter().map(|file| file.dest.clone()).collect();
     let preparing = async {
         let unread = plan.unit_files.load(&dests, &words).await;
-        if let Some(unit) = plan.hook.site_unit() {
-            // Clear the start limit, which would block a rollback. This fails for an unloaded unit.
-            run_systemctl(&["reset-failed", "--", unit]).await;
+        if turn.is_none() {
+            // Clear the start limits, which would block a start. This fails for an unloaded unit.
+            for unit in plan.hook.site_units() {
+                run_systemctl(&["reset-failed", "--", unit]).await;
+            }
         }
         (unread, ReloadWatch::start_all(&dests, &words).await)
     };
@@ -65,7 +134,10 @@ pub(super) async fn run_command(
     };
 
     let tail = input.tail.clone().unwrap_or_default();
-    let outcome = run_if_any(spec, input, stage.clone()).await;
+    let outcome = match turn {
+        Some(turn) => Box::pin(activate(turn, timeout, &input, &stage)).await,
+        None => run_if_any(spec, input, stage.clone()).await,
+    };
     if !outcome.is_success() {
         return outcome;
     }
@@ -77,9 +149,11 @@ pub(super) async fn run_command(
         }
         Ok(())
     };
-    match unless_terminated(confirming, stage).await {
-        Some(Ok(())) => outcome,
-        Some(Err(NotLoaded { reason, messages })) => {
+    let limit = timeout.unwrap_or(Duration::MAX);
+    match unless_terminated(tokio::time::timeout(limit, confirming), stage).await {
+        Some(Ok(Ok(()))) => outcome,
+        Some(Err(_)) => Outcome::TimedOut(limit),
+        Some(Ok(Err(NotLoaded { reason, messages }))) => {
             for message in messages {
                 tail.push(format!("{message}\n").as_bytes());
                 stderr::line(message);

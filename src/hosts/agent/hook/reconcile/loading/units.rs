@@ -6,30 +6,11 @@ use std::sync::Arc;
 
 use tokio::sync::Mutex;
 
+use oxetcd_hookfile::units::{self, UnitFile};
+
 use super::NotLoaded;
 use crate::hook::reconcile::output::{Signature, signature};
 use crate::unit::{needs_daemon_reload, reload_daemon};
-
-/// The directories from which systemd reads the system's units.
-pub(crate) const UNIT_DIRECTORIES: [&str; 5] = [
-    "/etc/systemd/system",
-    "/run/systemd/system",
-    "/usr/local/lib/systemd/system",
-    "/usr/lib/systemd/system",
-    "/lib/systemd/system",
-];
-
-const UNIT_TYPES: [&str; 9] = [
-    "automount",
-    "mount",
-    "path",
-    "service",
-    "slice",
-    "socket",
-    "swap",
-    "target",
-    "timer",
-];
 
 /// The metadata that a hook's unit files had at the hook's last `daemon-reload`.
 ///
@@ -47,11 +28,10 @@ impl UnitFiles {
         }
 
         // A file in another directory matters only if it is linked, which systemd knows.
-        let (installed, others): (Vec<_>, Vec<_>) = dests.iter().cloned().partition(|dest| {
-            UNIT_DIRECTORIES
-                .iter()
-                .any(|directory| dest.starts_with(directory))
-        });
+        let (installed, others): (Vec<_>, Vec<_>) = dests
+            .iter()
+            .cloned()
+            .partition(|dest| units::needs_daemon_reload(dest));
         let present = signature(&installed);
         let has_changed = present != *self.0.lock().await;
         if !has_changed && find_stale(&list_units(&others)).await.is_none() {
@@ -106,20 +86,13 @@ fn reloads_daemon_first(command: &[String]) -> bool {
 }
 
 fn list_units(dests: &[PathBuf]) -> BTreeSet<String> {
-    let units = dests.iter().filter_map(|dest| to_unit(dest));
-    units.map(String::from).collect()
+    dests.iter().filter_map(|dest| to_unit(dest)).collect()
 }
 
 /// Returns the unit that a unit file or a drop-in belongs to. A template is not a unit.
-fn to_unit(file: &Path) -> Option<&str> {
-    let name = if file.extension()? == "conf" {
-        file.parent()?.file_name()?.to_str()?.strip_suffix(".d")?
-    } else {
-        file.file_name()?.to_str()?
-    };
-
-    let (stem, kind) = name.rsplit_once('.')?;
-    (UNIT_TYPES.contains(&kind) && !stem.ends_with('@')).then_some(name)
+fn to_unit(file: &Path) -> Option<String> {
+    let unit = UnitFile::parse(file)?.unit;
+    (!unit.contains("@.")).then_some(unit)
 }
 
 #[cfg(test)]
@@ -139,7 +112,7 @@ mod tests {
             ("/etc/nginx/conf.d/web.conf", None),
             ("/etc/web.env", None),
         ] {
-            assert_eq!(to_unit(Path::new(file)), expected, "{file}");
+            assert_eq!(to_unit(Path::new(file)).as_deref(), expected, "{file}");
         }
     }
 

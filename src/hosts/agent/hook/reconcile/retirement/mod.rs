@@ -8,7 +8,7 @@
 
 mod reload;
 mod site;
-mod units;
+pub(super) mod units;
 mod withdrawal;
 
 use std::ffi::OsString;
@@ -23,7 +23,7 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
 use self::reload::Reload;
-use self::units::{has_property, to_systemctl};
+use self::units::{has_property, to_unit_call};
 use super::deploy::apply::{ApplyError, Attempt, Change, TrialRecovery};
 use super::deploy::process::TurnProcess;
 use super::output::Signature;
@@ -194,9 +194,17 @@ impl Retirement {
         // of an undone service need not fit the files that the host had before.
         let starts = self.must_start(stopped).await?;
         let restarts = starts || self.must_restart(stopped);
-        let reload = match self.attempt.site_unit().cloned() {
-            Some(unit) if starts => Some(to_systemctl(&["restart", unit.as_str()])),
-            Some(_) | None => self.choose_reload(stopped).await?,
+        let restarted = if restarts {
+            self.list_restarted(stopped).await?
+        } else {
+            Vec::new()
+        };
+        let reload = if restarted.is_empty() {
+            self.choose_reload(stopped).await?
+        } else {
+            let call = to_unit_call("restart", &restarted).await;
+            self.missed_reload = None;
+            Some(call)
         };
         let has_passed = !self.attempt.record.has_never_passed();
         let mut plan = self.plan.clone();
@@ -279,7 +287,8 @@ impl Retirement {
             if self.reload.is_command_safe && !has_stopped_program {
                 return Ok(Some(Arc::clone(&self.plan.spec)));
             }
-            if !has_stopped_program && !self.plan.hook.words.is_empty() {
+            let has_program = self.plan.hook.site.is_none() || self.plan.hook.site_unit().is_some();
+            if !has_stopped_program && has_program && !self.plan.hook.words.is_empty() {
                 self.missed_reload = Some(String::from("it had no `retire-command`"));
             }
             return Ok(None);
@@ -298,9 +307,6 @@ impl Retirement {
                 continue;
             }
 
-            if self.must_restart(stopped) {
-                return Ok(Some(to_systemctl(&["restart", unit.as_str()])));
-            }
             if has_property(unit, "CanReload=yes").await? {
                 reloaded.push(unit.as_str());
                 if self.plan.hook.site.is_some() && self.plan.withholds() {
@@ -314,8 +320,7 @@ impl Retirement {
         if reloaded.is_empty() {
             return Ok(None);
         }
-        reloaded.insert(0, "reload");
-        Ok(Some(to_systemctl(&reloaded)))
+        Ok(Some(to_unit_call("reload", &reloaded).await))
     }
 
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.

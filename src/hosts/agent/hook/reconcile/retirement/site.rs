@@ -4,15 +4,15 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
-use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::schema::site::{find_main_unit, is_announcer_path};
 
 use super::Retirement;
-use super::units::has_any_property;
+use super::units::{has_any_property, is_down};
 use crate::hook::command::Outcome;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::storage::owned;
-use crate::hook::reconcile::storage::site::UnitBaseline;
+use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};
 use crate::hook::shutdown::Stage;
 use crate::unit::run_systemctl;
 
@@ -52,18 +52,33 @@ impl Attempt {
         Ok(is_stopped && run_systemctl(&["is-enabled", "--", unit]).await.is_none())
     }
 
-    /// Returns whether a site's service has a unit that is not running.
-    pub(crate) async fn is_unit_down(&self) -> Result<bool, ApplyError> {
-        let Some(unit) = self.site_unit() else {
-            return Ok(false);
-        };
-        let running = ["ActiveState=active", "ActiveState=reloading"];
-        Ok(!has_any_property(unit, &running).await?)
+    /// Returns whether the main unit of a site's service is not running.
+    async fn is_unit_down(&self) -> Result<bool, ApplyError> {
+        match self.site_unit() {
+            Some(unit) => is_down(unit).await,
+            None => Ok(false),
+        }
     }
 
-    pub(super) fn site_unit(&self) -> Option<&String> {
-        let unit = self.plan.hook.site.as_ref()?.unit.as_ref();
-        if has_systemd() { unit } else { None }
+    pub(crate) async fn is_any_unit_down(&self) -> Result<bool, ApplyError> {
+        for unit in self.site_units() {
+            if is_down(unit).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn site_unit(&self) -> Option<&str> {
+        find_main_unit(self.site_units())
+    }
+
+    fn site_units(&self) -> &[String] {
+        if has_systemd() {
+            self.plan.hook.site_units()
+        } else {
+            &[]
+        }
     }
 }
 
@@ -72,17 +87,35 @@ impl Retirement {
     pub(in crate::hook) fn must_restart(&self, stopped: &[String]) -> bool {
         self.has_undone_restart
             && !self.has_restarted
-            && self.outlasts_undo(stopped)
+            && !self.list_outlasting(stopped).is_empty()
             && !self.changes_only_announcers()
     }
 
     /// Returns whether a unit that ran before the undone change is down.
     pub(in crate::hook) async fn must_start(&self, stopped: &[String]) -> Result<bool, ApplyError> {
-        Ok(
-            self.outlasts_undo(stopped)
-                && self.was_running()
-                && self.attempt.is_unit_down().await?,
-        )
+        for unit in self.list_outlasting(stopped) {
+            if self.has_found_running(unit) && is_down(unit).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Lists the units that an undo restarts: those that run, or that ran before the undone change.
+    pub(super) async fn list_restarted(&self, stopped: &[String]) -> Result<Vec<&str>, ApplyError> {
+        let mut units = Vec::new();
+        for unit in self.list_outlasting(stopped) {
+            let is_wanted = if is_down(unit).await? {
+                self.has_found_running(unit)
+            } else {
+                // systemd refuses to restart a socket while its service runs.
+                !unit.ends_with(".socket") || self.attempt.site_units().len() == 1
+            };
+            if is_wanted {
+                units.push(unit);
+            }
+        }
+        Ok(units)
     }
 
     /// Returns the service's unit if it is known to run.
@@ -90,7 +123,7 @@ impl Retirement {
         if self.attempt.is_unit_down().await.ok()? {
             return None;
         }
-        self.attempt.site_unit().cloned()
+        self.attempt.site_unit().map(String::from)
     }
 
     pub(in crate::hook) fn was_unit_off(&self) -> bool {
@@ -113,9 +146,22 @@ impl Retirement {
         }
     }
 
-    fn outlasts_undo(&self, stopped: &[String]) -> bool {
-        let unit = self.attempt.site_unit();
-        self.is_undone_in_site() && unit.is_some_and(|unit| !stopped.contains(unit))
+    /// Lists the units of an undone service that are not among the `stopped` ones.
+    fn list_outlasting(&self, stopped: &[String]) -> Vec<&str> {
+        let units = self.attempt.site_units().iter();
+        units
+            .filter(|unit| self.is_undone_in_site() && !stopped.contains(unit))
+            .map(String::as_str)
+            .collect()
+    }
+
+    /// Returns whether `unit` ran before the service's first change.
+    fn has_found_running(&self, unit: &str) -> bool {
+        if self.attempt.plan.hook.site_unit() == Some(unit) {
+            return self.was_running();
+        }
+        let reversal = self.attempt.record.site.reversals.get(unit);
+        matches!(reversal, Some(UnitReversal::Restart | UnitReversal::Reload))
     }
 
     pub(super) fn was_running(&self) -> bool {

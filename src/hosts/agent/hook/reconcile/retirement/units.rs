@@ -1,6 +1,5 @@
 //! Stops the systemd units and announcers whose files are pruned.
 
-use std::ffi::OsString;
 use std::sync::Arc;
 
 use oxetcd_client::report::report_retirement;
@@ -9,6 +8,8 @@ use crate::hook::command::CommandSpec;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
+use crate::hook::reconcile::site::announcer_drop_in;
+use crate::hook::reconcile::units::{extend_limit, to_systemctl};
 use crate::unit::run_systemctl;
 
 /// Returns whether systemd shows `unit` with a property, such as `CanReload=yes`.
@@ -27,16 +28,15 @@ pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<
     }
 }
 
-/// Returns a call of `systemctl`. It runs as the user that writes the files, not as the hook's `user`.
-pub(super) fn to_systemctl(arguments: &[&str]) -> Arc<CommandSpec> {
-    let words = ["systemctl", "--no-ask-password"].iter().chain(arguments);
-    Arc::new(CommandSpec {
-        words: words.map(OsString::from).collect(),
-        environment: Vec::new(),
-        user: None,
-        json: false,
-        timeout: Some(TIMEOUT),
-    })
+pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, ApplyError> {
+    let running = ["ActiveState=active", "ActiveState=reloading"];
+    Ok(!has_any_property(unit, &running).await?)
+}
+
+/// Returns the call that stops, restarts or reloads `units`, with enough time for their own limits.
+pub(super) async fn to_unit_call(verb: &str, units: &[&str]) -> Arc<CommandSpec> {
+    let limit = extend_limit(TIMEOUT, units).await;
+    to_systemctl(&[&[verb, "--"], units].concat(), limit)
 }
 
 impl Attempt {
@@ -55,20 +55,30 @@ impl Attempt {
             let instances = if stem.ends_with('@') { "*" } else { "" };
             let pattern = format!("{stem}{instances}[.]{kind}");
 
-            self.call_systemctl(&["stop", "--", &pattern]).await?;
+            // Disable an announcer first, because its service may start it again.
+            let is_announcer = unit.starts_with(ANNOUNCER);
+            let mut disabled = Ok(());
+            if is_announcer {
+                disabled = self.call_systemctl(&["disable", "--", unit]).await;
+            }
+
+            self.change_units("stop", &[&pattern]).await?;
             self.call_systemctl(&["reset-failed", "--", &pattern])
                 .await?;
 
-            // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
-            let disabled = self.call_systemctl(&["disable", "--", unit]).await;
-            if unit.starts_with(ANNOUNCER) {
+            if is_announcer {
                 disabled?;
+                // Ignore an error, because a drop-in has no effect without its unit.
+                let _ = announcer_drop_in::remove(unit);
                 if self.plan.hook.site.is_some()
                     && let Some(service) = to_service(unit)
                 {
                     // Ignore an error, which only leaves a warning in the host's report for an hour.
                     let _ = Box::pin(report_retirement(&self.client, service)).await;
                 }
+            } else {
+                // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
+                let _ = self.call_systemctl(&["disable", "--", unit]).await;
             }
             self.log(&format!("stopped {unit}"));
         }
@@ -79,11 +89,28 @@ impl Attempt {
         &self,
         arguments: &[&str],
     ) -> Result<(), ApplyError> {
-        let outcome = self.execute(to_systemctl(arguments)).await;
+        self.run_call(to_systemctl(arguments, Some(TIMEOUT))).await
+    }
+
+    pub(in crate::hook::reconcile) async fn change_units(
+        &self,
+        verb: &str,
+        units: &[&str],
+    ) -> Result<(), ApplyError> {
+        self.run_call(to_unit_call(verb, units).await).await
+    }
+
+    async fn run_call(&self, call: Arc<CommandSpec>) -> Result<(), ApplyError> {
+        let outcome = self.execute(Arc::clone(&call)).await;
         if outcome.is_success() {
             return Ok(());
         }
-        let name = format!("systemctl {}", arguments.join(" "));
+
+        let words = call
+            .words
+            .iter()
+            .filter(|word| *word != "--no-ask-password");
+        let name = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
         Err(ApplyError::Command(name, outcome))
     }
 }

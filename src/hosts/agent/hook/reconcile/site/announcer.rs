@@ -8,6 +8,7 @@ use oxetcd_base::access::site_layout::{
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::wanted::Content;
 
+use super::announcer_drop_in;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::output::NewFile;
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
@@ -34,7 +35,7 @@ impl StatePlan {
     pub(crate) fn list_arriving_services(&self) -> Vec<String> {
         match &self.hook.site {
             // The unit's name would also match a hand-written announcer of the same unit.
-            Some(site) if site.unit.is_some() => {
+            Some(site) if site.unit().is_some() => {
                 vec![format!("{}.{}.service", site.name, self.name)]
             }
             Some(_) | None => self.named_services().to_vec(),
@@ -70,7 +71,11 @@ impl Attempt {
         Box::pin(self.revive_announcers()).await?;
 
         let installed = self.plan.find_installed_announcer(&self.record);
-        if installed == self.record.site.announcer {
+        let has_other_drop_in = match &installed {
+            Some(announcer) if has_systemd() => self.update_drop_in(&announcer.name).await,
+            Some(_) | None => false,
+        };
+        if installed == self.record.site.announcer && !has_other_drop_in {
             return Ok(());
         }
 
@@ -100,6 +105,18 @@ impl Attempt {
 
         self.record.site.announcer = installed;
         Ok(())
+    }
+
+    /// Returns whether the drop-in of `announcer` has changed.
+    async fn update_drop_in(&self, announcer: &str) -> bool {
+        let updated = Box::pin(announcer_drop_in::update(&self.plan, announcer)).await;
+        // Continue after an error, because a full disk must not prevent a rollback.
+        updated.unwrap_or_else(|error| {
+            self.log(&format!(
+                "warning: cannot update the drop-in of {announcer}: {error}"
+            ));
+            false
+        })
     }
 
     /// Records the announcers in use whose files `new` removes, so that an undo can start them.

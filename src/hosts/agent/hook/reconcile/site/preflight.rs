@@ -16,17 +16,30 @@ use crate::hook::reconcile::undo::fetch_last_of_hook;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Attempt {
-    /// Checks the unit of a site's service with the new `files` in place. Restores the old files if it cannot start.
-    pub(crate) async fn check_unit(
+    /// Checks the units of a site's service with the new `files` in place. Restores the old files if one cannot start.
+    pub(crate) async fn check_units(
         &self,
         change: &mut Change,
         files: &[Rendered],
     ) -> Result<(), ApplyError> {
+        // `before-start` may create what a unit lacks so far.
         let site = self.plan.hook.site.as_ref();
-        let Some(unit) = site.and_then(|site| site.unit.clone()) else {
+        if site.is_some_and(|site| site.before_start.is_some()) {
             return Ok(());
-        };
+        }
 
+        for unit in self.plan.hook.site_units() {
+            self.check_unit(unit.clone(), change, files).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_unit(
+        &self,
+        unit: String,
+        change: &mut Change,
+        files: &[Rendered],
+    ) -> Result<(), ApplyError> {
         // Install files early only for a suspect unit, because the running service may read them.
         let suspects = list_suspects(&unit, change, files).await;
         if suspects.is_empty() || !change.needs_command() || self.may_be_undo().await {

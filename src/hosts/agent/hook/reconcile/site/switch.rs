@@ -2,48 +2,56 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
+use crate::hook::reconcile::retirement::units::is_down;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitReversal;
 use crate::hook::reconcile::undo;
 use crate::unit::{reload_daemon, run_systemctl};
 
 impl Attempt {
-    /// Records how to reverse an edit of the service's unit. Call this before `prepare`, because
-    /// installing a package may start its unit.
+    /// Records how to reverse the addition of units to the service. Call this before `prepare`,
+    /// because installing a package may start its unit.
     pub(crate) async fn note_switch(&mut self) -> Result<(), ApplyError> {
-        let Some(unit) = self.plan.hook.site_unit().map(String::from) else {
-            return Ok(());
+        let plan = Arc::clone(&self.plan);
+        let units = plan.hook.site_units();
+        let main = Vec::from_iter(plan.hook.site_unit().map(String::from));
+        let known = match plan.find_previous(&self.record) {
+            Some(previous) if previous.hook.site.is_some() => previous.hook.site_units(),
+            // The main unit of a new service has a baseline instead.
+            _ if self.record.has_never_passed() => &main,
+            Some(_) | None => units,
         };
-        let previous = self.plan.find_previous(&self.record);
-        let is_switch = previous.is_some_and(|previous| {
-            previous.hook.site.is_some() && previous.hook.site_unit() != Some(unit.as_str())
-        });
-        if !is_switch || !has_systemd() || self.record.site.reversals.contains_key(&unit) {
-            return Ok(());
-        }
 
-        let is_running = !self.is_unit_down().await?;
-        let reversal = if is_running && self.plan.withholds() {
-            UnitReversal::Restart
-        } else if is_running {
-            UnitReversal::Reload
-        } else if run_systemctl(&["is-enabled", "--", &unit]).await.is_some() {
-            UnitReversal::Stop
-        } else {
-            UnitReversal::Disable
-        };
-        self.record.site.reversals.insert(unit, reversal);
-        self.save().await
+        for unit in units.iter().filter(|unit| !known.contains(unit)) {
+            if !has_systemd() || self.record.site.reversals.contains_key(unit) {
+                continue;
+            }
+
+            let is_running = !is_down(unit).await?;
+            let reversal = if is_running && plan.withholds() {
+                UnitReversal::Restart
+            } else if is_running {
+                UnitReversal::Reload
+            } else if run_systemctl(&["is-enabled", "--", unit]).await.is_some() {
+                UnitReversal::Stop
+            } else {
+                UnitReversal::Disable
+            };
+            self.record.site.reversals.insert(unit.clone(), reversal);
+            self.save().await?;
+        }
+        Ok(())
     }
 
     /// Returns the units of failed switches to their earlier state. Call this between the
     /// replacement of the files and the command. `index` is that of the latest keys.
     pub(crate) async fn reverse_switches(&self, index: u64) -> Result<(), ApplyError> {
         for (unit, &reversal) in &self.record.site.reversals {
-            if self.plan.hook.site_unit() == Some(unit.as_str()) {
+            if self.plan.hook.site_units().contains(unit) {
                 continue;
             }
             // A deliberate change leaves the earlier unit running, as its plan has said.
@@ -69,11 +77,11 @@ impl Attempt {
         Ok(())
     }
 
-    /// Keeps only what an undo of the present unit needs, once a change or a rollback has passed.
+    /// Keeps only what an undo of the present units needs, once a change or a rollback has passed.
     pub(crate) fn forget_other_switches(&mut self) {
-        let present = self.plan.hook.site_unit();
+        let present = self.plan.hook.site_units();
         let reversals = &mut self.record.site.reversals;
-        reversals.retain(|unit, _| present == Some(unit.as_str()));
+        reversals.retain(|unit, _| present.contains(unit));
     }
 
     async fn is_last_change_undone(&self, index: u64) -> bool {
@@ -94,7 +102,7 @@ impl Attempt {
             reload_daemon().await;
             run_systemctl(&["reset-failed", "--", unit]).await;
         }
-        self.call_systemctl(&[verb, "--", unit]).await?;
+        self.change_units(verb, &[unit]).await?;
         self.log(&format!(
             "ran `systemctl {verb} {unit}`, because the switch to that unit has failed"
         ));
@@ -104,7 +112,7 @@ impl Attempt {
 
 fn has_passed_with(record: &RenderRecord, unit: &str) -> bool {
     let passed = record.hook.as_ref().and_then(|source| source.parse().ok());
-    passed.is_some_and(|hook| hook.site_unit() == Some(unit))
+    passed.is_some_and(|hook| hook.site_units().iter().any(|listed| listed == unit))
 }
 
 /// Returns whether another service than the one with the state file `state` uses `unit`.

@@ -79,9 +79,10 @@ fn find_by_unit(
     plan: &StatePlan,
     is_wanted: impl Fn(&RenderRecord) -> bool,
 ) -> Option<RenderRecord> {
-    let unit = plan.hook.site.as_ref()?.unit.as_ref()?;
+    let unit = plan.hook.site_unit()?;
     let find_unit = |record: &RenderRecord| -> Option<String> {
-        record.hook.as_ref()?.parse().ok()?.site?.unit
+        let hook = record.hook.as_ref()?.parse().ok()?;
+        hook.site_unit().map(String::from)
     };
 
     let entries = fs::read_dir(plan.state.parent()?).ok()?.flatten();
@@ -89,5 +90,5 @@ fn find_by_unit(
         .map(|entry| entry.path())
         .filter(|path| path.extension() == plan.state.extension())
         .map(|path| RenderRecord::peek(&path))
-        .find(|record| is_wanted(record) && find_unit(record).as_ref() == Some(unit))
+        .find(|record| is_wanted(record) && find_unit(record).as_deref() == Some(unit))
 }

@@ -201,6 +201,8 @@ impl RenderRecord {
         self.is_command_pending = false;
         self.holding = None;
         self.working.clear();
+        self.site.changed_paths.clear();
+        self.site.needs_only_reload = false;
         self.services.clear();
     }
 

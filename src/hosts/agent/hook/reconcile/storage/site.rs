@@ -32,9 +32,15 @@ pub(crate) struct SiteRecord {
     /// Whether the unit is known to have been stopped and disabled before the service's first change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_unit_off: bool,
-    /// The units to which edits have switched the service, and how to reverse each switch.
+    /// The units that edits have added to the service, and how to return each to its earlier state.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) reversals: BTreeMap<String, UnitReversal>,
+    /// The paths that have changed since the units last passed with their files.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) changed_paths: BTreeSet<PathBuf>,
+    /// Whether only those paths call for the pending command, and all of them ask for a reload.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) needs_only_reload: bool,
 }
 
 /// The action that returns a unit to the state in which a switch has found it.
@@ -84,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"}}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"changed_paths":["/etc/a"],"needs_only_reload":true}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

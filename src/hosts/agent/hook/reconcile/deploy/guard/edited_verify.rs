@@ -51,7 +51,7 @@ impl Guard {
     async fn run_verify(&mut self) -> Option<Outcome> {
         self.attempt.refresh_context();
         let verify = self.attempt.plan.verify.as_ref()?;
-        let mut process = TurnProcess::start(&self.attempt, verify);
+        let mut process = TurnProcess::start_verify(&self.attempt, verify);
         let started = Instant::now();
 
         loop {

@@ -11,6 +11,11 @@ use crate::hook::shutdown::Stage;
 impl Attempt {
     pub(super) fn start_deployer(&self) -> Deployer {
         let Self { plan, record, .. } = self;
+        // Only a turn keeps `before-start` from running on several hosts at once.
+        let site = plan.hook.site.as_ref();
+        let must_migrate =
+            record.has_never_passed() && site.is_some_and(|site| site.before_start.is_some());
+
         let settings = Settings {
             options: plan.options(),
             definition: plan.to_definition(),
@@ -20,7 +25,8 @@ impl Attempt {
             healthy_for: plan.hook.healthy_for,
             needs_first_turn: record.had_other_key
                 || plan.is_from_change
-                || plan.must_prepare(record),
+                || plan.must_prepare(record)
+                || must_migrate,
         };
         let facts = HostFacts {
             has_missing_file: plan.signature_of_files().contains(&None),

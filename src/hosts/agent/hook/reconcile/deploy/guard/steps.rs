@@ -1,5 +1,7 @@
 //! Carries out the steps of a trial, in the order that the deployer chooses.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,12 +100,13 @@ impl Guard {
                 if let Some(prepared) = &self.prepared
                     && let Ok(files) = &prepared.files
                 {
-                    Box::pin(attempt.check_unit(change, files)).await?;
+                    Box::pin(attempt.check_units(change, files)).await?;
                 }
             }
             Step::CheckInPlace => attempt.check_in_place().await?,
 
             Step::Withdraw => {
+                Box::pin(self.plan_units(trial, work)).await?;
                 let terms = self.to_terms(trial);
                 let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
                 work.activation = Some(withdrawing.await?);
@@ -127,7 +130,9 @@ impl Guard {
             }
             Step::Restore => {
                 Box::pin(attempt.stop_added_units()).await?;
+                let before = attempt.record.files.clone();
                 attempt.restore().await?;
+                Box::pin(self.plan_restored_units(&before)).await?;
             }
             Step::CommitRollback => attempt.commit_rollback().await,
         }
@@ -156,8 +161,8 @@ impl Guard {
             found.untried = found.untried.max(UntriedSteps::Checks);
         }
         let only_adopts = !found.has_changes && attempt.plan.is_adopting(&attempt.record);
-        if only_adopts && Box::pin(attempt.is_unit_down()).await? {
-            // A new service must start its unit, even if no file changes.
+        if only_adopts && Box::pin(attempt.is_any_unit_down()).await? {
+            // A new service must start its units, even if no file changes.
             found.untried = UntriedSteps::Command;
         }
         found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
@@ -168,6 +173,43 @@ impl Guard {
             digest,
             files: None,
         })
+    }
+
+    /// Decides what the turn does to the units of a site's service.
+    async fn plan_units(&mut self, trial: &Trial, work: &Work) -> Result<(), ApplyError> {
+        if trial.kind == TrialKind::Checks {
+            return Ok(());
+        }
+        let Some(Staged { change, .. }) = &work.staged else {
+            return self.attempt.plan_units(None).await;
+        };
+
+        let paths = change.new.iter().map(|file| file.dest.clone());
+        let is_plain_edit =
+            trial.findings.untried != UntriedSteps::Command && trial.terms.restart.is_none();
+        self.attempt
+            .note_changed_paths(paths.collect(), is_plain_edit);
+
+        let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
+        self.attempt.plan_units(Some(index)).await
+    }
+
+    /// Decides that again if a rollback has gone back further than to the files `before` the change.
+    async fn plan_restored_units(
+        &mut self,
+        before: &BTreeMap<PathBuf, String>,
+    ) -> Result<(), ApplyError> {
+        let record = &self.attempt.record;
+        let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
+        paths.retain(|path| {
+            record.files.get(path) != before.get(path) && !record.site.changed_paths.contains(path)
+        });
+        if paths.is_empty() {
+            return Ok(());
+        }
+
+        self.attempt.note_changed_paths(paths, true);
+        self.attempt.plan_units(None).await
     }
 
     async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {

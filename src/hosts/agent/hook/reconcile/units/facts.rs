@@ -1,0 +1,153 @@
+//! Reads what systemd knows about a unit: its state, its files and its dependencies.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::unit::{SLOW_TIMEOUT, run_systemctl_within, unquote};
+
+const PROPERTIES: &str = "--property=Id,ActiveState,SubState,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
+    Triggers,TriggeredBy,Wants,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec";
+
+/// The units of a time span as `systemctl show` prints it, in seconds: systemd.time(7).
+const TIME_UNITS: [(&str, f64); 9] = [
+    ("us", 1e-6),
+    ("ms", 1e-3),
+    ("s", 1.0),
+    ("min", 60.0),
+    ("h", 3600.0),
+    ("d", 86_400.0),
+    ("w", 604_800.0),
+    ("month", 2_629_800.0),
+    ("y", 31_557_600.0),
+];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Activity {
+    Active,
+    /// The unit is starting or stopping.
+    Changing,
+    /// The unit has failed, and may be waiting for an automatic restart.
+    Failed,
+    #[default]
+    Stopped,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct UnitFacts {
+    /// The unit's own name, even if systemd was asked for an alias.
+    pub(super) name: String,
+    /// Whether the service names the unit in `restart` or `reload`.
+    pub(super) is_listed: bool,
+    pub(super) activity: Activity,
+    /// The result of `systemctl is-enabled`.
+    pub(super) file_state: String,
+    pub(super) fragment: PathBuf,
+    /// The file from which a generator has made the unit.
+    pub(super) source: PathBuf,
+    pub(super) drop_ins: Vec<PathBuf>,
+    pub(super) can_reload: bool,
+    /// Whether the unit is a socket that starts a service for each connection.
+    pub(super) accepts: bool,
+    /// The time that a stop and a start may take together, or `None` if it is unlimited.
+    pub(super) time_limit: Option<Duration>,
+
+    pub(super) triggers: BTreeSet<String>,
+    pub(super) triggered_by: BTreeSet<String>,
+    /// The units that a start of this unit also starts.
+    pub(super) wants: BTreeSet<String>,
+    /// The units whose stop or restart systemd extends to this unit.
+    pub(super) follows: BTreeSet<String>,
+    /// The units that are `PartOf` this unit.
+    pub(super) parts: BTreeSet<String>,
+    /// The units that cannot run without this unit.
+    pub(super) dependents: BTreeSet<String>,
+}
+
+impl UnitFacts {
+    /// Asks systemd about the units with these names or patterns. Returns `None` if it does not respond.
+    pub(super) async fn query(names: &[&str]) -> Option<Vec<Self>> {
+        let arguments = [&["show", PROPERTIES, "--"], names].concat();
+        let shown = run_systemctl_within(SLOW_TIMEOUT, &arguments).await?;
+
+        let blocks = shown.split("\n\n").filter(|block| !block.trim().is_empty());
+        Some(blocks.map(Self::parse).collect())
+    }
+
+    /// Parses the lines that `systemctl show` prints for one unit.
+    pub(super) fn parse(properties: &str) -> Self {
+        let get = |name: &str| {
+            let mut lines = properties.lines();
+            lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
+        };
+        let text = |name: &str| get(name).unwrap_or_default();
+        let list = |names: &[&str]| -> BTreeSet<String> {
+            let words = names.iter().flat_map(|name| text(name).split_whitespace());
+            words.map(unquote).collect()
+        };
+
+        let activity = match text("ActiveState") {
+            _ if text("SubState").contains("auto-restart") => Activity::Failed,
+            "active" | "reloading" | "refreshing" => Activity::Active,
+            "activating" | "deactivating" => Activity::Changing,
+            "failed" => Activity::Failed,
+            _ => Activity::Stopped,
+        };
+
+        // The start of a oneshot service has no limit by default, which is no choice of its author.
+        let start_limit = match get("TimeoutStartUSec").or(get("TimeoutUSec")) {
+            Some("infinity") if text("Type") == "oneshot" => Some(Duration::ZERO),
+            limit => parse_limit(limit.unwrap_or_default()),
+        };
+        let limits = start_limit.zip(parse_limit(text("TimeoutStopUSec")));
+
+        Self {
+            name: text("Id").to_owned(),
+            is_listed: false,
+            activity,
+            file_state: text("UnitFileState").to_owned(),
+            fragment: PathBuf::from(text("FragmentPath")),
+            source: PathBuf::from(text("SourcePath")),
+            drop_ins: Vec::from_iter(list(&["DropInPaths"]).into_iter().map(PathBuf::from)),
+            can_reload: text("CanReload") == "yes",
+            accepts: text("Accept") == "yes",
+            time_limit: limits.map(|(start, stop)| start.saturating_add(stop)),
+            triggers: list(&["Triggers"]),
+            triggered_by: list(&["TriggeredBy"]),
+            wants: list(&["Wants", "Requires", "BindsTo"]),
+            follows: list(&["Requires", "BindsTo", "PartOf"]),
+            parts: list(&["ConsistsOf"]),
+            dependents: list(&["RequiredBy", "BoundBy"]),
+        }
+    }
+
+    pub(super) fn is_a(&self, kind: &str) -> bool {
+        self.name.rsplit('.').next() == Some(kind)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.activity, Activity::Active | Activity::Changing)
+    }
+
+    /// Returns whether a timer starts this unit.
+    pub(super) fn is_job(&self) -> bool {
+        let mut triggers = self.triggered_by.iter();
+        triggers.any(|trigger| trigger.ends_with(".timer"))
+    }
+
+    /// Returns whether this unit is a socket that passes its listeners to the running `service`.
+    pub(super) fn listens_for(&self, service: &str) -> bool {
+        self.is_a("socket") && !self.accepts && self.triggers.contains(service)
+    }
+}
+
+/// Parses a time span such as `1min 30s`. Returns `None` for `infinity`, and zero for empty text.
+fn parse_limit(text: &str) -> Option<Duration> {
+    let mut seconds = 0.0;
+    for part in text.split_whitespace().filter(|part| *part != "0") {
+        let (number, unit) = part.split_at(part.find(char::is_alphabetic)?);
+        let (_, factor) = TIME_UNITS.iter().find(|(name, _)| *name == unit)?;
+        seconds += number.parse::<f64>().ok()? * factor;
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}

@@ -1,0 +1,122 @@
+//! Brings the units of a site's service to their new files, by asking systemd about them.
+//!
+//! - `facts` reads what systemd knows about a unit.
+//! - `plan` chooses the calls of `systemctl`. It does no I/O.
+//! - `turn` decides, before a turn, whether the host leaves its balancers and which steps run.
+//!
+//! The stored hook also has a `command` that enables and restarts the units. It runs only on a host
+//! of release 0.5.0, or without systemd.
+
+mod facts;
+mod plan;
+#[cfg(test)]
+mod tests;
+mod turn;
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use self::facts::UnitFacts;
+use self::plan::{Call, UnitChange};
+pub(super) use self::turn::UnitTurn;
+use crate::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::hook::shutdown::Stage;
+use crate::unit::run_systemctl;
+
+/// Starts, restarts or reloads the units. systemd must have read their new files.
+///
+/// Each call of `systemctl` may take `timeout`, and also the time that the units allow themselves.
+pub(super) async fn activate(
+    turn: &UnitTurn,
+    timeout: Option<Duration>,
+    input: &Input,
+    stage: &watch::Receiver<Stage>,
+) -> Outcome {
+    let Some(units) = find_units(&turn.change).await else {
+        return Outcome::Lost(String::from(
+            "systemctl does not show the state of the units",
+        ));
+    };
+    let calls = turn.change.plan(&units);
+
+    // Clear the start limits, which would block a rollback. This fails for an unloaded unit.
+    let names = BTreeSet::from_iter(calls.iter().flat_map(|call| &call.units));
+    if !names.is_empty() {
+        let mut arguments = vec!["reset-failed", "--"];
+        arguments.extend(names.into_iter().map(String::as_str));
+        run_systemctl(&arguments).await;
+    }
+
+    let limit = add_own_limits(timeout, &units);
+    for Call { verb, units } in &calls {
+        let mut arguments = vec![verb.name(), "--"];
+        arguments.extend(units.iter().map(String::as_str));
+
+        let spec = to_systemctl(&arguments, limit);
+        let outcome = Box::pin(command::run(spec, input.clone(), stage.clone())).await;
+        if !outcome.is_success() {
+            return outcome;
+        }
+    }
+    Outcome::Exited(0)
+}
+
+/// Returns a call of `systemctl`. It runs as the user that writes the files, not as the hook's `user`.
+pub(super) fn to_systemctl(arguments: &[&str], timeout: Option<Duration>) -> Arc<CommandSpec> {
+    let words = ["systemctl", "--no-ask-password"].iter().chain(arguments);
+    Arc::new(CommandSpec {
+        words: words.map(OsString::from).collect(),
+        environment: Vec::new(),
+        user: None,
+        json: false,
+        timeout,
+    })
+}
+
+/// Returns `timeout` plus the time that the units with these names or patterns may take.
+pub(super) async fn extend_limit(timeout: Duration, names: &[&str]) -> Option<Duration> {
+    let units = UnitFacts::query(names).await.unwrap_or_default();
+    add_own_limits(Some(timeout), &units)
+}
+
+fn add_own_limits(timeout: Option<Duration>, units: &[UnitFacts]) -> Option<Duration> {
+    let mut limits = units.iter().map(|unit| unit.time_limit);
+    limits.try_fold(timeout?, |sum, limit| sum.checked_add(limit?))
+}
+
+/// Returns the listed units in their order, and then the other units that the change concerns.
+async fn find_units(change: &UnitChange) -> Option<Vec<UnitFacts>> {
+    let mut units: Vec<UnitFacts> = Vec::new();
+    for name in &change.listed {
+        let mut unit = UnitFacts::query(&[name.as_str()]).await?.pop()?;
+        if unit.name.is_empty() {
+            unit.name.clone_from(name);
+        }
+
+        // An alias may name a unit that is already listed.
+        if !units.iter().any(|known| known.name == unit.name) {
+            unit.is_listed = true;
+            units.push(unit);
+        }
+    }
+
+    let mut seen = BTreeSet::from_iter(units.iter().map(|unit| unit.name.clone()));
+    loop {
+        let names = Vec::from_iter(change.list_neighbors(&units).difference(&seen).cloned());
+        if names.is_empty() {
+            return Some(units);
+        }
+
+        let found = UnitFacts::query(&Vec::from_iter(names.iter().map(String::as_str))).await?;
+        seen.extend(names);
+        for unit in found {
+            if change.concerns(&unit, &units) {
+                units.push(unit);
+            }
+        }
+    }
+}

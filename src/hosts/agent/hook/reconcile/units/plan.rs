@@ -1,0 +1,234 @@
+//! Chooses the calls of `systemctl` that give a service's units their changed files. This module does no I/O.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use oxetcd_hookfile::units::UnitFile;
+
+use super::facts::{Activity, UnitFacts};
+use crate::hook::reconcile::owned_units::ANNOUNCER;
+
+/// What a turn changes about a service.
+#[derive(Clone, Debug, Default)]
+pub(super) struct UnitChange {
+    /// The units of `restart` or `reload`, in their order.
+    pub(super) listed: Vec<String>,
+    /// All paths of the service.
+    pub(super) shipped: BTreeSet<PathBuf>,
+    /// The paths that have changed since the units last loaded their files.
+    pub(super) changed: BTreeSet<PathBuf>,
+    /// Whether a reload is enough for a unit whose own files are unchanged.
+    pub(super) reloads: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Enable,
+    Stop,
+    /// Starts a unit, or waits for the restart that systemd has passed on to it.
+    Start,
+    Restart,
+    /// Reloads a unit. It restarts one that cannot reload, and starts a stopped one.
+    Reload,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Call {
+    pub(super) verb: Verb,
+    pub(super) units: Vec<String>,
+}
+
+impl Verb {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Enable => "enable",
+            Self::Stop => "stop",
+            Self::Start => "start",
+            Self::Restart => "restart",
+            Self::Reload => "reload-or-restart",
+        }
+    }
+}
+
+impl UnitChange {
+    /// Lists the units that are related to `units`, among which [`Self::concerns`] selects.
+    pub(super) fn list_neighbors(&self, units: &[UnitFacts]) -> BTreeSet<String> {
+        let has_stop = !self.list_stops(units).is_empty();
+
+        let mut names = BTreeSet::new();
+        for unit in units {
+            names.extend(&unit.parts);
+            if unit.is_listed || self.ships(unit) {
+                names.extend(unit.wants.iter().chain(&unit.triggered_by));
+                names.extend(unit.triggers.iter().filter(|name| unit.listens_for(name)));
+            }
+            if has_stop {
+                names.extend(&unit.dependents);
+            }
+        }
+
+        // The turn starts an announcer itself, after the service.
+        names.retain(|name| !name.starts_with(ANNOUNCER));
+        names.into_iter().cloned().collect()
+    }
+
+    /// Returns whether the change may restart `unit`, which is a neighbor of the `known` units.
+    pub(super) fn concerns(&self, unit: &UnitFacts, known: &[UnitFacts]) -> bool {
+        let is_affected_by =
+            |other: &UnitFacts| unit.follows.contains(&other.name) || other.listens_for(&unit.name);
+        self.ships(unit) || known.iter().any(is_affected_by)
+    }
+
+    /// Returns the calls for `units`, which begin with the listed ones.
+    pub(super) fn plan(&self, units: &[UnitFacts]) -> Vec<Call> {
+        let enabled = units.iter().filter(|unit| self.needs_enabling(unit));
+        let stopped = self.list_stops(units);
+        let mut calls = vec![
+            to_call(Verb::Enable, enabled),
+            to_call(Verb::Stop, stopped.iter().copied()),
+        ];
+        calls.retain(|call| !call.units.is_empty());
+
+        // Only start a unit that has been stopped or restarted with another, so that it restarts once.
+        let mut interrupted = BTreeSet::from_iter(stopped.iter().map(|unit| &unit.name));
+        for unit in sort(units) {
+            let has_followed =
+                unit.is_running() && unit.follows.iter().any(|name| interrupted.contains(name));
+            let verb = if interrupted.contains(&unit.name) || has_followed {
+                // Do not run a timer's job outside its schedule.
+                (unit.is_listed || !unit.is_job()).then_some(Verb::Start)
+            } else {
+                self.choose_verb(unit, units)
+            };
+
+            if unit.is_running() && matches!(verb, Some(Verb::Start | Verb::Restart)) {
+                interrupted.insert(&unit.name);
+            }
+            calls.extend(verb.map(|verb| to_call(verb, [unit])));
+        }
+        calls
+    }
+
+    /// Returns whether a changed file has settings of `unit`.
+    pub(super) fn changes(&self, unit: &UnitFacts) -> bool {
+        let source_drop_ins = PathBuf::from(format!("{}.d", unit.source.display()));
+        self.changed.iter().any(|path| {
+            *path == unit.source
+                || path.starts_with(&source_drop_ins)
+                || unit.drop_ins.contains(path)
+                || is_file_of(path, unit)
+        })
+    }
+
+    /// Returns whether the service has the main file of `unit`.
+    fn ships(&self, unit: &UnitFacts) -> bool {
+        self.shipped.contains(&unit.fragment) || self.shipped.contains(&unit.source)
+    }
+
+    fn needs_enabling(&self, unit: &UnitFacts) -> bool {
+        let can_enable = match unit.file_state.as_str() {
+            // The changed file may have another [Install] section.
+            "enabled" => self.changes(unit),
+            // systemctl passes the name of an init script on to the distribution's tool.
+            "generated" => unit.source.starts_with("/etc/init.d"),
+            "static" | "transient" => false,
+            _ => true,
+        };
+        unit.is_listed && can_enable
+    }
+
+    /// Lists the sockets that must open again, and their services. systemd refuses to start a socket
+    /// whose service is running.
+    fn list_stops<'u>(&self, units: &'u [UnitFacts]) -> Vec<&'u UnitFacts> {
+        let sockets = Vec::from_iter(units.iter().filter(|unit| self.reopens(unit)));
+        let has_socket = |unit: &UnitFacts| {
+            let mut sockets = sockets.iter();
+            sockets.any(|socket| socket.listens_for(&unit.name))
+        };
+        let services = Vec::from_iter(
+            units
+                .iter()
+                .filter(|unit| unit.activity != Activity::Stopped && has_socket(unit)),
+        );
+
+        // Stop the sockets too, because a connection would start the service again.
+        let mut stopped = sockets.clone();
+        stopped.retain(|socket| services.iter().any(|unit| socket.listens_for(&unit.name)));
+        stopped.extend(services);
+        stopped
+    }
+
+    /// Returns whether `unit` is a socket that must be started or restarted. An unchanged socket
+    /// stays open, and so queues the connections that arrive while its service restarts.
+    fn reopens(&self, unit: &UnitFacts) -> bool {
+        if !unit.is_a("socket") {
+            return false;
+        }
+        if unit.is_listed {
+            return self.changes(unit) || !unit.is_running();
+        }
+
+        // A crash between the stop and the start leaves an enabled socket stopped.
+        let is_in_use = unit.activity != Activity::Stopped || unit.file_state == "enabled";
+        is_in_use && self.ships(unit) && self.changes(unit)
+    }
+
+    fn choose_verb(&self, unit: &UnitFacts, units: &[UnitFacts]) -> Option<Verb> {
+        if unit.is_a("socket") {
+            return self.reopens(unit).then_some(Verb::Restart);
+        }
+
+        let is_in_use = unit.activity != Activity::Stopped;
+        let listed = || units.iter().filter(|other| other.is_listed);
+        let has_listed_socket = listed().any(|socket| socket.listens_for(&unit.name));
+        if unit.is_listed || has_listed_socket && is_in_use {
+            let may_reload = self.reloads && !self.changes(unit);
+            return Some(if may_reload {
+                Verb::Reload
+            } else {
+                Verb::Restart
+            });
+        }
+
+        // A slice or a target has all its settings after the `daemon-reload`.
+        if unit.is_job() || unit.is_a("slice") || unit.is_a("target") {
+            return None;
+        }
+        let has_new_file = is_in_use && self.ships(unit) && self.changes(unit);
+        // A failed part counts against the service's health, and its owner does not start it.
+        let is_failed_part = unit.activity == Activity::Failed
+            && listed().any(|owner| owner.parts.contains(&unit.name));
+        (has_new_file || is_failed_part).then_some(Verb::Restart)
+    }
+}
+
+/// Returns whether the name of `path` makes it a file of `unit`. This also finds a removed file,
+/// which systemd no longer lists.
+fn is_file_of(path: &Path, unit: &UnitFacts) -> bool {
+    UnitFile::parse(path).is_some_and(|file| file.configures(&unit.name))
+}
+
+/// Orders the units for their start: the sockets, what the listed units may need, the listed units,
+/// and the units that follow others.
+fn sort(units: &[UnitFacts]) -> Vec<&UnitFacts> {
+    let is_follower = |unit: &UnitFacts| {
+        let mut others = units.iter().filter(|other| !other.is_a("slice"));
+        others.any(|other| unit.follows.contains(&other.name))
+    };
+
+    let mut sorted = Vec::from_iter(units);
+    sorted.sort_by_key(|unit| match unit {
+        _ if unit.is_a("socket") => 0,
+        _ if unit.is_listed => 2,
+        _ if is_follower(unit) => 3,
+        _ => 1,
+    });
+    sorted
+}
+
+fn to_call<'u>(verb: Verb, units: impl IntoIterator<Item = &'u UnitFacts>) -> Call {
+    Call {
+        verb,
+        units: units.into_iter().map(|unit| unit.name.clone()).collect(),
+    }
+}

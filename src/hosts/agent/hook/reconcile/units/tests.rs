@@ -1,0 +1,237 @@
+//! The planner's choices. The case `units` of tests/system runs them against real systemd.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::facts::UnitFacts;
+use super::plan::UnitChange;
+
+const DIRECTORY: &str = "/etc/systemd/system";
+
+/// Returns a running, enabled unit of the service, except as `properties` say. Commas separate them.
+fn unit(name: &str, properties: &str) -> UnitFacts {
+    let defaults = format!(
+        "Id={name},ActiveState=active,UnitFileState=enabled,FragmentPath={DIRECTORY}/{name}"
+    );
+    UnitFacts::parse(&format!("{properties},{defaults}").replace(',', "\n"))
+}
+
+fn listed(name: &str, properties: &str) -> UnitFacts {
+    UnitFacts {
+        is_listed: true,
+        ..unit(name, properties)
+    }
+}
+
+/// Returns the calls for a change of the files `changed`, which are relative to the directory of units.
+fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
+    let files = units.iter().flat_map(|unit| [&unit.fragment, &unit.source]);
+    let change = UnitChange {
+        listed: Vec::new(),
+        shipped: files
+            .filter(|file| file.starts_with("/etc"))
+            .cloned()
+            .collect(),
+        changed: changed
+            .iter()
+            .map(|name| PathBuf::from(DIRECTORY).join(name))
+            .collect(),
+        reloads,
+    };
+
+    let calls = change.plan(units).into_iter();
+    let lines = calls.map(|call| format!("{} {}", call.verb.name(), call.units.join(" ")));
+    Vec::from_iter(lines).join("; ").replace(".service", "")
+}
+
+#[test]
+fn listed_units_change_in_their_order() {
+    let units = ["b.service", "a.service", "c.timer"].map(|name| listed(name, ""));
+    assert_eq!(
+        plan(&units, &["/etc/a.env"], false),
+        "restart b; restart a; restart c.timer"
+    );
+}
+
+#[test]
+fn only_a_unit_that_can_be_enabled_is_enabled() {
+    for (properties, expected) in [
+        ("UnitFileState=disabled", "enable a; restart a"),
+        ("UnitFileState=enabled-runtime", "enable a; restart a"),
+        ("UnitFileState=enabled", "restart a"),
+        ("UnitFileState=static", "restart a"),
+        (
+            "UnitFileState=generated,SourcePath=/etc/containers/systemd/a.container",
+            "restart a",
+        ),
+        (
+            "UnitFileState=generated,SourcePath=/etc/init.d/a",
+            "enable a; restart a",
+        ),
+    ] {
+        assert_eq!(
+            plan(&[listed("a.service", properties)], &[], false),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_unit_with_a_changed_file_restarts_instead_of_reloading() {
+    let units = [listed("a.service", ""), listed("b@1.service", "")];
+    for (changed, expected) in [
+        ("/etc/a.conf", "reload-or-restart a; reload-or-restart b@1"),
+        (
+            "a.service.d/removed.conf",
+            "enable a; restart a; reload-or-restart b@1",
+        ),
+        ("b@.service", "enable b@1; reload-or-restart a; restart b@1"),
+    ] {
+        assert_eq!(plan(&units, &[changed], true), expected);
+    }
+}
+
+#[test]
+fn a_changed_socket_opens_again_while_its_service_is_stopped() {
+    for service in [
+        "TriggeredBy=a.socket",
+        "TriggeredBy=a.socket,Requires=a.socket",
+    ] {
+        let units = [
+            listed("a.service", service),
+            unit("a.socket", "Triggers=a.service"),
+        ];
+        assert_eq!(
+            plan(&units, &["a.socket"], false),
+            "stop a.socket a; start a.socket; start a"
+        );
+        assert_eq!(plan(&units, &["/etc/a.env"], false), "restart a");
+    }
+}
+
+#[test]
+fn a_rollback_opens_a_socket_that_the_change_has_left_closed() {
+    for state in ["ActiveState=failed", "ActiveState=inactive"] {
+        let socket = unit("a.socket", &format!("Triggers=a.service,{state}"));
+        let units = [listed("a.service", "ActiveState=inactive"), socket];
+        assert_eq!(
+            plan(&units, &["a.socket"], false),
+            "restart a.socket; restart a"
+        );
+    }
+}
+
+#[test]
+fn a_listed_socket_stays_open_while_its_service_restarts() {
+    let socket = listed("a.socket", "Triggers=a.service");
+    for (state, expected) in [("active", "restart a"), ("inactive", "")] {
+        let service = unit(
+            "a.service",
+            &format!("ActiveState={state},Requires=a.socket"),
+        );
+        assert_eq!(
+            plan(&[socket.clone(), service], &["/etc/a.env"], false),
+            expected
+        );
+    }
+}
+
+#[test]
+fn the_connections_of_an_accepting_socket_stay() {
+    let units = [
+        listed("a.socket", "Accept=yes,Triggers=a@0.service"),
+        unit("a@0.service", ""),
+    ];
+    assert_eq!(
+        plan(&units, &["a.socket"], false),
+        "enable a.socket; restart a.socket"
+    );
+}
+
+#[test]
+fn an_unlisted_unit_restarts_only_for_its_own_file() {
+    let main = listed("a.service", "Wants=b.service");
+    for (properties, changed, expected) in [
+        ("", "b.service", "restart b; restart a"),
+        ("ActiveState=failed", "b.service", "restart b; restart a"),
+        ("", "/etc/a.env", "restart a"),
+        ("ActiveState=inactive", "b.service", "restart a"),
+        ("TriggeredBy=b.timer", "b.service", "restart a"),
+        (
+            "FragmentPath=/usr/lib/systemd/system/b.service",
+            "b.service.d/x.conf",
+            "restart a",
+        ),
+    ] {
+        let units = [main.clone(), unit("b.service", properties)];
+        assert_eq!(plan(&units, &[changed], false), expected, "{properties}");
+    }
+}
+
+#[test]
+fn a_part_restarts_once_and_is_awaited() {
+    let main = listed("a.service", "ConsistsOf=b.service");
+    for (part, expected) in [
+        (
+            listed("b.service", "PartOf=a.service"),
+            "restart a; start b",
+        ),
+        (unit("b.service", "PartOf=a.service"), "restart a; start b"),
+        (
+            unit("b.service", "PartOf=a.service,ActiveState=failed"),
+            "restart a; restart b",
+        ),
+        (
+            unit("b.service", "PartOf=a.service,ActiveState=inactive"),
+            "restart a",
+        ),
+    ] {
+        assert_eq!(
+            plan(&[main.clone(), part], &["/etc/a.env"], false),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_unit_that_stops_with_a_socket_starts_again() {
+    let units = [
+        listed("a.service", "RequiredBy=other.service"),
+        unit("a.socket", "Triggers=a.service"),
+        unit(
+            "other.service",
+            "Requires=a.service,FragmentPath=/usr/lib/x",
+        ),
+    ];
+    assert_eq!(
+        plan(&units, &["a.socket"], false),
+        "stop a.socket a; start a.socket; start a; start other"
+    );
+}
+
+#[test]
+fn the_limit_covers_a_stop_and_a_start() {
+    for (properties, seconds) in [
+        (
+            "TimeoutStartUSec=1min 30s,TimeoutStopUSec=10min",
+            Some(690.0),
+        ),
+        (
+            "TimeoutStartUSec=500ms,TimeoutStopUSec=1h 1.500s",
+            Some(3602.0),
+        ),
+        ("TimeoutStartUSec=infinity,TimeoutStopUSec=1h", None),
+        (
+            "TimeoutStartUSec=infinity,TimeoutStopUSec=5s,Type=oneshot",
+            Some(5.0),
+        ),
+        ("TimeoutUSec=2min", Some(120.0)),
+    ] {
+        let expected = seconds.map(Duration::from_secs_f64);
+        assert_eq!(
+            unit("a.service", properties).time_limit,
+            expected,
+            "{properties}"
+        );
+    }
+}

@@ -1,0 +1,140 @@
+//! Decides, before a site's service takes its turn, what that turn does to the units.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::time::timeout;
+
+use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::units::asks_for_reload;
+
+use super::facts::Activity;
+use super::find_units;
+use super::plan::{UnitChange, Verb};
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::owned_units::has_systemd;
+use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
+use crate::hook::reconcile::undo;
+
+/// What one turn of a site's service does in place of the hook's command.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UnitTurn {
+    pub(super) change: UnitChange,
+    /// Whether the turn interrupts the service, so that the host leaves its balancers.
+    pub(crate) withdraws: bool,
+    pub(crate) runs_before_start: bool,
+}
+
+impl UnitTurn {
+    /// Returns the command line that the turn amounts to, if it reloads the units.
+    pub(crate) fn describe_reload(&self) -> Option<Vec<String>> {
+        let command = ["systemctl", Verb::Reload.name()].map(String::from);
+        let words = command.into_iter().chain(self.change.listed.clone());
+        self.change.reloads.then(|| words.collect())
+    }
+}
+
+impl Attempt {
+    /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
+    /// also knows them. `is_plain_edit` says that nothing but these paths calls for the turn.
+    pub(crate) fn note_changed_paths(&mut self, mut paths: BTreeSet<PathBuf>, is_plain_edit: bool) {
+        if self.plan.hook.site.is_none() {
+            return;
+        }
+        paths.retain(|path| !is_announcer_path(path));
+
+        let passed = self.record.hook.as_ref().and_then(|hook| hook.parse().ok());
+        let asks = |path: &PathBuf| asks_for_reload(passed.as_ref(), &self.plan.hook, path);
+        let is_first = !self.record.is_command_pending;
+        let site = &mut self.record.site;
+        if is_first {
+            site.changed_paths.clear();
+            site.needs_only_reload = !paths.is_empty();
+        }
+
+        site.needs_only_reload &= is_plain_edit && paths.iter().all(asks);
+        site.changed_paths.extend(paths);
+    }
+
+    /// Switches to the plan for one turn of a site's service. `index` is that of the keys that the
+    /// turn applies, or `None` if it returns to the last good files.
+    pub(crate) async fn plan_units(&mut self, index: Option<u64>) -> Result<(), ApplyError> {
+        let Some(site) = &self.plan.hook.site else {
+            return Ok(());
+        };
+        let runs_before_start = match index {
+            Some(index) if site.before_start.is_some() => !self.is_taking_undo(index).await?,
+            Some(_) | None => false,
+        };
+
+        let restarts = self.plan.hook.turn.withdraws;
+        let mut change = UnitChange {
+            listed: site.units.clone(),
+            shipped: self.plan.hook.list_dests().map(PathBuf::from).collect(),
+            changed: self.record.site.changed_paths.clone(),
+            reloads: !restarts || self.record.site.needs_only_reload,
+        };
+
+        // Judge by the units as they are now, because the host must withdraw before it replaces a file.
+        let mut units = Vec::new();
+        if has_systemd() {
+            units = find_units(&change).await.unwrap_or_default();
+        }
+        let main = units
+            .iter()
+            .find(|unit| unit.is_listed && unit.is_a("service"));
+        if restarts && !main.or(units.first()).is_some_and(|unit| unit.can_reload) {
+            change.reloads = false;
+        }
+
+        let calls = change.plan(&units);
+        let mut interrupted = Vec::from_iter(&units);
+        interrupted.retain(|unit| {
+            let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
+            unit.activity == Activity::Active
+                && calls.any(|call| matches!(call.verb, Verb::Stop | Verb::Restart))
+        });
+
+        // An unlisted unit that ran before must also run with its changed file.
+        let mut plan = StatePlan::clone(&self.plan);
+        if let (Some(verify), Some(_)) = (&mut plan.verify, index) {
+            for unit in &interrupted {
+                if !unit.is_listed && change.changes(unit) {
+                    let words = ["--unit", unit.name.as_str()];
+                    verify.words.extend(words.map(OsString::from));
+                }
+            }
+        }
+
+        plan.unit_turn = Some(Arc::new(UnitTurn {
+            withdraws: !change.reloads || !interrupted.is_empty(),
+            runs_before_start,
+            change,
+        }));
+        self.plan = Arc::new(plan);
+        Ok(())
+    }
+
+    /// Returns whether the keys at `index` take back a change that this host has begun or passed.
+    async fn is_taking_undo(&self, index: u64) -> Result<bool, ApplyError> {
+        if self.record.has_never_passed() {
+            return Ok(false);
+        }
+
+        let search = undo::find_reversal(&self.client, &self.plan, self.record.index, index);
+        let cause = match timeout(REQUEST_TIMEOUT, Box::pin(search)).await {
+            Ok(Ok(Some(undo))) => {
+                return Ok(self.record.is_command_pending || undo.since <= self.record.index);
+            }
+            Ok(Ok(None)) => return Ok(false),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => String::from("no response"),
+        };
+        Err(ApplyError::Postponed(format!(
+            "cannot read the history for `before-start`: {cause}"
+        )))
+    }
+}

@@ -1,0 +1,156 @@
+//! Relates a hook's paths to systemd's units, as far as their names tell. Hosts and plans both use this.
+
+use std::path::Path;
+
+use crate::schema::file::Hook;
+
+/// The directories from which systemd reads the system's units.
+pub const UNIT_DIRECTORIES: [&str; 5] = [
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
+/// The directories from which Podman's generator makes the system's units: podman-systemd.unit(5).
+const QUADLET_DIRECTORIES: [&str; 3] = [
+    "/etc/containers/systemd",
+    "/run/containers/systemd",
+    "/usr/share/containers/systemd",
+];
+
+/// The files of systemd's own generators.
+const GENERATOR_INPUTS: [&str; 3] = ["/etc/crypttab", "/etc/fstab", "/etc/init.d"];
+
+const UNIT_TYPES: [&str; 9] = [
+    "automount",
+    "mount",
+    "path",
+    "service",
+    "slice",
+    "socket",
+    "swap",
+    "target",
+    "timer",
+];
+
+/// A file from which systemd or a generator reads the settings of a unit.
+#[derive(Debug, PartialEq, Eq)]
+pub struct UnitFile {
+    /// The name of the unit, or of a template such as `app@.service`.
+    pub unit: String,
+    pub is_drop_in: bool,
+}
+
+impl UnitFile {
+    /// Recognizes a unit file or a drop-in in any directory, because a link can bring it to systemd.
+    pub fn parse(path: &Path) -> Option<Self> {
+        let is_drop_in = path.extension()? == "conf";
+        let name = if is_drop_in {
+            path.parent()?.file_name()?.to_str()?.strip_suffix(".d")?
+        } else {
+            path.file_name()?.to_str()?
+        };
+
+        let (stem, kind) = name.rsplit_once('.')?;
+        let unit = match kind {
+            _ if !is_below(path, &QUADLET_DIRECTORIES) && UNIT_TYPES.contains(&kind) => {
+                name.to_owned()
+            }
+            _ if !is_below(path, &QUADLET_DIRECTORIES) => return None,
+            "container" | "kube" => format!("{stem}.service"),
+            "artifact" | "build" | "image" | "network" | "pod" | "volume" => {
+                format!("{stem}-{kind}.service")
+            }
+            _ => return None,
+        };
+        Some(Self { unit, is_drop_in })
+    }
+
+    /// Recognizes only a file in a directory that systemd or Podman's generator reads for the system.
+    pub fn parse_installed(path: &Path) -> Option<Self> {
+        let is_for_user = path.starts_with("/etc/containers/systemd/users");
+        if !needs_daemon_reload(path) || is_for_user {
+            return None;
+        }
+
+        // A link in a directory such as `multi-user.target.wants` only enables its unit.
+        let directory = path.parent()?.extension().unwrap_or_default();
+        if directory == "wants" || directory == "requires" {
+            return None;
+        }
+        Self::parse(path)
+    }
+
+    /// Returns whether the file belongs to `unit` or to its template.
+    pub fn configures(&self, unit: &str) -> bool {
+        match self.unit.split_once("@.") {
+            Some((stem, kind)) => unit
+                .strip_prefix(stem)
+                .and_then(|rest| rest.strip_prefix('@')?.rsplit_once('.'))
+                .is_some_and(|(_, suffix)| suffix == kind),
+            None => self.unit == unit,
+        }
+    }
+}
+
+/// Returns whether systemd notices a change of `path` only at a `daemon-reload`.
+pub fn needs_daemon_reload(path: &Path) -> bool {
+    is_below(path, &UNIT_DIRECTORIES)
+        || is_below(path, &QUADLET_DIRECTORIES)
+        || is_below(path, &GENERATOR_INPUTS)
+}
+
+/// Returns whether a change of `path` needs only a reload, by the settings of a site's service.
+/// A path that leaves the service keeps the setting that it had in `old`.
+pub fn asks_for_reload(old: Option<&Hook>, new: &Hook, path: &Path) -> bool {
+    let is_named = new.list_dests().any(|dest| dest == path);
+    let version = if is_named { Some(new) } else { old };
+    let site = version.and_then(|hook| hook.site.as_ref());
+
+    !new.turn.withdraws || site.is_some_and(|site| site.reloading_paths.contains(path))
+}
+
+fn is_below(path: &Path, directories: &[&str]) -> bool {
+    directories
+        .iter()
+        .any(|directory| path.starts_with(directory))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_name_their_unit() {
+        for (path, expected) in [
+            ("/etc/systemd/system/a.v2.timer", Some("a.v2.timer")),
+            (
+                "/run/systemd/system/a@1.socket.d/x.conf",
+                Some("a@1.socket"),
+            ),
+            ("/etc/containers/systemd/a.container", Some("a.service")),
+            ("/etc/containers/systemd/a.kube.d/x.conf", Some("a.service")),
+            ("/etc/containers/systemd/b/a.pod", Some("a-pod.service")),
+            ("/etc/containers/systemd/users/a.container", None),
+            ("/etc/containers/systemd/a.env", None),
+            ("/etc/systemd/system/a.target.wants/b.service", None),
+            ("/etc/systemd/system/a.service.d/a.env", None),
+            ("/etc/avahi/services/a.service", None),
+            ("/etc/nginx/conf.d/web.conf", None),
+        ] {
+            let found = UnitFile::parse_installed(Path::new(path)).map(|file| file.unit);
+            assert_eq!(found.as_deref(), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_template_configures_only_its_instances() {
+        let template = UnitFile::parse(Path::new("/opt/a@.service")).expect("a unit");
+        assert!(template.configures("a@1.2.service"));
+        for other in ["a.service", "a@1.socket", "ab@1.service"] {
+            assert!(!template.configures(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+"""Lists of units, the commands around their start, and reloads for chosen paths. Needs root."""
+
+import pytest
+from fixture.sites import FAILED, MISTAKE, UNIT, SiteFleet, to_step
+
+FILES = {
+    "/etc/systemd/system/web.service": UNIT,
+    "/etc/systemd/system/worker.service": UNIT,
+    "/srv/code.j2": "{{ code }}",
+    "/srv/clients.j2": "{{ clients }}",
+}
+SETTINGS = {
+    "healthy-for": 0,
+    "restart": ["web", "worker"],
+    "before-start": f"{to_step('app', 'before $(cat /srv/code)')}; ! grep -q bad-migration /srv/code",
+    "after-start": f"{to_step('app', 'after $(cat /srv/code /srv/clients)')}; ! grep -q bad-roles /srv/clients",
+    "files": {"/srv/clients": {"on-change": "reload"}},
+}
+
+
+@pytest.fixture(scope="module")
+def fleet(programs, shared_processes):
+    fleet = SiteFleet(programs, shared_processes)
+    fleet.start_site(["w1"])
+    for path, content in FILES.items():
+        fleet.write(f"services/app/files{path}", content)
+    return fleet
+
+
+@pytest.fixture
+def site(fleet):
+    fleet.write("services/app/service.yaml", SETTINGS)
+    write_values(fleet)
+    fleet.apply()
+    take_steps(fleet)
+    return fleet
+
+
+def write_values(site, code="1", clients="a"):
+    site.write_groups({"app": {"hosts": ["w1"], "services": ["app"], "vars": {"code": code, "clients": clients}}})
+
+
+def take_steps(site):
+    return site.hosts["w1"].take_steps()
+
+
+def list_planned(site):
+    lines = site.attempt("plan", ".").stdout.splitlines()
+    return [line.strip() for line in lines if line.startswith(("  restart", "  reload"))]
+
+
+def test_a_turn_takes_its_steps_in_order_and_an_undo_does_not_migrate(site):
+    write_values(site, code="2")
+    assert list_planned(site) == ["restart web", "restart worker"]
+    site.apply()
+    assert take_steps(site) == ["app before 2", "web restart", "worker restart", "app after 2a"]
+
+    change = site.read_json("history", "app")["changes"][0]["id"]
+    site.ctl("undo", "--wait", str(change))
+    assert take_steps(site) == ["web restart", "worker restart", "app after 1a"]
+
+    # The undo of that undo brings the release back, with its migration.
+    undo = site.read_json("history", "app")["changes"][0]["id"]
+    site.ctl("undo", "--wait", str(undo))
+    assert take_steps(site) == ["app before 2", "web restart", "worker restart", "app after 2a"]
+
+
+def test_a_failed_migration_is_rolled_back_and_named(site):
+    write_values(site, code="bad-migration")
+    assert "`before-start` failed on w1" in site.ctl("apply", ".", status=FAILED)
+    assert take_steps(site) == ["app before bad-migration", "web restart", "worker restart", "app after 1a"]
+
+
+def test_a_chosen_path_only_reloads_even_in_its_rollback(site):
+    write_values(site, clients="bad-roles")
+    assert list_planned(site) == ["reload web", "reload worker"]
+    assert "`after-start` failed on w1" in site.ctl("apply", ".", status=FAILED)
+    reloads = ["web reload", "worker reload"]
+    assert take_steps(site) == ["app before 1", *reloads, "app after 1bad-roles", *reloads, "app after 1a"]
+
+    write_values(site, code="2", clients="b")
+    assert list_planned(site) == ["restart web", "restart worker"]
+    site.apply()
+    assert take_steps(site)[1:3] == ["web restart", "worker restart"]
+
+
+def test_every_unit_counts_for_health(site):
+    probe = ["etcdctl", "site", "probe", "--unit", "web.service", "--unit", "worker.service"]
+    host = site.hosts["w1"]
+    host.run(*probe)
+    assert " ".join(probe) in host.read("/etc/systemd/system/etcd-announce@production.app.service")
+
+    host.run("systemctl", "stop", "worker")
+    assert "worker.service is not active" in host.run("sh", "-c", f"! {' '.join(probe)} 2>&1")
+    site.ctl("restart", "app")
+    host.run(*probe)
+
+
+@pytest.mark.parametrize(("settings", "message"), [
+    ({"restart": ["web", "web.service"]}, "`restart` has web.service twice"),
+    ({"restart": ["web", ["worker"]]}, "`restart`: expected the name of one systemd unit"),
+    ({"files": {"/srv/clients": {"on-change": "reload"}}}, "`on-change` needs a unit to reload"),
+    ({"restart": "web", "files": {"/srv/clients": {"on-change": "signal"}}}, "`on-change`: expected reload"),
+])
+def test_a_mistake_is_named(fleet, settings, message):
+    write_values(fleet)
+    fleet.write("services/app/service.yaml", settings)
+    assert message in fleet.ctl("render", ".", status=MISTAKE)

@@ -9,8 +9,8 @@ use oxetcd::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
 use oxetcd::wal::{
     Batch, Configuration, HardState, LogOptions, Snapshot, SnapshotMeta, SnapshotWriter, Wal,
 };
+use oxetcd_replication::wal::simulated::SimDisk;
 
-use crate::disk::SimDisk;
 use crate::host::Host;
 
 /// Length of a segment of the log, in bytes: short, so that there are many.

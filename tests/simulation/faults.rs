@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use oxetcd_replication::wal::simulated::{self as disk, Operation};
 use oxetcd_testing::random::Random;
 
-use crate::disk::{self, Operation};
 use crate::host::{CrashPoint, Host, SYNC_MAX};
 use crate::world::{SimEvent, World};
 

@@ -15,10 +15,10 @@ use oxetcd::wal::{Batch, StorageError, Wal};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use oxetcd_replication::wal::simulated::{self as disk, Operation, SimDisk};
 use oxetcd_testing::random::Random;
 
 use crate::bootstrap::{self, log_options, read_snapshot, save};
-use crate::disk::{self, Operation, SimDisk};
 use crate::expected_log::ExpectedLog;
 use crate::host_bug::HostBug;
 

@@ -7,7 +7,6 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod client;
-pub(crate) mod disk;
 pub(crate) mod expected_log;
 pub(crate) mod expiry;
 pub(crate) mod faults;

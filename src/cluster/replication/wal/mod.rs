@@ -1,7 +1,8 @@
 //! The write-ahead log, snapshot files and the data directory. They contain bytes whose meaning is known
 //! only to `consensus` and the store.
 //!
-//! - [`disk`]: file access, real or simulated.
+//! - [`disk`]: file access.
+//! - [`simulated`]: a disk in memory, for the tests of this crate and for `tests/simulation`.
 //! - [`log`]: the write-ahead log, its format and its recovery.
 //! - [`snapshot`]: snapshot files.
 //! - [`identity`]: the member's id and key, and the successor of a damaged member.
@@ -15,11 +16,9 @@ pub mod disk;
 pub mod error;
 pub mod identity;
 pub mod log;
+pub mod simulated;
 pub mod snapshot;
 
-#[cfg(test)]
-#[path = "../../../../tests/simulation/disk.rs"]
-pub mod simulated;
 #[cfg(test)]
 mod tests;
 

@@ -8,29 +8,19 @@
 //! (of the process) end it: each returns a handle for the next incarnation, and all older handles and their files
 //! return errors.
 
-#![allow(
-    dead_code,
-    reason = "each test that includes this file uses another part of it"
-)]
+mod random;
 
-// With its path, since the unit tests of the library include this file too.
-#[path = "disk_random.rs"]
-mod disk_random;
-
-pub use disk_random::Random;
+pub(super) use random::Random;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use oxetcd::wal::{Disk, DiskFile};
+use super::{Disk, DiskFile};
 
 /// The unit of half of the torn writes; the others are torn at any byte.
 const SECTOR_BYTES: usize = 512;
-
-/// Minimum and maximum duration of a sync that does not stall, in simulated time.
-const SYNC_MICROS: (u64, u64) = (50, 500);
 
 /// A handle of a running system on a simulated disk.
 #[derive(Clone)]
@@ -87,7 +77,6 @@ struct Shared {
     full: bool,
     met: u64,
     changes: u64,
-    elapsed: Duration,
     syncs: u64,
 }
 
@@ -124,7 +113,6 @@ impl SimDisk {
             full: false,
             met: 0,
             changes: 0,
-            elapsed: Duration::ZERO,
             syncs: 0,
         };
         Self {
@@ -173,11 +161,6 @@ impl SimDisk {
     /// Whether a planned crash happened: all operations fail until [`SimDisk::crash`].
     pub fn is_down(&self) -> bool {
         self.lock().down
-    }
-
-    /// The simulated duration of all operations since the last call.
-    pub fn take_elapsed(&self) -> Duration {
-        std::mem::take(&mut self.lock().elapsed)
     }
 
     /// Number of operations that changed the disk, over all incarnations.
@@ -466,11 +449,7 @@ impl Shared {
         });
         self.met += u64::from(met.is_some_and(|fault| !matches!(fault, Fault::Stall(_))));
         match met {
-            None => Ok(()),
-            Some(Fault::Stall(time)) => {
-                self.elapsed += time;
-                Ok(())
-            }
+            None | Some(Fault::Stall(_)) => Ok(()),
             Some(Fault::Io) => Err(io::Error::from_raw_os_error(5)),
             Some(Fault::Full) => Err(io::Error::from_raw_os_error(28)),
             Some(Fault::Crash) => {
@@ -496,9 +475,8 @@ impl Shared {
     }
 
     fn spend_sync(&mut self) {
-        let (least, most) = SYNC_MICROS;
-        let micros = least + self.random.number() % (most - least);
-        self.elapsed += Duration::from_micros(micros);
+        // The seeds that tests name depend on this draw.
+        self.random.number();
         self.syncs += 1;
     }
 

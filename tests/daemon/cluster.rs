@@ -59,7 +59,6 @@ impl Cluster {
 
     /// Prepare a cluster without starting it.
     pub fn prepare(size: usize, arguments: &[&str]) -> Self {
-        crate::turn::run_together();
         // Hooks refuse group-writable files and directories, which a caller's umask of 002 would give to every test.
         umask(Mode::S_IWGRP | Mode::S_IWOTH);
 

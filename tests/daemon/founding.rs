@@ -35,17 +35,25 @@ fn wait_for_log(cluster: &Cluster, number: usize, text: &str) {
 
 /// Forms the cluster, then wipes and restarts each host in turn.
 pub fn reinstall_each(cluster: &mut Cluster) {
+    form(cluster);
+    for number in 0..cluster.members.len() {
+        reinstall(cluster, number);
+    }
+    assert_eq!(count_founded(cluster), 1);
+}
+
+fn form(cluster: &mut Cluster) {
     cluster.members.iter_mut().for_each(Member::start);
     // The founder listens for other members first, which must not use up the time for joining.
     cluster.wait_for(0, |_| count_founded(cluster) > 0);
     cluster.wait_until_formed();
-    for number in 0..cluster.members.len() {
-        wipe(cluster, number);
-        cluster.members[number].start();
-        cluster.wait_for(number, has_key);
-        cluster.wait_until_formed();
-    }
-    assert_eq!(count_founded(cluster), 1);
+}
+
+fn reinstall(cluster: &mut Cluster, number: usize) {
+    wipe(cluster, number);
+    cluster.members[number].start();
+    cluster.wait_for(number, has_key);
+    cluster.wait_until_formed();
 }
 
 /// Prepares hosts with a new token; returns its path too.
@@ -67,8 +75,6 @@ fn each_host_of_a_token_rejoins() {
 
 #[test]
 fn each_host_of_peers_rejoins_and_the_first_also_after_its_removal() {
-    // On loopback, the wiped first host waits only 300 ms for a call of the others.
-    crate::turn::run_alone();
     let mut cluster = Cluster::prepare(
         3,
         &[
@@ -77,15 +83,42 @@ fn each_host_of_peers_rejoins_and_the_first_also_after_its_removal() {
             "-max-retry-attempts=0",
         ],
     );
-    reinstall_each(&mut cluster);
+    form(&mut cluster);
+    wipe(&mut cluster, 0);
+    rejoin_first(&mut cluster);
+    reinstall(&mut cluster, 1);
+    reinstall(&mut cluster, 2);
+
     wipe(&mut cluster, 0);
     cluster.wait_for(1, |member| {
         let _ = member.request_peer("DELETE", "/v2/admin/machines/m0", "");
         member.members() == ["m1", "m2"]
     });
+    rejoin_first(&mut cluster);
+    assert_eq!(count_founded(&cluster), 1);
+}
+
+/// Starts the wiped first host, which learns of its cluster only from a call, and waits until it has rejoined.
+fn rejoin_first(cluster: &mut Cluster) {
+    // It listens for one heartbeat interval. With the default, load could make it found another cluster.
+    let patience = [
+        "-peer-heartbeat-interval=30000",
+        "-peer-election-timeout=60000",
+    ];
+    for argument in patience {
+        cluster.members[0].add_argument(argument);
+    }
     cluster.members[0].start();
     cluster.wait_for(0, has_key);
-    assert_eq!(count_founded(&cluster), 1);
+    cluster.wait_until_formed();
+
+    // Restore its timing, with which it can take part in elections.
+    cluster.members[0].kill();
+    for argument in patience {
+        cluster.members[0].remove_argument(argument);
+    }
+    cluster.members[0].start();
+    cluster.wait_until_formed();
 }
 
 #[test]

@@ -63,7 +63,6 @@ mod static_lists;
 mod sync;
 mod tls;
 mod transactions;
-mod turn;
 mod user_files;
 mod v3_address;
 mod v3_admin;

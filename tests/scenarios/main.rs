@@ -15,6 +15,7 @@ mod socket;
 
 use std::path::Path;
 use std::sync::Mutex;
+use std::thread::ScopedJoinHandle;
 
 use scenario::{File, Scenario};
 use server::Server;
@@ -54,7 +55,7 @@ enum Via {
 
 /// Plays the files, and returns the number of their steps.
 fn play(files: Vec<File>, via: Via) -> usize {
-    // One replay at a time: cases with a TTL fail on a starved host.
+    // One replay at a time: in some cases, a request must arrive within a TTL of one second.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let mut queues: Vec<(&str, Mutex<Vec<Scenario>>)> = Vec::new();
@@ -70,13 +71,19 @@ fn play(files: Vec<File>, via: Via) -> usize {
     plain.sort_by(|one, other| one.waits().total_cmp(&other.waits()));
     let plain = Mutex::new(plain);
     let failures = Mutex::new(Vec::new());
+    let workers = std::iter::repeat_n((None, &plain), SERVERS)
+        .chain(queues.iter().map(|(option, queue)| (Some(*option), queue)));
     std::thread::scope(|scope| {
-        for _ in 0..SERVERS {
-            scope.spawn(|| work(via, &[], &plain, &failures));
-        }
-        for (option, queue) in &queues {
+        // Start all servers before any case, because a start takes far more CPU time than a request.
+        let starts =
+            Vec::from_iter(workers.map(|(option, queue)| {
+                (scope.spawn(move || start(via, option.as_slice())), queue)
+            }));
+        let finish =
+            |(start, queue): (ScopedJoinHandle<_>, _)| (start.join().expect("it starts"), queue);
+        for (servers, queue) in Vec::from_iter(starts.into_iter().map(finish)) {
             let failures = &failures;
-            scope.spawn(move || work(via, &[option], queue, failures));
+            scope.spawn(move || work(&servers, queue, failures));
         }
     });
     let failures = failures.into_inner().expect("no worker died");
@@ -89,8 +96,10 @@ fn play(files: Vec<File>, via: Via) -> usize {
     steps
 }
 
-/// Play the scenarios in `queue` against a server with `options`.
-fn work(via: Via, options: &[&str], queue: &Mutex<Vec<Scenario>>, failures: &Mutex<Vec<String>>) {
+/// A member, and the proxy in front of it, if any.
+type Servers = (Server, Option<Server>);
+
+fn start(via: Via, options: &[&str]) -> Servers {
     let server = Server::start(options);
     let peers = format!("-peers={}", server.peer);
     let proxy = (via == Via::Proxy).then(|| {
@@ -100,11 +109,16 @@ fn work(via: Via, options: &[&str], queue: &Mutex<Vec<Scenario>>, failures: &Mut
         proxy.name.clone_from(&server.name);
         proxy
     });
+    (server, proxy)
+}
+
+/// Plays the scenarios in `queue`.
+fn work((server, proxy): &Servers, queue: &Mutex<Vec<Scenario>>, failures: &Mutex<Vec<String>>) {
     loop {
         let Some(scenario) = queue.lock().expect("no worker died").pop() else {
             break;
         };
-        let found = scenario.play(proxy.as_ref().unwrap_or(&server));
+        let found = scenario.play(proxy.as_ref().unwrap_or(server));
         failures.lock().expect("no worker died").extend(found);
     }
 }

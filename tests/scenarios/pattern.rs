@@ -1,4 +1,6 @@
-//! Patterns: texts with the holes `<time>`, `<ttl 60>`, `<num>`, `<any>`, `<raft>` and `<...>`.
+//! Patterns: texts with the holes `<time>`, `<ttl 59..61>`, `<num>`, `<any>`, `<raft>` and `<...>`.
+
+use std::ops::RangeInclusive;
 
 /// A part of a pattern.
 #[derive(Clone, Debug, PartialEq)]
@@ -6,8 +8,8 @@ enum Part {
     Text(String),
     /// RFC 3339.
     Time,
-    /// Seconds, with a tolerance of one.
-    Ttl(i64),
+    /// Seconds.
+    Ttl(RangeInclusive<i64>),
     /// A JSON number.
     Number,
     /// Any text within quotes.
@@ -56,7 +58,10 @@ fn hole(name: &str) -> Option<Part> {
         "any" => Some(Part::Any),
         "raft" => Some(Part::Digits),
         "..." => Some(Part::Rest),
-        _ => name.strip_prefix("ttl ")?.parse().ok().map(Part::Ttl),
+        _ => {
+            let (least, most) = name.strip_prefix("ttl ")?.split_once("..")?;
+            Some(Part::Ttl(least.parse().ok()?..=most.parse().ok()?))
+        }
     }
 }
 
@@ -94,9 +99,7 @@ impl Part {
             Self::Text(wanted) => text == wanted,
             Self::Rest | Self::Any => true,
             Self::Time => text.parse::<jiff::Timestamp>().is_ok(),
-            Self::Ttl(wanted) => text
-                .parse::<i64>()
-                .is_ok_and(|ttl| (ttl - wanted).abs() <= 1),
+            Self::Ttl(wanted) => text.parse::<i64>().is_ok_and(|ttl| wanted.contains(&ttl)),
             Self::Number => text.parse::<f64>().is_ok(),
             Self::Digits => text.parse::<u64>().is_ok(),
         }
@@ -195,10 +198,10 @@ fn string_length(text: &str) -> Option<usize> {
 #[test]
 fn patterns_match_texts() {
     assert!(matches(
-        "{\"ttl\":<ttl 60>,\"x\":<raft>}",
+        "{\"ttl\":<ttl 59..61>,\"x\":<raft>}",
         "{\"ttl\":59,\"x\":12}"
     ));
-    assert!(!matches("{\"ttl\":<ttl 60>}", "{\"ttl\":62}"));
+    assert!(!matches("{\"ttl\":<ttl 59..61>}", "{\"ttl\":62}"));
     assert!(matches(
         "\"<time>\" <b",
         "\"2014-01-01T15:26:24.96569404Z\" <b"

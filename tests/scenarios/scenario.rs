@@ -42,6 +42,9 @@ struct Player<'a> {
     server: &'a Server,
     /// The store index at the start.
     base: u64,
+    started: Instant,
+    /// The total of the recorded sleeps so far.
+    slept: Duration,
     /// The counters at the start.
     counters: BTreeMap<String, u64>,
     waiting: HashMap<String, (Exchange, String)>,
@@ -99,6 +102,8 @@ impl Scenario {
         let mut player = Player {
             server,
             base: index(server),
+            started: Instant::now(),
+            slept: Duration::ZERO,
             counters: self
                 .steps
                 .iter()
@@ -109,6 +114,10 @@ impl Scenario {
         };
         let mut failures = Vec::new();
         for (number, step) in (1..).zip(&self.steps) {
+            if let Some(seconds) = step["sleep"].as_f64() {
+                player.sleep(Duration::from_secs_f64(seconds), &self.steps[number]);
+                continue;
+            }
             for difference in player.step(step) {
                 let what = if step["do"].is_null() {
                     &step["ctl"]
@@ -145,11 +154,22 @@ fn poll(mut holds: impl FnMut() -> bool) {
 }
 
 impl Player<'_> {
-    fn step(&mut self, step: &Value) -> Vec<String> {
-        if let Some(seconds) = step["sleep"].as_f64() {
-            std::thread::sleep(Duration::from_secs_f64(seconds));
-            return Vec::new();
+    /// Sleeps, and then waits for the expiries that the next step expects, which load may delay.
+    fn sleep(&mut self, time: Duration, next: &Value) {
+        std::thread::sleep(time);
+        self.slept += time;
+
+        if let Some(path) = next["delta"].as_str() {
+            return poll(|| self.check_growth(path, next).is_empty());
         }
+        let expected = next["expect"]["headers"]["X-Etcd-Index"].as_str();
+        let expected = self.fill(expected.expect("an index after a sleep"));
+        let expected: u64 = expected.parse().expect("an index");
+        let is_write = !next["do"].as_str().expect("a request").starts_with("GET ");
+        poll(|| index(self.server) + u64::from(is_write) >= expected);
+    }
+
+    fn step(&mut self, step: &Value) -> Vec<String> {
         if step["ctl"].is_array() {
             return self.command(step);
         }
@@ -307,7 +327,7 @@ impl Player<'_> {
         vec![format!("counters: expected {wanted:?}, got {grown:?}")]
     }
 
-    /// Replace the holes `<+N>`, `<pad +N>`, `<client>`, `<peer>` and `<name>` by live values.
+    /// Replace the holes `<+N>`, `<pad +N>`, `<client>`, `<peer>` and `<name>` by live values, and `<ttl N>` by a range.
     fn fill(&self, text: &str) -> String {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
@@ -336,6 +356,14 @@ impl Player<'_> {
             "name" => return Some(self.server.name.clone()),
             _ => {}
         }
+        if let Some(recorded) = hole.strip_prefix("ttl ") {
+            // Allow one second for rounding, and the time by which this replay is behind the recording.
+            let recorded: i64 = recorded.parse().ok()?;
+            let lag = self.started.elapsed().saturating_sub(self.slept);
+            let least = recorded - 1 - lag.as_secs().cast_signed();
+            return Some(format!("<ttl {least}..{}>", recorded + 1));
+        }
+
         let index = |offset: &str| {
             let offset = offset
                 .starts_with(['+', '-'])

@@ -218,7 +218,9 @@ pub fn listen_time(config: &MemberConfig) -> Option<Duration> {
     if config.force || own.port == 0 {
         None
     } else if own.is_loopback() {
-        config.name_chosen.then_some(LISTEN_TIME_LOOPBACK)
+        // The heartbeat interval stands for a round trip, which is long on a slow machine.
+        let time = LISTEN_TIME_LOOPBACK.max(config.heartbeat_interval);
+        config.name_chosen.then_some(time)
     } else {
         Some(LISTEN_TIME + config.election_timeout)
     }

@@ -6,7 +6,7 @@ use tokio::net::TcpListener;
 
 use oxetcd_base::cluster::{AdmissionChain, MemberId};
 use oxetcd_replication::transport::loopback::{local, serve_requests};
-use oxetcd_replication::transport::{Answer, PeerPort};
+use oxetcd_replication::transport::{Answer, PeerPort, timeouts};
 
 use super::super::requests::{NO_PROOF, decode_join, encode_response};
 use super::super::secrets::Secrets;
@@ -194,9 +194,12 @@ async fn silent_peers_are_not_waited_for() {
         listeners.push(listener);
     }
     peers.push(member(|_| Ok(response())).await);
-    let started = std::time::Instant::now();
-    assert_eq!(join(&peers, &request(), ONCE).await, Ok(response()));
-    assert!(started.elapsed() < JOIN_TIMEOUT, "{:?}", started.elapsed());
+
+    // A dial waits for three election timeouts, so no attempt at a silent peer ends within the limit.
+    let limit = Duration::from_secs(60);
+    timeouts::configure(limit);
+    let joined = tokio::time::timeout(limit, join(&peers, &request(), ONCE)).await;
+    assert_eq!(joined, Ok(Ok(response())));
 }
 
 #[tokio::test]

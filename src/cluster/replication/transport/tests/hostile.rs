@@ -16,11 +16,11 @@ use crate::transport::handshake::caller::HELLO_TIMEOUT;
 use crate::transport::wire::frame::{self, put_message};
 use crate::transport::wire::kind::Kind;
 use crate::transport::wire::stream::Ended;
-use crate::transport::{DialError, Link, Local, Purpose, Report, dial};
+use crate::transport::{DialError, Link, Local, Purpose, Report, dial, timeouts};
 use crate::wal::SnapshotMeta;
 
-/// Longer than a closed connection takes to be noticed.
-const SOON: Duration = Duration::from_secs(3);
+/// The pause between two bytes of a slow request.
+const BYTE_INTERVAL: Duration = Duration::from_millis(300);
 
 async fn call(caller: &Local, to: &Endpoint, purpose: Purpose) -> Result<Link, DialError> {
     let address = peer_address(&format!("127.0.0.1:{}", to.port)).expect("fits");
@@ -36,12 +36,12 @@ async fn refusal(caller: &Local, to: &Endpoint, purpose: Purpose) -> String {
     }
 }
 
-/// Sends bytes, and wait until the other side closes the link.
+/// Sends bytes, and waits until the other side closes the link. Suspend the timeouts first, which would close it too.
 async fn is_closed_after(mut link: Link, bytes: &[u8]) -> bool {
     link.stream.batch().extend_from_slice(bytes);
     let _ = link.stream.flush().await;
-    timeout(SOON, async {
-        while link.stream.next(SOON * 2).await.is_ok() {}
+    timeout(PATIENCE, async {
+        while link.stream.next(PATIENCE * 2).await.is_ok() {}
     })
     .await
     .is_ok()
@@ -63,6 +63,7 @@ const FOR_MEMBERS: [Purpose; 3] = [
 
 #[tokio::test]
 async fn only_members_get_further_than_the_hello() {
+    timeouts::suspend();
     let mut end = Endpoint::new(7, 1).await;
     let stranger = local(7, 99);
     let thief = Local {
@@ -95,6 +96,7 @@ async fn only_members_get_further_than_the_hello() {
 
 #[tokio::test]
 async fn a_stranger_does_not_replace_the_link_of_a_member() {
+    timeouts::suspend();
     let mut end = Endpoint::new(7, 1).await;
     let mut friend = Endpoint::new(7, 2).await;
     friend.peers.set_members(&[end.member()]);
@@ -115,6 +117,7 @@ async fn a_stranger_does_not_replace_the_link_of_a_member() {
 
 #[tokio::test]
 async fn the_expected_member_must_respond() {
+    timeouts::suspend();
     let (end, other) = (Endpoint::new(7, 1).await, Endpoint::new(7, 3).await);
     let mut wrong = Endpoint::new(7, 3).await;
     wrong.port = end.port;
@@ -129,6 +132,7 @@ async fn the_expected_member_must_respond() {
 
 #[tokio::test]
 async fn a_member_that_joined_later_proves_it_and_gets_responses() {
+    timeouts::suspend();
     let mut lagging = Endpoint::new(7, 1).await;
     let mut leader = Endpoint::new(7, 99).await;
     let (founder, cluster) = (local(7, 2), leader.local.cluster.expect("known"));
@@ -157,6 +161,7 @@ async fn a_member_that_joined_later_proves_it_and_gets_responses() {
 
 #[tokio::test]
 async fn another_version_is_refused_with_a_reason() {
+    timeouts::suspend();
     let end = Endpoint::new(7, 1).await;
     let caller = local(7, 2);
     let stream = TcpStream::connect(("127.0.0.1", end.port)).await;
@@ -173,7 +178,7 @@ async fn another_version_is_refused_with_a_reason() {
     stream.write_all(&hello).await.expect("sent");
     stream.flush().await.expect("sent");
     let mut response = Vec::new();
-    let read = timeout(SOON, stream.read_to_end(&mut response)).await;
+    let read = timeout(PATIENCE, stream.read_to_end(&mut response)).await;
     read.expect("closed").expect("closed in order");
     assert_eq!(response[4], Kind::Refused.to_number());
     let text = String::from_utf8_lossy(&response[7..]);
@@ -182,6 +187,7 @@ async fn another_version_is_refused_with_a_reason() {
 
 #[tokio::test]
 async fn invalid_frames_only_end_the_link() {
+    timeouts::suspend();
     let mut end = Endpoint::new(7, 1).await;
     let mut friend = Endpoint::new(7, 3).await;
     friend.peers.set_members(&[end.member()]);
@@ -237,6 +243,7 @@ async fn silent_connections_do_not_keep_members_out() {
 
 #[tokio::test]
 async fn a_new_link_of_a_member_replaces_the_old_one() {
+    timeouts::suspend();
     let mut end = Endpoint::new(7, 1).await;
     let caller = local(7, 2);
     let first = call(&caller, &end, Purpose::Messages)
@@ -266,7 +273,7 @@ async fn a_request_that_arrives_slowly_is_dropped_in_time() {
         assert!(start.elapsed() < HELLO_TIMEOUT + PATIENCE, "it stays open");
         if link
             .stream
-            .next(SOON / 10)
+            .next(BYTE_INTERVAL)
             .await
             .is_err_and(|ended| matches!(ended, Ended::Closed))
         {

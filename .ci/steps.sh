@@ -134,9 +134,9 @@ step_unit() { counted cargo test --quiet --lib --test tidy --test scenarios; }
 define test any '' 'cargo test'
 step_test() { run_cargo_test; }
 
-define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the ignored tests, without the seeds of the simulation'
+define test-all root 'strace iproute2 systemd curl openssl' 'cargo test at full size and with the ignored tests, without the seeds of the simulation'
 step_test_all() {
-  run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
+  OXETCD_SEEDS=1000 run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
 
   local crate optimized=()
   for crate in fleet rollout; do optimized+=(--config "profile.dev.package.oxetcd-$crate.opt-level=2"); done

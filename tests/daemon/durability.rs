@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use oxetcd_testing::effort::quick_or_full;
+
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::http::Answer;
 use crate::wait::wait;
 use crate::writers::Writers;
-
-/// Default duration of the kill test, in seconds; `OXETCD_STORM_SECONDS` sets another one.
-const STORM_SECONDS: u64 = 8;
 
 /// Number of writers.
 const WRITERS: usize = 8;
@@ -76,12 +75,13 @@ fn a_member_that_was_down_gets_a_snapshot() {
 }
 
 /// Eight writers at full speed; a member is killed every two seconds, and once all of them.
+/// `OXETCD_STORM_SECONDS` sets the duration.
 #[test]
 fn kills_under_load_lose_no_write() {
     let seconds = std::env::var("OXETCD_STORM_SECONDS")
         .ok()
         .and_then(|text| text.parse().ok());
-    let length = Duration::from_secs(seconds.unwrap_or(STORM_SECONDS));
+    let length = Duration::from_secs(seconds.unwrap_or(quick_or_full(4, 8)));
     let mut cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
     let addresses = cluster.members.iter().map(|member| member.client);
     let writers = Writers::start(WRITERS, addresses.collect());

@@ -1,13 +1,15 @@
 //! Repeated kills, as in the functional tests of etcd 0.4.
 
+use oxetcd_testing::effort::quick_or_full;
+
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 
-/// Default number of rounds; `OXETCD_OUTAGES` sets another one.
-const ROUNDS: usize = 2;
-
+/// Returns the number of rounds, which `OXETCD_OUTAGES` can set.
 fn rounds() -> usize {
     let given = std::env::var("OXETCD_OUTAGES").ok();
-    given.and_then(|text| text.parse().ok()).unwrap_or(ROUNDS)
+    given
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(quick_or_full(1, 2))
 }
 
 #[test]

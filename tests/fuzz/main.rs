@@ -3,8 +3,8 @@
 //! what is decoded is the same after it was encoded again.
 //!
 //! Existing texts are mutated at random: bytes are changed, parts are cut, repeated and exchanged, words are
-//! inserted. `OXETCD_FUZZ_SECONDS=N` sets the seconds for each check (default 1), `OXETCD_FUZZ_SEED=N` the first
-//! seed; a failure has the seed of its text.
+//! inserted. `OXETCD_FUZZ_SECONDS=N` sets the seconds for each check (by default 0.1, or 1 in a full run),
+//! `OXETCD_FUZZ_SEED=N` the first seed; a failure has the seed of its text.
 //!
 //! `tests/fuzz/run` runs the same checks with a coverage-guided fuzzer.
 
@@ -22,6 +22,7 @@ mod systemd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use oxetcd_testing::effort::quick_or_full;
 use oxetcd_testing::random::Random;
 use runtime::runtime;
 
@@ -62,6 +63,13 @@ fn number(variable: &str, default: u64) -> u64 {
     text.parse().unwrap_or(default)
 }
 
+fn time_per_check() -> Duration {
+    let seconds = std::env::var("OXETCD_FUZZ_SECONDS").map_or(quick_or_full(0.1, 1.0), |text| {
+        text.parse().expect("a number")
+    });
+    Duration::from_secs_f64(seconds)
+}
+
 /// Among them are those that a fuzzer has found.
 #[test]
 fn checks_hold_for_all_texts() {
@@ -82,7 +90,7 @@ fn checks_hold_for_mutated_texts() {
     let texts = texts();
     let words = words();
     for (name, check) in CHECKS {
-        let end = Instant::now() + Duration::from_secs(number("OXETCD_FUZZ_SECONDS", 1));
+        let end = Instant::now() + time_per_check();
         let first = number("OXETCD_FUZZ_SEED", 1);
         let mut seed = first;
         while Instant::now() < end {

@@ -4,6 +4,8 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use crate::effort::quick_or_full;
+
 /// The bytes at the boundaries of lengths, flags and variable-length integers.
 const BOUNDARY_BYTES: [u8; 6] = [0, 1, 2, 0x7f, 0x80, 0xff];
 
@@ -19,7 +21,7 @@ pub fn fuzz(mut check: impl FnMut(&mut Mutator) -> bool) {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
     };
     let first = read("OXETCD_FUZZ_SEED", 0);
-    let cases = read("OXETCD_FUZZ_CASES", 1_000);
+    let cases = read("OXETCD_FUZZ_CASES", quick_or_full(100, 1_000));
 
     let mut accepted = 0;
     for seed in first..first + cases {

@@ -5,6 +5,8 @@
 
 use serde_json::Value;
 
+use oxetcd_testing::effort::quick_or_full;
+
 use super::site::{Ran, Site};
 
 fn convert(site: &Site, name: &str, resource: &str, template: &str) -> Ran {
@@ -24,11 +26,12 @@ fn convert(site: &Site, name: &str, resource: &str, template: &str) -> Ran {
     ran
 }
 
-fn compare_with_confd(prefix: &str) {
+fn compare_with_confd(prefix: &str, batches_max: usize) {
     let recorded: Value = serde_json::from_str(include_str!("confd.json")).expect("JSON");
 
     // Use batches, because the service checks each template in a child process before it starts any hook.
-    for cases in recorded["cases"].as_array().expect("cases").chunks(20) {
+    let batches = recorded["cases"].as_array().expect("cases").chunks(20);
+    for cases in batches.take(batches_max) {
         compare_cases(prefix, &recorded["keys"], cases);
     }
 }
@@ -64,12 +67,12 @@ fn compare_cases(prefix: &str, keys: &Value, cases: &[Value]) {
 
 #[test]
 fn converted_templates_give_the_bytes_of_confd() {
-    compare_with_confd("");
+    compare_with_confd("", usize::MAX);
 }
 
 #[test]
 fn converted_templates_give_the_bytes_of_confd_below_a_prefix() {
-    compare_with_confd("/p/a");
+    compare_with_confd("/p/a", quick_or_full(1, usize::MAX));
 }
 
 #[test]

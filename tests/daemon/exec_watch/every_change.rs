@@ -1,11 +1,13 @@
 //! Each change is handled once and in order under kills, restarts and cuts. `OXETCD_WATCH_CHANGES` is the number of
-//! changes (default 800).
+//! changes (by default 200, or 800 in a full run).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use oxetcd_testing::effort::quick_or_full;
 
 use super::proxy::Proxy;
 use super::{Watcher, lines, wait};
@@ -198,7 +200,9 @@ fn write(member: SocketAddr, writer: usize, count: usize) -> Written {
 
 fn changes() -> usize {
     let given = std::env::var("OXETCD_WATCH_CHANGES").ok();
-    given.map_or(800, |count| count.parse().expect("a number"))
+    given.map_or(quick_or_full(200, 800), |count| {
+        count.parse().expect("a number")
+    })
 }
 
 #[test]

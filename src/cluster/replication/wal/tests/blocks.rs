@@ -1,5 +1,7 @@
 //! Damage to one sector or block of a log that has its witness never shortens the log.
 
+use oxetcd_testing::effort::quick_or_full;
+
 use super::model::{Model, any_batch};
 use crate::wal::simulated::{Fault, Operation, Random, SimDisk};
 use crate::wal::{Batch, Entry, EntryKind, HardState, LogOptions, StorageError, Wal};
@@ -207,7 +209,7 @@ fn the_witness_shares_the_sync_of_the_commit_index_and_takes_no_space() {
 
 #[test]
 fn a_write_that_is_torn_beside_or_over_a_witness_is_no_damage() {
-    for seed in 0..300 {
+    for seed in 0..quick_or_full(30, 300) {
         let (mut random, mut log) = (Random(seed), Log::new(seed));
         log.append(random.below(3 * BLOCK));
         log.rest();

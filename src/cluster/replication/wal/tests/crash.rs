@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use oxetcd_testing::effort::quick_or_full;
+
 use super::model::{Model, any_batch};
 use crate::wal::simulated::{Fault, Operation, Random, SimDisk};
 use crate::wal::snapshot::remove_old_snapshots;
 use crate::wal::{Batch, LogOptions, StorageError, Wal};
-
-/// The number of seeds; each opens a log about six times.
-const SEEDS: u64 = 1500;
 
 /// The states that the next start may find.
 struct Allowed {
@@ -148,7 +147,8 @@ fn run(seed: u64) {
 
 #[test]
 fn acknowledged_batches_survive_any_crash() {
-    for seed in 0..SEEDS {
+    // Each seed opens a log about six times.
+    for seed in 0..quick_or_full(100, 1500) {
         run(seed);
     }
 }

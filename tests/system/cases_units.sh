@@ -19,7 +19,7 @@ units_service() { printf '%s\n' 'healthy-for: 0' "${@:2}" | units_write "service
 
 # units_apply STATUS SERVICE VERSION: apply a site with only this service, and print the output.
 units_apply() {
-  printf '%s\n' 'name: production' "members: {h1: $(host_address h1)}" \
+  printf '%s\n' 'name: production' 'allow: [unlisted-service]' "members: {h1: $(host_address h1)}" \
     "groups: {one: {hosts: [h1], services: [$2], vars: {version: $3}}}" | units_write site.yaml
   print_failure "$1" units_run 'etcdctl apply .'
 }

@@ -182,7 +182,8 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
         effect
             .commands
             .extend(check.map(|text| to_command(CommandKind::Check, text, Some(IF_RUNNING))));
-        for unit in hook.site_units() {
+        let units = hook.site_units().iter();
+        for unit in units.filter(|unit| unit.ends_with(".service")) {
             let reload = to_command(CommandKind::Reload, shorten(unit), Some(IF_RUNNING));
             effect.commands.push(reload);
         }

@@ -295,7 +295,13 @@ impl Retirement {
         }
 
         let mut reloaded = Vec::new();
-        for unit in &self.reload.units {
+        // A reload of a mount unit would remount it, which fails once its file is gone.
+        for unit in self
+            .reload
+            .units
+            .iter()
+            .filter(|unit| !unit.ends_with(".mount"))
+        {
             let is_down = has_property(unit, "ActiveState=inactive").await?
                 || has_property(unit, "ActiveState=failed").await?;
             if is_down {

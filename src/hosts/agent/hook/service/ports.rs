@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn only_another_unit_on_the_same_port_conflicts() {
         let to_settings = |unit: &str, port| SiteSettings {
-            unit: Some(unit.to_owned()),
+            units: vec![unit.to_owned()],
             port,
             ..SiteSettings::default()
         };

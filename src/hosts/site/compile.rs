@@ -11,6 +11,7 @@ use oxetcd_fleet::history::{APPLY_BYTES_MAX, ByteString};
 use oxetcd_fleet::site::{Assignment, Assignments};
 use oxetcd_template::sandbox::Batch;
 
+use super::addresses::Addresses;
 use super::checks::{Check, Policy, Release};
 use super::diagnostic::Diagnostic;
 use super::document::Names;
@@ -24,7 +25,7 @@ use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::undefined::UnusedVariable;
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
-use super::{conflicts, folding, foreign, siblings, slips, unread};
+use super::{conflicts, folding, foreign, order, siblings, slips, unread};
 
 /// The number of sources that the error about a site's size names.
 const LARGEST_SHOWN: usize = 3;
@@ -40,6 +41,9 @@ pub struct Compiled {
     pub secrets: BTreeMap<String, BTreeSet<String>>,
     pub warnings: Vec<Diagnostic>,
     pub(crate) policy: Policy,
+    pub(crate) addresses: Addresses,
+    /// The variables of each service as release 0.5.0 has stored them, if the addresses alter them.
+    pub(crate) vars_without_addresses: BTreeMap<String, ByteString>,
     /// The release whose warnings `--strict` refuses.
     pub checks: Release,
     places: Places,
@@ -126,8 +130,9 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     compiled.places.unused = unused;
     compiled.places.variables = locate_computed(&mappings);
     for service in resolved.values() {
-        compiled.add_service(service);
+        compiled.add_service(service, &order::list_predecessors(service, &resolved));
     }
+    order::check(&resolved, &mut findings);
     conflicts::check(&compiled.header, &resolved, &mut findings);
     compiled.check_size(&mut findings);
 
@@ -269,6 +274,8 @@ impl Compiled {
             secrets: BTreeMap::new(),
             warnings: Vec::new(),
             policy: Policy::default(),
+            addresses: inventory.addresses,
+            vars_without_addresses: BTreeMap::new(),
             checks: inventory.checks,
             places: Places {
                 site_file: inventory.file,
@@ -278,10 +285,10 @@ impl Compiled {
         }
     }
 
-    fn add_service(&mut self, resolved: &Resolved<'_>) {
+    fn add_service(&mut self, resolved: &Resolved<'_>, after: &BTreeSet<&str>) {
         let site = self.header.name.clone();
         let service = resolved.service;
-        let Some(hook) = format_hook(&site, resolved) else {
+        let Some(hook) = format_hook(&site, resolved, after) else {
             return;
         };
 
@@ -298,6 +305,12 @@ impl Compiled {
             resolved.vars.to_json().into(),
             &service.file,
         );
+
+        if resolved.vars != resolved.vars_without_addresses {
+            let json = resolved.vars_without_addresses.to_json();
+            self.vars_without_addresses
+                .insert(service.name.to_owned(), json.into());
+        }
 
         for path in service.paths.values() {
             if let Content::File { name, source, .. } = path.content {

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use oxetcd_base::cluster::address::PEER_PORT;
 use oxetcd_base::yaml::report::suggestion;
 
+use super::addresses::parse_member_address;
 use super::checks::Check;
 use super::findings::Findings;
-use super::inventory::{Header, parse_member_address};
+use super::inventory::Header;
 use super::paths::{Content, ManagedPath};
 use super::resolve::Resolved;
 

@@ -166,6 +166,12 @@ impl Document {
                     self.check_setting(&single, item, findings);
                 }
             }
+            Shape::Hosts if node.is_map() => {
+                for (name, _) in node.pairs() {
+                    self.check_literal(&what, name, Kind::Host, findings);
+                }
+            }
+            Shape::Hosts => self.check_list(&what, node, Kind::Host, findings),
             Shape::Addresses | Shape::Variables => {
                 self.expect_mapping(&what, node, findings);
             }

@@ -2,6 +2,8 @@
 //!
 //! The files in `tests/data/site` freeze the text. A new setting must appear only in the services that use it.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
@@ -17,7 +19,11 @@ const HEALTH_TIMEOUT: &str = "30";
 /// Returns the text of a service's hook, or `None` if no host runs the service.
 ///
 /// The top level has the settings of the first target. Each entry of `targets` replaces the settings that differ.
-pub(super) fn format_hook(site: &str, resolved: &Resolved<'_>) -> Option<String> {
+pub(super) fn format_hook(
+    site: &str,
+    resolved: &Resolved<'_>,
+    after: &BTreeSet<&str>,
+) -> Option<String> {
     let mut variants: Vec<(&Values<'_>, Vec<&String>)> = Vec::new();
     for (target, values) in &resolved.targets {
         match variants.iter_mut().find(|(known, _)| *known == values) {
@@ -37,6 +43,9 @@ pub(super) fn format_hook(site: &str, resolved: &Resolved<'_>) -> Option<String>
         entries.push(entry);
     }
 
+    if !after.is_empty() {
+        hook["after"] = json!(after);
+    }
     hook["targets"] = Value::Array(entries);
     hook.sort_all_objects();
     Some(escape_for_yaml(&hook.to_string()))

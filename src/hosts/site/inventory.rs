@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oxetcd_base::cluster::{Address, InvalidAddress};
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::suggestion;
 
+use super::addresses::{Addresses, parse_member_address};
 use super::checks::{Extent, Release};
 use super::document::{Document, Names, read_exemptions, read_names, read_pairs};
 use super::findings::Findings;
@@ -19,8 +19,6 @@ pub(super) const ALL: &str = "all";
 
 /// The group that Ansible always defines, for the hosts that have no other.
 const UNGROUPED: &str = "ungrouped";
-
-const CLIENT_PORT: u16 = 4001;
 
 /// The part of a site that a client needs to reach its cluster and to join hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,6 +45,7 @@ pub(super) struct Inventory {
     pub(super) targets: BTreeMap<String, Vec<String>>,
     /// The line that names each target and each member.
     pub(super) lines: Names,
+    pub(super) addresses: Addresses,
     /// The named hosts, in the order of their first mention.
     pub(super) host_order: Vec<String>,
     /// The words of another site's invalid file. Each may be the name of a host, a group or a service.
@@ -62,18 +61,6 @@ pub(super) struct Group {
     pub(super) services: Names,
     /// The names and lines of the child groups, in the order of the file.
     children: Vec<(String, usize)>,
-}
-
-/// Parses a value of `members` into the member's client endpoint.
-pub fn parse_member_address(text: &str) -> Result<Address, InvalidAddress> {
-    let address = Address::parse_with_port(text, CLIENT_PORT)?;
-    if text.contains('/') || address.port == 0 || address.is_unspecified() {
-        return Err(InvalidAddress {
-            what: String::from("is a URL, or names no host and port"),
-            expected: "an address such as 10.0.0.1 or 10.0.0.1:4001",
-        });
-    }
-    Ok(address.with_tls(true))
 }
 
 impl Inventory {
@@ -105,6 +92,7 @@ impl Inventory {
             inventory.add_group(key, section, findings);
         }
         inventory.read_members(&document, findings);
+        inventory.addresses = Addresses::read(&document, findings);
         inventory.link_groups(findings);
         inventory
     }
@@ -255,8 +243,16 @@ impl Inventory {
         }
 
         let read_list = |setting: &str| -> Vec<(String, usize)> {
-            let items = section.get(setting).into_iter().flat_map(Node::children);
+            let Some(node) = section.get(setting) else {
+                return Vec::new();
+            };
+            let items = if node.is_map() {
+                Vec::from_iter(node.pairs().iter().map(|(name, _)| name))
+            } else {
+                Vec::from_iter(node.children())
+            };
             items
+                .into_iter()
                 .filter_map(|item| Some((item.scalar()?.to_owned(), item.position.line)))
                 .collect()
         };

@@ -8,6 +8,7 @@
 //!
 //! Equal sources must give equal keys in every later release, or an upgrade of `etcdctl` would restart services.
 
+mod addresses;
 mod announcer;
 mod ansible_config;
 mod checks;
@@ -27,6 +28,7 @@ pub mod keys_file;
 mod load;
 mod loops;
 mod nginx;
+mod order;
 mod paths;
 pub mod plan;
 mod resolve;
@@ -47,12 +49,13 @@ mod variables;
 #[cfg(test)]
 mod tests;
 
+pub use addresses::parse_member_address;
 pub use checks::{Check, Release};
 pub(crate) use compile::Place;
 pub use compile::{Compiled, compile};
 pub use diagnostic::Diagnostic;
 pub use failure::HostFailure;
-pub use inventory::{Header, parse_member_address};
+pub use inventory::Header;
 pub use load::{find_site_file, is_for_other_program, load, read_header, read_name_and_members};
 pub use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
 pub use settings::NAME_RULE;

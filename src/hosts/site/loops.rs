@@ -13,7 +13,8 @@ use super::variables::is_defined;
 const ITEM: &str = "item";
 
 /// The names that the template engine provides.
-const PROVIDED: [&str; 7] = [
+const PROVIDED: [&str; 8] = [
+    "ansible_host",
     "ansible_managed",
     "backends",
     "host",

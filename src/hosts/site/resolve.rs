@@ -14,7 +14,7 @@ use super::paths::Content;
 use super::service::{Field, Service};
 use super::syntax::explain_template;
 use super::variables::Variables;
-use super::{loops, tags};
+use super::{addresses, loops, tags};
 
 /// The parts of a site that all its services share.
 pub(super) struct Scope<'a> {
@@ -30,6 +30,8 @@ pub(super) struct Resolved<'a> {
     pub(super) targets: BTreeMap<String, Values<'a>>,
     /// The variables that the service's templates can reach.
     pub(super) vars: SiteVars,
+    /// The same variables without the addresses of the site file.
+    pub(super) vars_without_addresses: SiteVars,
     pub(super) usage: Usage<'a>,
 }
 
@@ -93,21 +95,34 @@ impl Scope<'_> {
         tags::check(service, &vars, findings);
 
         let setting_words = scan_settings(service, &vars, findings);
+        let addresses = &self.inventory.addresses;
         let targets = match &setting_words {
-            Some(words) if words.contains("hostvars") => {
-                evaluate_settings(service, &with_all_hosts(), &names, findings)
-            }
-            Some(_) => evaluate_settings(service, &vars, &names, findings),
+            Some(words) if words.contains("hostvars") => evaluate_settings(
+                service,
+                &addresses.add_to(&with_all_hosts()),
+                &names,
+                findings,
+            ),
+            Some(_) => evaluate_settings(service, &addresses.add_to(&vars), &names, findings),
             None => None,
         };
 
         vars.secrets = service.secrets.keys().cloned().collect();
-        vars.retain_reachable(&usage.words, &Vec::from_iter(names));
+        let names = Vec::from_iter(names.iter().cloned());
+        let [vars, vars_without_addresses] = [addresses.add_to(&vars), vars].map(|mut vars| {
+            vars.retain_reachable(&usage.words, &names);
+            vars
+        });
+
         usage.words.extend(setting_words.unwrap_or_default());
+        if usage.words.contains("hostvars") || usage.words.contains(addresses::VARIABLE) {
+            addresses.check_variables(&with_all_hosts(), findings);
+        }
         Resolved {
             service,
             targets: targets.unwrap_or_default(),
             vars,
+            vars_without_addresses,
             usage,
         }
     }

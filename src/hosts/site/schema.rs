@@ -42,6 +42,13 @@ fn describe_table(table: &[Setting]) -> Value {
             Shape::Addresses => {
                 json!({"type": "object", "additionalProperties": {"type": "string"}})
             }
+            Shape::Hosts => json!({
+                "type": ["array", "object"],
+                "items": describe_scalar(Kind::Host),
+                "uniqueItems": true,
+                "propertyNames": describe_scalar(Kind::Host),
+                "additionalProperties": {"type": ["string", "null"]},
+            }),
             Shape::Variables => json!({"type": "object"}),
             Shape::Sections(inner) => {
                 json!({"type": "object", "additionalProperties": describe_table(inner)})

@@ -26,6 +26,7 @@ pub(super) struct Service<'s> {
     pub(super) file: String,
     pub(super) text: String,
     pub(super) fields: Vec<Field>,
+    pub(super) after: Names,
     pub(super) secrets: Names,
     pub(super) paths: Paths<'s>,
     pub(super) defaults: Layer,
@@ -108,6 +109,7 @@ impl<'s> Service<'s> {
             name,
             file,
             fields,
+            after: read_names(&document.root, "after"),
             secrets: read_names(&document.root, "secrets"),
             paths: read_paths(sources, &directory, &document, findings),
             defaults: read_file(sources, &format!("{directory}/defaults.yml"), findings)

@@ -44,6 +44,8 @@ pub(super) enum Shape {
     Values(Kind),
     /// A mapping of host names to addresses.
     Addresses,
+    /// A list of host names, or a mapping of them to optional addresses.
+    Hosts,
     Variables,
     /// A mapping whose values each have these settings.
     Sections(&'static [Setting]),
@@ -97,7 +99,11 @@ pub(super) const SITE: &[Setting] = &[
 ];
 
 pub(super) const GROUP: &[Setting] = &[
-    setting("hosts", Shape::List(Kind::Host), "A list of host names."),
+    setting(
+        "hosts",
+        Shape::Hosts,
+        "A list of host names, or a mapping of names to addresses.",
+    ),
     setting(
         "children",
         Shape::List(Kind::Group),
@@ -166,6 +172,11 @@ pub(super) const SERVICE: &[Setting] = &[
         "healthy-for",
         Kind::Time,
         "The time for which each host must stay healthy (default: 10 s on the first host).",
+    ),
+    setting(
+        "after",
+        Shape::List(Kind::Name),
+        "A list of the services that must have passed before this one begins a change.",
     ),
     setting(
         "secrets",

@@ -14,11 +14,11 @@ pub(super) struct UnusedVariable {
     pub(super) line: usize,
 }
 
-/// Returns the template's expression if `message` says only that it has no value.
+/// Returns the template's expression if `message` says only that it has no value, and perhaps on which host.
 pub(super) fn parse_expression(message: &str) -> Option<&str> {
     let quoted = message.strip_prefix(NO_VALUE)?;
     let (expression, rest) = quoted.strip_prefix(" `")?.split_once('`')?;
-    rest.is_empty().then_some(expression)
+    (rest.is_empty() || rest.starts_with("; the host ")).then_some(expression)
 }
 
 /// Returns an error at each unused definition that resembles a name in the undefined `expression`.

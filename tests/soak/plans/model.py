@@ -21,6 +21,8 @@ class Service:
     health: int = 0
     copy_mode: int = 0o644
     has_shared_file: bool = False
+    # Whether the service comes after those that precede it in SERVICES.
+    is_ordered: bool = False
     heading: int = 0
     comment: int = 0
     mode: int = 0o644
@@ -53,7 +55,8 @@ def write_site(site, checkout):
     for name, service in site.items():
         if service.hosts:
             groups[name] = {"hosts": service.hosts, "services": [name], "vars": {f"{name}_value": service.value}}
-            write_service(name, service, checkout)
+            earlier = [other for other in SERVICES[:SERVICES.index(name)] if site[other].hosts]
+            write_service(name, service, checkout, earlier if service.is_ordered else [])
     checkout.write_groups(groups)
 
     for host in HOSTS:
@@ -62,7 +65,7 @@ def write_site(site, checkout):
     return {f"{name}_password": service.password for name, service in site.items()}
 
 
-def write_service(name, service, checkout):
+def write_service(name, service, checkout, after):
     template = f"{{# {service.comment} #}}heading {service.heading}\n{{{{ inventory_hostname }}}} {{{{ line }}}}\n"
     files = {"conf.j2": template, "password.j2": f"{{{{ {name}_password }}}}\n", **service.copies}
     settings = {
@@ -72,6 +75,8 @@ def write_service(name, service, checkout):
     }
     if service.verb:
         settings[service.verb] = name
+    if after:
+        settings["after"] = after
     if service.health:
         settings["health"] = f"test {service.health}"
 
@@ -141,6 +146,10 @@ def switch_executable(service, _dice):
     service.copy_mode ^= 0o111
 
 
+def switch_order(service, _dice):
+    service.is_ordered = not service.is_ordered
+
+
 def take_shared_file(service, _dice):
     service.has_shared_file = True
 
@@ -173,5 +182,5 @@ def fail_check(service, _dice):
 WEIGHTS = {
     edit_group_value: 2, edit_host_value: 2, edit_template: 1, edit_comment: 1, edit_prepare: 1, edit_mode: 1,
     rotate_secret: 1, edit_copies: 2, move: 2, remove: 1, fail_check: 2,
-    edit_check: 1, edit_health: 1, switch_verb: 1, switch_executable: 1, take_shared_file: 1,
+    edit_check: 1, edit_health: 1, switch_verb: 1, switch_executable: 1, take_shared_file: 1, switch_order: 2,
 }

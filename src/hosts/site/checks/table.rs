@@ -206,6 +206,10 @@ checks! {
         "Two units on a host have the same port, or etcd uses the port.";
     InvalidBackends "invalid-backends" Error V0_5 No
         "`backends()` names a service without instances or the caller itself, or the caller has `restart`.";
+    InvalidOrder "invalid-order" Error V0_6 No
+        "`after` names an unknown service, or services would wait for each other through `after` and `backends()`.";
+    DoubtfulAddress "doubtful-address" Warning V0_6 Yes
+        "A host's address in the site file is also that of another host, or differs from its variable `ansible_host` or from the address that the host reports.";
     SiteSize "site-size" Error V0_5 No
         "The compiled site exceeds its limit.";
     DuplicateSiteName "duplicate-site-name" Error V0_5 No

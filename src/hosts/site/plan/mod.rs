@@ -11,10 +11,13 @@
 //! - `delivery` checks that secrets reach their programs unaltered, and stay private.
 //! - `survey` renders services whether or not they change.
 //! - `effect` compares two renderings.
-//! - `order` finds the waits, and the balancers that follow.
+//! - `order` and `after` find the waits, and the balancers that follow.
+//! - `addresses` compares the addresses of the site file with the cluster.
 //! - `takeover` refuses the renames and adoptions that need an apply of their own.
 //! - `offline` renders without a cluster.
 
+mod addresses;
+mod after;
 mod binding;
 mod delivery;
 mod effect;

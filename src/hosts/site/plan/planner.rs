@@ -18,7 +18,7 @@ use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::survey::{self, SiteReaders};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{binding, delivery, modes, secrets, takeover};
+use super::{addresses, binding, delivery, modes, secrets, takeover};
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 
@@ -59,6 +59,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     let merged = secrets::merge(compiled, input.stored, input.secrets);
     let mut keys = compiled.keys.clone();
     keys.extend(merged.keys);
+    addresses::spare_unchanged(input, &mut keys);
 
     let old = SiteVersion::parse(&input.stored.keys, &stored, input.status);
     let new = SiteVersion::parse(&keys, &bound, input.status);
@@ -84,10 +85,12 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
             .map(|fault| fault.with_check(Check::BlockedChange).locate(compiled)),
     );
     findings.extend(binding::check_hosts(input, &bound));
+    findings.extend(addresses::check_reported(input));
     let warnings = compiled.policy.judge(findings)?;
 
     plan.follows = transition.list_follows();
     plan.waits = transition.list_waits();
+    plan.waits.extend(transition.list_order_waits());
     plan.notes.extend(transition.note_unbalanced_restarts());
     plan.rights = binding::compare_rights(&stored, &bound);
     plan.warnings = warnings;

@@ -309,7 +309,10 @@ impl Removals {
             let passed = record.hook.and_then(|source| source.parse().ok());
             let mut after = Vec::new();
             for version in passed.iter().chain([hook]) {
-                after.extend_from_slice(&version.after);
+                // A site's service that stays may be waiting for one that needs the leaving one's port.
+                if version.site.is_none() || presence == Presence::Leaving {
+                    after.extend_from_slice(&version.after);
+                }
                 after.extend_from_slice(version.backends());
             }
 

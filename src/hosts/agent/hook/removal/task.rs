@@ -16,7 +16,7 @@ use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::{Client, HistoryError, RecordError};
 use oxetcd_fleet::rollout::KeyScope;
-use oxetcd_fleet::rollout::order::{HookOrder, OrderQuery, RetirementQuery};
+use oxetcd_fleet::rollout::order::{HookOrder, OrderQuery, OrderWait, RetirementQuery};
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
@@ -446,6 +446,18 @@ impl RemovalTask {
             Blocker::Fleet(wait) => wait.is_stuck,
         };
 
+        // The services in `after` must learn of every wait, because they may be its cause.
+        let wait = match blocker {
+            Blocker::Fleet(wait) => Some(wait.clone()),
+            Blocker::Busy(_) if !self.hook.after.is_empty() => Some(OrderWait {
+                reason: blocker.to_string(),
+                ..OrderWait::default()
+            }),
+            Blocker::Incomplete | Blocker::Busy(_) | Blocker::Failed(_) | Blocker::Unusable(_) => {
+                None
+            }
+        };
+
         self.show_start();
         self.notify.update(&self.name, |status| {
             status.running_since = None;
@@ -456,9 +468,9 @@ impl RemovalTask {
             }
 
             if self.hook.site.is_some()
-                && let (Blocker::Fleet(wait), Some(progress)) = (blocker, &mut status.progress)
+                && let Some(progress) = &mut status.progress
             {
-                progress.order.wait = Some(wait.clone());
+                progress.order.wait = wait;
             }
         });
     }

@@ -23,6 +23,8 @@ type Evaluated = Result<Value, Failure>;
 
 const TEMPLATE_PATH: &str = "template_path";
 
+const ADDRESS: &str = "ansible_host";
+
 const PATH_WARNING: &str = ": `template_path` is the template's file name in the site, which may differ from its `src` in Ansible; compare the file, and remove or set this variable";
 
 /// The reader of the variables. Only a file may depend on secrets, backends and `host`.
@@ -54,6 +56,8 @@ struct Memory {
     failed: Option<String>,
     /// The reason why the last undefined variable has no value.
     undefined: Option<String>,
+    /// The last host in `hostvars` that has lacked a variable, and the name of that variable.
+    lacking: Option<(Arc<str>, String)>,
     warnings: BTreeSet<String>,
     /// The file name of the template, unless the session evaluates settings.
     template_name: Option<String>,
@@ -159,16 +163,37 @@ impl Scope {
 
         // Fail even before `default`, because Ansible would have had a value.
         if definition.is_none() && ansible::is_fact(name) {
-            return Some(Err(Failure::new(format!(
-                "`{}` is not supported, since a site has no facts; define it as a variable, \
-                 or use `inventory_hostname` or `host.address`",
-                excerpt(name)
-            ))));
+            return Some(Err(Failure::new(self.explain_missing_fact(name))));
+        }
+        if definition.is_none() && self.purpose == Purpose::HostVars {
+            lock(&self.memory).lacking = Some((Arc::clone(&self.target), name.to_owned()));
         }
 
         let definition = definition?;
         let memo = self.find_memo(name);
         Some(self.remember(Some(name), &memo, || self.convert(Some(name), definition)))
+    }
+
+    fn explain_missing_fact(&self, name: &str) -> String {
+        let target = &self.target;
+        let fact = excerpt(name);
+
+        if name == ADDRESS && !target.starts_with('@') {
+            format!(
+                "the host {target} has no `{ADDRESS}`; give it an address in its group, \
+                 as in `hosts: {{{target}: 10.0.0.1}}`"
+            )
+        } else if self.purpose == Purpose::HostVars {
+            format!(
+                "the host {target} has no `{fact}`, since a site has no facts; define it as a \
+                 variable, or use `{ADDRESS}` for the host's address"
+            )
+        } else {
+            format!(
+                "`{fact}` is not supported, since a site has no facts; define it as a variable, \
+                 or use `inventory_hostname` or `host.address`"
+            )
+        }
     }
 
     fn find_memo(&self, name: &str) -> Arc<Memo> {
@@ -386,9 +411,18 @@ impl Scope {
 
     /// Adds to `reason` why the last undefined variable has no value.
     fn explain_undefined(&self, reason: &str) -> String {
-        match lock(&self.memory).undefined.take() {
-            Some(cause) => format!("{reason}; {cause}"),
-            None => reason.to_owned(),
+        let mut memory = lock(&self.memory);
+        if let Some(cause) = memory.undefined.take() {
+            return format!("{reason}; {cause}");
+        }
+
+        // An earlier expression may have had a default for the variable, so the failed one must be related.
+        let mut words = reason.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        match memory.lacking.take() {
+            Some((host, name)) if words.any(|word| word == name || word == "hostvars") => {
+                format!("{reason}; the host {host} has no variable `{name}`")
+            }
+            Some(_) | None => reason.to_owned(),
         }
     }
 }

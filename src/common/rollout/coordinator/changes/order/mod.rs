@@ -9,9 +9,11 @@
 //!
 //! - `predecessors` and `successors` list the hooks to wait for.
 //! - `peer` rates one of those hooks on one host.
+//! - `site` has what differs for the services of a site.
 
 mod peer;
 mod predecessors;
+mod site;
 mod successors;
 
 use std::cell::RefCell;
@@ -25,6 +27,7 @@ use oxetcd_fleet::rollout::order::{
 use oxetcd_fleet::rollout::state::{Participant, Priority};
 
 use self::peer::Peer;
+use self::site::Site;
 use super::hooks::{FleetHooks, KnownHook};
 use crate::coordinator::Queue;
 use crate::coordinator::history::has_unrecorded_change;
@@ -46,6 +49,7 @@ pub struct OrderRequest<'a> {
 /// The facts that all parts of one decision share.
 struct Sequence<'a> {
     request: OrderRequest<'a>,
+    site: Option<Site<'a>>,
     /// The trusted hooks of the fleet, and all hooks of the asking host.
     hooks: Vec<KnownHook<'a>>,
     graph: OrderGraph<'a>,
@@ -103,11 +107,15 @@ impl OrderRequest<'_> {
 
         // Paths that an undo brings back were removed last, so they return first.
         if earlier.is_empty() && sequence.is_undo() && !self.query.has_new_paths {
-            let mut later = sequence.list_undoing_successors();
+            let mut later = sequence.list_undoing_successors(turns);
             clearance.warning = sequence
                 .break_deadlock(&mut later, turns)
                 .or(clearance.warning);
             clearance.wait = sequence.to_wait(&later, "its undo comes after", true);
+        }
+
+        if clearance.wait.is_none() && clearance.warning.is_none() {
+            clearance.wait = sequence.find_departure_wait();
         }
 
         // Learn first whether the removals must be deferred. Otherwise a hook without successors
@@ -127,7 +135,11 @@ impl OrderRequest<'_> {
 impl<'a> Sequence<'a> {
     fn new(request: OrderRequest<'a>) -> Self {
         let query = request.query;
-        let counts = |hook: &KnownHook<'_>| hook.host == request.host || hook.is_trusted();
+        let site = Site::find(&request);
+        let counts = |hook: &KnownHook<'_>| {
+            let is_trusted = hook.host == request.host || hook.is_trusted();
+            is_trusted && site.is_none_or(|site| site.includes(hook))
+        };
         let hooks = Vec::from_iter(request.fleet.list().filter(counts));
 
         let mut graph = OrderGraph::default();
@@ -141,14 +153,19 @@ impl<'a> Sequence<'a> {
             }
         }
         for &(name, order) in &orders {
-            graph.add(name, &order.after);
+            if site.is_some() {
+                // A site has no cycle, so only a host that has yet to load an edit can report one.
+                graph.add_acyclic(name, &order.after);
+            } else {
+                graph.add(name, &order.after);
+            }
         }
         let mut lasting_graph = graph.clone();
         for &(name, order) in &orders {
             lasting_graph.add_acyclic(name, &order.was_after);
         }
 
-        let (rendered, unseen) = request
+        let (rendered, unseen): (Vec<_>, Vec<_>) = request
             .history
             .list_changes(0)
             .filter(|change| change.api == query.scope.api)
@@ -157,18 +174,31 @@ impl<'a> Sequence<'a> {
             .take(CHANGES_MAX)
             .partition(|change| change.since < query.index);
 
+        // A service that the undone change has left broken needs the undo of its predecessors.
+        let newest = rendered.first().cloned();
+        let mut changes = drop_undone(rendered);
+        if site.is_some() && changes.is_empty() {
+            changes.extend(newest);
+        }
+
         Self {
             request,
+            site,
             hooks,
             graph,
             lasting_graph,
-            changes: drop_undone(rendered),
+            changes,
             unseen,
             searches: RefCell::default(),
         }
     }
 
     fn find_mistake(&self) -> Option<OrderWait> {
+        // The names in a site were checked before it was applied. A service may have no host.
+        if self.site.is_some() {
+            return None;
+        }
+
         let query = self.request.query;
         let is_unknown = |name: &&String| {
             !self.graph.has_hook(name)
@@ -211,6 +241,9 @@ impl<'a> Sequence<'a> {
     /// a warning if there were any.
     fn break_deadlock(&self, awaited: &mut Vec<Peer<'a>>, turns: &Queue<'_>) -> Option<String> {
         let host = self.request.host;
+        // A site's balancer confirms its backends while it waits.
+        let holds_announcer =
+            self.request.is_awaited_follower && !self.request.query.can_await_backends;
         let is_catching_up = self
             .find_participant()
             .is_some_and(|participant| participant.priority == Priority::CatchingUp);
@@ -228,7 +261,7 @@ impl<'a> Sequence<'a> {
             // After a drain, a host counts as out until all its hooks have caught up.
             let awaits_return = is_catching_up && peer.host != host;
 
-            self.request.is_awaited_follower || awaits_this_host && (is_stuck || awaits_return)
+            holds_announcer || awaits_this_host && (is_stuck || awaits_return)
         };
         if awaited.iter().any(|peer| !peer.stage.is_pending()) {
             return None;
@@ -249,10 +282,16 @@ impl<'a> Sequence<'a> {
     /// Describes the most serious of the `awaited` hooks, if there are any.
     fn to_wait(&self, awaited: &[Peer<'_>], start: &str, has_yielded: bool) -> Option<OrderWait> {
         let peer = awaited.iter().min_by_key(|peer| peer.rank())?;
+        let noun = if self.is_of_own_site(peer.hook) {
+            "service"
+        } else {
+            "hook"
+        };
+
         Some(OrderWait {
             is_stuck: !peer.stage.is_pending(),
             has_yielded,
-            ..self.wait_because(format!("{start} {}", peer.describe()))
+            ..self.wait_because(format!("{start} the {noun} {}", peer.describe()))
         })
     }
 

@@ -68,13 +68,13 @@ impl<'a> Peer<'a> {
     pub(super) fn describe(&self) -> String {
         let Self { hook, host, .. } = self;
         if self.stage.is_pending() {
-            format!("the hook {hook}, which has not yet passed on {host}")
+            format!("{hook}, which has not yet passed on {host}")
         } else if self.stage == HookStage::Silent {
-            format!("the hook {hook}, whose host {host} is silent; start or drain that host")
+            format!("{hook}, whose host {host} is silent; start or drain that host")
         } else if self.stage == HookStage::Unable {
-            format!("the hook {hook}, which cannot run on {host}; see etcdctl hook status there")
+            format!("{hook}, which cannot run on {host}; see etcdctl hook status there")
         } else {
-            format!("the hook {hook}, which has failed on {host}; repair it, or undo the change")
+            format!("{hook}, which has failed on {host}; repair it, or undo the change")
         }
     }
 }

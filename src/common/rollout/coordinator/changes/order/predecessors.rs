@@ -29,14 +29,19 @@ impl<'a> Sequence<'a> {
             hooks.retain(|hook| !self.is_removed(hook));
 
             let has_passed = hooks.iter().any(|hook| hook.applied_index() > 0);
-            let mut peers = self.list_loading(name);
+            let mut peers = match self.site {
+                Some(site) => self.list_arriving(site, name, has_passed),
+                None => self.list_loading(name),
+            };
             peers.extend(
                 hooks
                     .iter()
                     .filter_map(|hook| self.rate_predecessor(hook, has_passed)),
             );
 
+            let stays = self.site.is_none_or(|site| site.placement.has(name, host));
             if let Some(&stage) = query.local_predecessors.get(name)
+                && stays
                 && stage != HookStage::Applied
                 && (query.is_edited || query.has_never_passed)
             {
@@ -106,11 +111,7 @@ impl<'a> Sequence<'a> {
         let is_local = hook.host == host;
         let scope = hook.scope();
 
-        // A host that catches up with a change that has succeeded need not wait for other hosts.
-        let mut changes = self.changes.iter();
-        let shared = changes
-            .rfind(|change| change.is_watched_by(&scope) && (is_local || self.is_open(change)));
-        let mut since = shared.map(|change| change.since);
+        let mut since = self.find_shared_change(hook.host, |change| change.is_watched_by(&scope));
 
         // Writes that the history lacks count as one change.
         if self.has_unrecorded(&query.scope, query.applied)
@@ -132,6 +133,20 @@ impl<'a> Sequence<'a> {
             return Some(Peer::new(&hook.group.hook, hook.host, HookStage::Applied));
         }
         Some(Peer::rate(hook, stage, since))
+    }
+
+    /// Returns the store index before the last change that a predecessor on `host` must apply first.
+    pub(super) fn find_shared_change(
+        &self,
+        host: &str,
+        is_shared: impl Fn(&KeyChange) -> bool,
+    ) -> Option<u64> {
+        // A host that catches up with a change that has succeeded need not wait for other hosts.
+        let is_local = host == self.request.host;
+        let mut changes = self.changes.iter();
+        let shared =
+            changes.rfind(|change| is_shared(change) && (is_local || self.is_open(change)));
+        shared.map(|change| change.since)
     }
 
     /// Returns whether `change` has yet to succeed.

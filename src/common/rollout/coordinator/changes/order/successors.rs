@@ -8,11 +8,12 @@ use oxetcd_fleet::rollout::{HookStage, KeyScope};
 
 use super::peer::{Peer, select_awaited};
 use super::{OrderRequest, Sequence};
+use crate::coordinator::Queue;
 use crate::coordinator::changes::hooks::KnownHook;
 
 impl<'a> Sequence<'a> {
     /// Lists the successors that are still working on the undo. A faulty one blocks no recovery.
-    pub(super) fn list_undoing_successors(&self) -> Vec<Peer<'a>> {
+    pub(super) fn list_undoing_successors(&self, turns: &Queue<'_>) -> Vec<Peer<'a>> {
         // Without a report, the successors could not learn that this hook has yielded.
         if self.find_own().is_none_or(|own| own.reported.is_none()) {
             return Vec::new();
@@ -29,6 +30,7 @@ impl<'a> Sequence<'a> {
                 .changes
                 .iter()
                 .rfind(|change| change.is_watched_by(&scope))
+                && (hook.find_placement().is_none() || self.can_undo_first(&hook, undo, turns))
             {
                 awaited.push(Peer::rate(&hook, hook.rate(undo.since).stage, undo.since));
             }
@@ -50,6 +52,11 @@ impl<'a> Sequence<'a> {
 
         let mut awaited = Vec::new();
         for name in self.list_successors() {
+            // Deferred removals would restart a site's service twice.
+            if self.is_of_own_site(name) {
+                continue;
+            }
+
             let mut peers = Vec::new();
             for hook in self.list_named(name) {
                 let mut since = find_since(hook.scope());
@@ -63,7 +70,8 @@ impl<'a> Sequence<'a> {
 
         let predecessors = self.lasting_graph.list_predecessors(&query.hook);
         for (name, &stage) in &query.local_successors {
-            if stage != HookStage::Applied && !predecessors.contains(name.as_str()) {
+            let is_successor = !predecessors.contains(name.as_str()) && !self.is_of_own_site(name);
+            if stage != HookStage::Applied && is_successor {
                 awaited.push(Peer::new(name, host, stage));
             }
         }
@@ -79,7 +87,7 @@ impl<'a> Sequence<'a> {
         }
 
         // An edit that its host has not loaded yet may add this hook to `after`. Skip drained
-        // hosts, because a reboot may never end. Skip the hooks of sites, which have no `after`.
+        // hosts, because a reboot may never end. Skip the services of sites, which delay no removal.
         let open = self.list_changes_in_progress();
         let edited = self.hooks.iter().find(|hook| {
             hook.group.hook != query.hook

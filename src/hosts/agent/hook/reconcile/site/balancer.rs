@@ -41,6 +41,8 @@ pub(crate) struct Balancer {
     /// The time at which to follow even if the instances have not changed.
     due_at: Option<Instant>,
     failures: u32,
+    /// Whether the last attempt to follow has ended without a confirmation.
+    is_behind: bool,
     name: String,
     notify: Rc<Notify>,
     _watching: JoinSet<()>,
@@ -107,6 +109,7 @@ impl Balancer {
             instances: receiver,
             due_at: None,
             failures: 0,
+            is_behind: false,
             name: plan.name.clone(),
             notify: Rc::clone(notify),
             _watching: watching,
@@ -131,6 +134,11 @@ impl Balancer {
         self.passed.is_some() && self.failures == 0
     }
 
+    /// Returns whether the balancer confirms its instances, as it also does before it lists any.
+    pub(crate) fn is_confirming(&self) -> bool {
+        !self.is_behind
+    }
+
     /// Records which files are in place, and has them compared with the instances.
     pub(super) fn install(&mut self, installed: Installed) {
         self.installed = installed;
@@ -145,7 +153,9 @@ impl Balancer {
         }
 
         self.due_at = None;
-        self.instances.borrow_and_update().clone()
+        let instances = self.instances.borrow_and_update().clone();
+        self.is_behind |= instances.is_some();
+        instances
     }
 
     /// Adds the recorded instances that may yet appear in a new cluster, and omits those from a backup.
@@ -197,6 +207,7 @@ impl Balancer {
     /// Tells the announcers that the service has loaded `instances`.
     pub(super) fn confirm(&mut self, instances: Instances) {
         self.failures = 0;
+        self.is_behind = false;
         self.notify.update(&self.name, |status| {
             status.following.get_or_insert_default().fault = None;
             if let Some(follower) = &mut status.follower {

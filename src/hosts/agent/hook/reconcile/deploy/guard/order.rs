@@ -15,7 +15,6 @@ use oxetcd_hookfile::wanted::Content;
 
 use super::Guard;
 use crate::hook::reconcile::rendering::prepare::Prepared;
-use crate::hook::reconcile::site::balancer::Balancer;
 use crate::hook::reconcile::storage::owned::list_prunable;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::shutdown::Stage;
@@ -249,10 +248,17 @@ impl Guard {
     /// Returns whether the hook needs a turn, and can confirm a backend's restart before that turn.
     fn can_await_backends(&self) -> bool {
         let record = &self.attempt.record;
-        self.find_following().is_some_and(Balancer::can_follow)
-            && !record.has_never_passed()
-            && !record.is_command_pending
-            && !self.deployer.machine().is_current()
+        let Some(balancer) = self.find_following() else {
+            return false;
+        };
+
+        // With `after`, a new balancer waits too, unless a backend needs its first turn.
+        let follows = if self.attempt.plan.hook.after.is_empty() {
+            balancer.can_follow() && !record.has_never_passed() && !record.is_command_pending
+        } else {
+            balancer.is_confirming()
+        };
+        follows && !self.deployer.machine().is_current()
     }
 
     async fn fetch_clearance(&mut self, query: &OrderQuery) -> Clearance {

@@ -1,0 +1,141 @@
+//! Checks the setting `after`, and finds the services that a hook must name in it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_base::yaml::report::suggestion;
+
+use super::checks::Check;
+use super::findings::Findings;
+use super::resolve::Resolved;
+
+type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
+
+/// Refuses an unknown name, and services that would wait for each other on new hosts.
+pub(super) fn check(services: &Services<'_>, findings: &mut Findings) {
+    for (&later, resolved) in services {
+        for (name, line) in &resolved.service.after {
+            let message = if !services.contains_key(name.as_str()) {
+                let others = services.keys().copied().filter(|other| *other != later);
+                format!(
+                    "`after` names {name}, but there is no directory services/{name}{}",
+                    suggestion(name, others)
+                )
+            } else if let Some(waits) = trace_waits(name, later, services, &mut BTreeSet::new()) {
+                format!(
+                    "`after` forms a cycle: {later} comes after {name}{waits}; remove one of these relations"
+                )
+            } else {
+                continue;
+            };
+            findings.report(Check::InvalidOrder, &resolved.service.file, *line, message);
+        }
+    }
+}
+
+/// Lists the services that `resolved` comes after. A service without hosts has no hook, so the
+/// services that it comes after take its place.
+pub(super) fn list_predecessors<'s>(
+    resolved: &'s Resolved<'_>,
+    services: &'s Services<'_>,
+) -> BTreeSet<&'s str> {
+    let mut predecessors = BTreeSet::new();
+    let mut skipped = BTreeSet::new();
+    let mut pending = Vec::from_iter(resolved.service.after.keys());
+
+    while let Some(name) = pending.pop() {
+        let Some(earlier) = services.get(name.as_str()) else {
+            continue;
+        };
+        if !earlier.targets.is_empty() {
+            predecessors.insert(name.as_str());
+        } else if skipped.insert(name) {
+            pending.extend(earlier.service.after.keys());
+        }
+    }
+    predecessors
+}
+
+/// Describes the chain in which `from` waits for `to`, if there is one. A balancer waits for the
+/// first instance of each of its backends.
+fn trace_waits<'s>(
+    from: &'s str,
+    to: &str,
+    services: &'s Services<'_>,
+    visited: &mut BTreeSet<&'s str>,
+) -> Option<String> {
+    if from == to {
+        return Some(String::new());
+    }
+    if !visited.insert(from) {
+        return None;
+    }
+
+    let resolved = services.get(from)?;
+    let predecessors = resolved
+        .service
+        .after
+        .keys()
+        .map(|name| ("comes after", name));
+    let backends = resolved.usage.backends.keys();
+    let backends = backends.map(|name| ("waits for its backend", name));
+
+    predecessors.chain(backends).find_map(|(verb, name)| {
+        let rest = trace_waits(name, to, services, visited)?;
+        Some(format!(", which {verb} {name}{rest}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::compile;
+    use crate::tests::edit_example;
+
+    const SITE: &str = "name: production\nmembers: {h1: 10.0.0.1}\ngroups:
+  web: {hosts: [h2], services: [shop, edge, db], vars: {version: one}}
+  parked: {hosts: [], services: [cache]}";
+
+    /// Compiles the example with more services, and returns the `after` of shop's hook, or the errors.
+    fn compile_order(shop: &str, cache: &str, db: &str) -> Result<Value, String> {
+        let shop = format!("restart: shop\nport: 8000\nafter: {shop}");
+        let sources = edit_example(&[
+            ("site.yaml", SITE),
+            ("services/shop/service.yaml", &shop),
+            ("services/cache/service.yaml", &format!("after: {cache}")),
+            ("services/db/service.yaml", &format!("after: {db}")),
+        ]);
+
+        let compiled = compile(&sources)
+            .map_err(|errors| String::from_iter(errors.iter().map(ToString::to_string)))?;
+        let hook = &compiled.keys["/sites/production/hooks/shop"];
+        let hook: Value = serde_json::from_slice(hook).expect("a hook is JSON");
+        Ok(hook["after"].clone())
+    }
+
+    #[test]
+    fn a_service_without_hosts_passes_its_order_on() {
+        assert_eq!(compile_order("[db]", "[]", "[]"), Ok(json!(["db"])));
+        assert_eq!(compile_order("[cache]", "[db]", "[]"), Ok(json!(["db"])));
+        assert_eq!(compile_order("[cache]", "[]", "[]"), Ok(Value::Null));
+    }
+
+    #[test]
+    fn unknown_names_and_cycles_are_refused() {
+        for (shop, db, part) in [
+            ("[cahce]", "[]", "did you mean cache?"),
+            ("db", "[]", "expected a list"),
+            ("[shop]", "[]", "shop comes after shop;"),
+            (
+                "[db]",
+                "[shop]",
+                "shop comes after db, which comes after shop;",
+            ),
+            ("[db]", "[edge]", "edge, which waits for its backend shop;"),
+        ] {
+            let errors = compile_order(shop, "[]", db).expect_err(shop);
+            assert!(errors.contains("shop/service.yaml:3: "), "{errors}");
+            assert!(errors.contains(part), "{errors}");
+        }
+    }
+}

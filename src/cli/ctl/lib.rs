@@ -42,6 +42,7 @@ mod security;
 mod session;
 mod site;
 mod site_history;
+mod site_instances;
 mod site_names;
 mod terminal;
 mod v3;

@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 
+use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
+use oxetcd_fleet::history::{HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
 use oxetcd_site::keys_file::list_parents;
 
 use super::ChangeFlags;
 use super::report::ChangeReport;
 use super::site_undo::refuse_retirement;
-use super::wait::{Awaited, ChangeWait, Verb};
+use super::wait::{Awaited, ChangeWait, Verb, add_note};
 use crate::rollout::{AwaitedHooks, WaitDeadline};
 use crate::session::{self, Session};
+use crate::site_instances::Bystanders;
 use crate::site_names::{find_site, name_keys_in_error};
 use crate::{Exit, GlobalOptions};
 
@@ -73,6 +75,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
 
         let mut awaited = None;
+        let mut bystanders = None;
         if change.wait {
             // Skip looking up the affected hooks if the history lacks some of the change's keys or
             // values (`is_partial`). The server will refuse that undo anyway, and say why.
@@ -80,6 +83,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 awaited = Some(Awaited::Hooks(
                     AwaitedHooks::find_in_site(session, site).await?,
                 ));
+                bystanders = Some(Box::pin(find_bystanders(session, site, &entry)).await);
             } else if let Some(api) = entry.api
                 && !entry.is_partial
             {
@@ -99,19 +103,38 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             report: &mut report,
         };
         let deadline = WaitDeadline::new(limit);
-        match awaited {
-            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, deadline)).await,
+        let waited = match awaited {
+            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, deadline.clone())).await,
             Some(Awaited::Rollouts(rollouts)) => {
-                wait.wait_for_keys(&rollouts, deadline).await?.to_result()
+                return wait.wait_for_keys(&rollouts, deadline).await?.to_result();
             }
             None => Ok(()),
-        }
+        };
+
+        let Some(bystanders) = bystanders else {
+            return waited;
+        };
+        let remaining = limit.and(Some(deadline.remaining()));
+        let Some(losses) = Box::pin(bystanders.explain_losses(session, remaining)).await else {
+            return waited;
+        };
+        report.mark_incomplete();
+        Err(match waited {
+            Ok(()) => Exit::incomplete(format!("change {id} is undone, but {losses}")),
+            Err(exit) => add_note(exit, &losses),
+        })
     });
 
     report.finish(match site {
         Some(site) => outcome.map_err(|exit| name_keys_in_error(&site, exit)),
         None => outcome,
     })
+}
+
+async fn find_bystanders(session: &Session, site: &str, change: &HistoryEntry) -> Bystanders {
+    let keys = Vec::from_iter(change.keys.iter().map(|diff| diff.key.to_text()));
+    let touched = keys.iter().filter_map(|key| layout::parse_key(key)?.1);
+    Bystanders::find(session, site, &touched.collect()).await
 }
 
 /// Finds the hooks that watch the keys of a change. Fails if there is none.

@@ -24,6 +24,7 @@ use crate::change::{
 use crate::rollout::explain::RESPONSE_TIMEOUT;
 use crate::rollout::{AwaitedHooks, WaitDeadline, print_progress};
 use crate::session::{self, Session};
+use crate::site_instances::Bystanders;
 use crate::site_names::name_keys_in_error;
 use crate::{Exit, GlobalOptions, Output, args};
 
@@ -56,6 +57,7 @@ struct WrittenSite {
     comparison: Comparison,
     change: AppliedChange,
     hooks: AwaitedHooks,
+    bystanders: Bystanders,
 }
 
 pub(crate) fn command() -> Command {
@@ -165,6 +167,10 @@ impl<'a> SiteJob<'a> {
             hooks.spare_current_services();
         }
 
+        let changes = comparison.plan.changes.iter();
+        let touched = changes.map(|change| change.service.as_str()).collect();
+        let bystanders = Box::pin(Bystanders::find(session, self.site.name(), &touched)).await;
+
         self.mark_secrets(session, &comparison).await?;
         let write = PendingWrite {
             request: self.to_request(&comparison),
@@ -180,6 +186,7 @@ impl<'a> SiteJob<'a> {
             comparison,
             change,
             hooks,
+            bystanders,
         }))
     }
 
@@ -262,6 +269,7 @@ impl<'a> SiteJob<'a> {
             comparison,
             change,
             hooks,
+            bystanders,
         } = written;
         let text = change.id.map(|id| format!("applying change {id}\n"));
         self.report.add(
@@ -303,6 +311,12 @@ impl<'a> SiteJob<'a> {
                 ));
                 if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await {
                     exit.message.push_str(&places);
+                }
+
+                let remaining = self.limit.and(Some(deadline.remaining()));
+                let explaining = Box::pin(bystanders.explain_losses(session, remaining));
+                if let Some(losses) = explaining.await {
+                    exit.message += &format!("\n{losses}");
                 }
             }
             return Err(exit);

@@ -99,7 +99,7 @@ def test_it_may_create_the_owner_the_directory_and_the_check(programs, processes
     settings = {"rollout": {"at-once": 1}, "check": "shop/check", "templates": [{"dest": str(file), "inline": "open", "owner": "shop"}]}
 
     host.configure(prepare="mkdir -p shop && ln -sf /bin/true shop/check", **settings).start()
-    wait_for(lambda: 'user "shop" not found, although prepare' in host.read_log(), "the hook names the missing owner")
+    wait_for(lambda: 'user "shop" not found; create it before' in host.read_log(), "the hook names the missing owner")
     assert not file.exists()
     assert "create-dirs" not in host.read_log()
 

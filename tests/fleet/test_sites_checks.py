@@ -19,6 +19,7 @@ NGINX = "services/edge/files/etc/nginx/conf.d/shop.conf.j2"
 VARS = "host_vars/h2.yml"
 VAULT = "group_vars/all/vault.yml"
 
+PACKAGES = "packages: [python3]"
 CIPHERTEXT = "$ANSIBLE_VAULT;1.1;AES256\n"
 STAGING = "name: staging\nmembers: {h1: 10.0.0.1}\ngroups: {db: {hosts: [s1], services: [db]}}"
 TIMER = "[Timer]\nOnCalendar=daily\n[Install]\nWantedBy=timers.target\n"
@@ -37,8 +38,10 @@ EDITS = {
         ("1.3.0}}", "1.3.0"), ("10.0.0.3}", "10.0.0.3"), ("[edge]}", "[edge"),
     ],
     SHOP: [
-        ("prepare", "install"), ("python3", "shop=$version"), ("python3", "{{ package }}"), ("python3", "{{ version }"),
-        ("python3", "{ version }}"), ("python3", "a; echo done: ok"), ("shop", "true"), ("shop", "[shop, db]"),
+        ("packages", "apt"), ("python3", "python3=3.11"), ("python3", "python3 git"), ("python3", "git-"), ("python3", "a.deb"),
+        (PACKAGES, "prepare: fetch $version"), (PACKAGES, "prepare: fetch {{ package }}"), (PACKAGES, "prepare: a {{ version }"),
+        (PACKAGES, "prepare: fetch { version }}"), (PACKAGES, "prepare: a; echo done: ok"), ("port", "timeout: 0\nport"),
+        ("shop", "true"), ("shop", "[shop, shop]"),
         ("shop", "Shop"), ("shop", "shop."),
         ("shop", ""), ("8000", "80:8000"), ("8000", "8000/tcp"), ("8000", "4001"), ("port", "ports"),
         ("port", "  port"), ("/index.html", "http://localhost:8000/"), ("/index.html", "{path: /}"),
@@ -152,7 +155,7 @@ def test_a_wrong_path_is_refused(site, right, wrong):
     ["token=1234", "token: 01234", "token: *1234", "token: -----BEGIN KEY-----\n  1234", "tokne: 1234", "token:"],
 )
 def test_a_wrong_secret_is_refused_and_not_shown(site, text):
-    site.replace(SHOP, "prepare", "secrets: [token]\nprepare")
+    site.replace(SHOP, "packages", "secrets: [token]\npackages")
     site.write("secrets", text)
 
     file = SHOP if text in {"tokne: 1234", "token:"} else "secrets"

@@ -66,7 +66,7 @@ def site(fleet):
     fleet.replace(SITE, "{h1: 10.0.0.1, h2: 10.0.0.2, h3: 10.0.0.3}", str(fleet.members))
     # These hosts share /usr with the test, so even a wrongly accepted site must install nothing.
     for file in SHOP, EDGE:
-        fleet.replace(file, "apt-get update && apt-get", "echo")
+        fleet.replace(file, "packages: ", "prepare: echo ")
     return fleet
 
 

@@ -15,7 +15,8 @@ use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
 
 /// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 8] = [
+const SETTINGS: [(&str, &str); 10] = [
+    ("packages", "/site/packages"),
     ("prepare", "/prepare"),
     ("check", "/check"),
     ("before-start", "/site/before-start"),
@@ -23,6 +24,7 @@ const SETTINGS: [(&str, &str); 8] = [
     ("port", "/site/port"),
     ("health-timeout", "/verify-timeout"),
     ("healthy-for", "/healthy-for"),
+    ("timeout", "/timeout"),
     ("overwrite", "/site/overwrite"),
 ];
 

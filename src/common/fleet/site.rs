@@ -67,6 +67,8 @@ pub struct SiteHost {
     pub key: Option<String>,
     pub role: Option<String>,
     pub has_opted_in: bool,
+    /// The `HOOK_SCHEMA` of the host's hook service. Members before release 0.6.0 leave it at 0.
+    pub schema: u32,
     pub is_silent: bool,
     pub is_drained: bool,
     /// The services whose stored keys the host has applied.

@@ -12,6 +12,8 @@ use crate::schema::template::Template;
 /// The commands that a host runs for a change of a site's hook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Steps {
+    /// Whether the service lists a new package. The command also runs if the host lacks one.
+    pub packages: bool,
     pub prepare: bool,
     pub check: bool,
     pub command: bool,
@@ -27,6 +29,7 @@ pub fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) 
         || changed_paths.iter().any(|path| !is_announcer_path(path));
     let takes_turn = prepare || untried != UntriedSteps::None || !changed_paths.is_empty();
     Steps {
+        packages: !new.list_added_packages(old).is_empty(),
         prepare,
         check: takes_turn && new.files.check.is_some(),
         command: changes_service && !new.words.is_empty(),
@@ -50,7 +53,14 @@ pub fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
     if has_other_default_mode || has_other_start_commands {
         return UntriedSteps::Command;
     }
-    compare(old, new)
+
+    // Only the host knows whether it lacks a new package, and so whether the command must run.
+    let steps = compare(old, new);
+    if new.list_added_packages(Some(old)).is_empty() {
+        steps
+    } else {
+        steps.max(UntriedSteps::Checks)
+    }
 }
 
 pub fn compare(old: &Hook, new: &Hook) -> UntriedSteps {

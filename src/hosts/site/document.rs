@@ -319,7 +319,8 @@ fn find_counterpart(keyword: &str) -> Option<(&'static str, &'static str)> {
     match keyword {
         "roles" => Some(("services", "[NAME]")),
         "notify" | "handlers" => Some(("restart", "UNIT")),
-        "tasks" | "apt" | "package" | "packages" => Some(("prepare", "COMMAND")),
+        "tasks" => Some(("prepare", "COMMAND")),
+        "apt" | "dnf" | "yum" | "package" => Some(("packages", "[NAME]")),
         "validate" => Some(("check", "COMMAND")),
         "group" => Some(("owner", "USER:GROUP")),
         _ => None,

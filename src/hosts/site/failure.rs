@@ -110,7 +110,7 @@ impl Origins {
             found.push(Diagnostic::error(
                 &self.file,
                 *line,
-                format!("`{name}` failed on {host}"),
+                format!("`{name}` failed on {host}{}", explain_limit(failure)),
             ));
         }
 
@@ -121,7 +121,7 @@ impl Origins {
                 found.push(Diagnostic::error(
                     &self.file,
                     *line,
-                    format!("`owner` must exist on {host}; create it in `prepare`"),
+                    format!("`owner` must exist on {host}; create it with `packages`, a file in /etc/sysusers.d or `prepare`"),
                 ));
             }
         }
@@ -346,6 +346,17 @@ fn can_render(line: &str, rendered: &str) -> bool {
     }
 }
 
+/// Names the setting whose time limit has ended the failed step, as the end of a sentence.
+fn explain_limit(failure: &HostFailure<'_>) -> &'static str {
+    if failure.step == "verify" {
+        "; if the service only needs longer to start, raise `health-timeout`"
+    } else if failure.step != "hold" && failure.reason.contains("timeout after ") {
+        "; if it only needs longer, raise `timeout`"
+    } else {
+        ""
+    }
+}
+
 /// Returns the settings that can cause a failure, the most specific first.
 fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
     // These are the messages of `etcdctl site probe`, which checks the unit, the port and `health` in one step.
@@ -356,10 +367,13 @@ fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
         && !has_printed("response with status");
 
     match failure.step {
+        "prepare" if failure.reason.starts_with("packages:") => &["packages"],
         "prepare" if failure.reason.starts_with("prepare:") => &["prepare"],
         "check" if failure.reason.starts_with("check:") => &["check"],
         "command" if failure.reason.starts_with("before-start:") => &["before-start"],
         "command" if failure.reason.starts_with("after-start:") => &["after-start"],
+        "command" if failure.reason.starts_with("packages:") => &["packages"],
+        "command" if failure.reason.starts_with("systemd-") => &[],
         "command" => &["restart", "reload"],
         _ if failure.reason == "a service has died" => &["restart", "reload"],
         "verify" if is_inactive => &["restart", "reload", "health"],

@@ -76,6 +76,12 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
             hook[command] = json!(text);
         }
     }
+    if let Some(seconds) = values.get("timeout") {
+        hook["timeout"] = to_number(seconds);
+    }
+    if values.get("packages").is_some() {
+        hook["site"]["packages"] = json!(BTreeSet::from_iter(values.list("packages")));
+    }
     if let Some(port) = values.get("port") {
         hook["site"]["port"] = to_number(port);
     }

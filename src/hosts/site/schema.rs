@@ -78,6 +78,7 @@ fn describe_scalar(kind: Kind) -> Value {
         Kind::Link => json!({"type": ["string", "number"]}),
         Kind::Unit => or_template(&["string"], "^[A-Za-z0-9:_.@-]+$"),
         Kind::Reload => or_template(&["string"], "^reload$"),
+        Kind::Package => or_template(&["string"], "^[A-Za-z0-9+._-]+$"),
         Kind::Mode => or_template(&["string"], "^[0-7]{3,4}$"),
         Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),
         Kind::Timeout | Kind::Time => or_template(&["number", "string"], "^[0-9.]"),

@@ -8,6 +8,7 @@ use oxetcd_base::access::site_layout::is_valid_name;
 use oxetcd_base::util::duration;
 use oxetcd_base::yaml::report::quoted;
 use oxetcd_base::yaml::scalar::parse_bool;
+use oxetcd_hookfile::schema::site::is_package_name;
 use oxetcd_template::quote::is_name;
 use oxetcd_template::site::is_reserved;
 
@@ -60,6 +61,7 @@ pub(super) enum Kind {
     Role,
     Variable,
     Command,
+    Package,
     Unit,
     Port,
     Health,
@@ -123,6 +125,11 @@ pub(super) const GROUP: &[Setting] = &[
 ];
 
 pub(super) const SERVICE: &[Setting] = &[
+    setting(
+        "packages",
+        Shape::Values(Kind::Package),
+        "The packages that apt or dnf installs if they are missing.",
+    ),
     scalar(
         "prepare",
         Kind::Command,
@@ -172,6 +179,11 @@ pub(super) const SERVICE: &[Setting] = &[
         "healthy-for",
         Kind::Time,
         "The time for which each host must stay healthy (default: 10 s on the first host).",
+    ),
+    scalar(
+        "timeout",
+        Kind::Timeout,
+        "The time that the installation of packages and each command may take (default: 300 s).",
     ),
     setting(
         "after",
@@ -242,6 +254,9 @@ impl Kind {
             }
             Self::Variable => "a variable's name of letters, digits and _ that is not built in",
             Self::Command => "a shell command (use | for several lines)",
+            Self::Package => {
+                "the name of one package, such as nginx (for a version or a file, use `prepare`)"
+            }
             Self::Unit => "the name of one systemd unit, such as nginx, or a list such as [a, b]",
             Self::Port => "a port from 1 to 65535",
             Self::Health => {
@@ -288,8 +303,13 @@ impl Kind {
             Self::Host => keep_if(is_name(text) && check_name(text).is_ok()),
             Self::Role => keep_if(is_host_role(text)),
             Self::Variable => keep_if(is_identifier(text) && !is_reserved(text)),
-            Self::Command | Self::Health if !is_string && parse_bool(text).is_some() => None,
+            Self::Command | Self::Health | Self::Package
+                if !is_string && parse_bool(text).is_some() =>
+            {
+                None
+            }
             Self::Command => keep_if(is_command(text)),
+            Self::Package => keep_if(is_package_name(text)),
             Self::Unit => to_unit(text),
             Self::Port => text
                 .parse::<u16>()

@@ -59,6 +59,21 @@ fn the_hooks_of_the_example_never_change() {
     let compiled = compile_example(&[]);
     assert!(compiled.warnings.is_empty(), "{:?}", compiled.warnings);
 
+    // Release 0.5.0 had a command in place of `packages`.
+    let mut sources = edit_example(&[]);
+    for (service, package) in [("shop", "python3"), ("edge", "nginx")] {
+        let path = format!("services/{service}/service.yaml");
+        let file = sources.files.get_mut(&path).expect("a service");
+        let prepare = format!(
+            "prepare: apt-get update && apt-get install -y {package} -o DPkg::Lock::Timeout=120"
+        );
+        let text = String::from_utf8_lossy(&file.bytes);
+        file.bytes = text
+            .replace(&format!("packages: [{package}]"), &prepare)
+            .into();
+    }
+    let compiled = compile(&sources).expect("the site is valid");
+
     for (name, frozen) in [
         (
             "shop",
@@ -157,7 +172,7 @@ fn hosts_can_parse_each_kind_of_service() {
 #[test]
 fn edits_without_an_effect_change_no_key() {
     let saved = "\u{feff}# A comment.\r\nport: '8000'\r\nrestart: shop.service\r\nhealth: /index.html\r\n\
-                 prepare: apt-get update && apt-get install -y python3 -o DPkg::Lock::Timeout=120\r\n";
+                 packages: python3\r\n";
     let compiled = compile_example(&[
         (SHOP, saved),
         ("services/shop/files/srv/shop/index.html.j2~", "old"),

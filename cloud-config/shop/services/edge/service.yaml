@@ -1,4 +1,4 @@
-prepare: apt-get update && apt-get install -y nginx -o DPkg::Lock::Timeout=120
+packages: [nginx]
 check: nginx -t
 reload: nginx
 port: 80

@@ -131,10 +131,12 @@ fn format_change<'a>(change: &'a ServiceChange, shown: &mut ShownFiles<'a>) -> S
     }
 
     // Keep the order in which a host takes the steps.
-    let (early, late): (Vec<_>, Vec<_>) = effect
-        .commands
-        .iter()
-        .partition(|command| matches!(command.kind, CommandKind::Prepare | CommandKind::Stop));
+    let (early, late): (Vec<_>, Vec<_>) = effect.commands.iter().partition(|command| {
+        matches!(
+            command.kind,
+            CommandKind::Packages | CommandKind::Prepare | CommandKind::Stop
+        )
+    });
     text.extend(early.into_iter().map(format_command));
     text += &format_files(change, shown);
     text.extend(late.into_iter().map(format_command));

@@ -11,7 +11,7 @@ use oxetcd_fleet::rollout::Overview;
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_replication::consensus::Refused;
-use oxetcd_rollout::coordinator::{Departure, FleetHooks, OrderRequest, Queue};
+use oxetcd_rollout::coordinator::{Departure, FleetHooks, OrderRequest, Queue, Survey};
 use oxetcd_store::Store;
 
 use super::observations::{has_key, observe_hooks};
@@ -32,11 +32,16 @@ impl Service {
         host: String,
         query: OrderQuery,
     ) -> Result<Clearance, RecordError> {
-        if !query.can_await_backends && !is_ordered(reports, &query) {
+        let may_wait = query.can_await_backends || is_ordered(reports, &query);
+        if !may_wait && !query.awaits_survey {
             return Ok(Clearance::default());
         }
 
         let store = self.read_latest().await?;
+        if !may_wait && Survey::find(&store, &query, unix_time()).is_none() {
+            return Ok(Clearance::default());
+        }
+
         let mut keys = query.scope.keys.iter();
         let may_ask = keys.all(|key| may_follow(&store, caller, query.scope.api, key));
         // A host that has moved to another group may have lost the role of its old hook.
@@ -206,11 +211,15 @@ fn decide(
         is_awaited_follower,
     };
     let mut clearance = Clearance::default();
-    if !query.can_await_backends || is_ordered(reports, query) {
+    if is_ordered(reports, query) {
         clearance = request.decide(&turns);
     }
+
+    let now = unix_time();
     if clearance.wait.is_none()
-        && let Some(wait) = request.find_sole_backend_wait(&turns, unix_time())
+        && let Some(wait) = Survey::find(store, query, now)
+            .and_then(|survey| survey.find_wait(request.fleet))
+            .or_else(|| request.find_sole_backend_wait(&turns, now))
     {
         clearance.wait = Some(wait);
         clearance.hosts = request.count_hosts();

@@ -124,6 +124,9 @@ fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
         return;
     }
 
+    if let Some(source) = report.items.find_hook_source() {
+        host.schema = source.schema;
+    }
     if let Some(source) = report.items.find_site() {
         host.running_units.clone_from(&source.running_units);
         host.started_by.clone_from(&source.started_by);

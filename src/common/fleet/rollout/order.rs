@@ -48,6 +48,9 @@ pub struct OrderWait {
     pub is_stuck: bool,
     /// Whether the hook waits for its successors, which therefore must not wait for it.
     pub has_yielded: bool,
+    /// Whether the hook only waits, for a few seconds, until all hosts have looked for foreign files.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_for_survey: bool,
 }
 
 /// A hook's request for permission to apply its keys.
@@ -69,6 +72,9 @@ pub struct OrderQuery {
     /// Whether the hook is a site's balancer that needs a turn, and follows its backends until then.
     #[serde(skip_serializing_if = "Not::not")]
     pub can_await_backends: bool,
+    /// Whether the hook is a site's, needs a turn, and lets all hosts look for foreign files first.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub awaits_survey: bool,
     /// The direct predecessors in the hook's own process. No report is as recent as these stages.
     pub local_predecessors: BTreeMap<String, HookStage>,
     /// The direct successors in the hook's own process.

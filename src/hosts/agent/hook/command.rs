@@ -166,7 +166,7 @@ pub(crate) enum Outcome {
         code: i32,
         cause: String,
     },
-    /// A site's `before-start` or `after-start` has failed. Holds that name, and how the step ended.
+    /// A step of a site's turn, such as `before-start`, has failed. Holds its name, and how the step ended.
     InStep(&'static str, Box<Outcome>),
     /// The result of the command is unknown. Holds the reason.
     Lost(String),
@@ -175,6 +175,13 @@ pub(crate) enum Outcome {
 impl Outcome {
     pub(super) fn is_success(&self) -> bool {
         *self == Self::Exited(0)
+    }
+
+    pub(super) fn is_timeout(&self) -> bool {
+        if let Self::InStep(_, outcome) = self {
+            return outcome.is_timeout();
+        }
+        matches!(self, Self::TimedOut(_))
     }
 
     /// Returns the exit code that a shell would report for this outcome.

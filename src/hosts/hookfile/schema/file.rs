@@ -135,6 +135,17 @@ impl Hook {
         }
     }
 
+    pub fn packages(&self) -> &[String] {
+        self.site.as_ref().map_or(&[], |site| &site.packages)
+    }
+
+    /// Lists the packages that `earlier` does not list.
+    pub fn list_added_packages(&self, earlier: Option<&Self>) -> Vec<&str> {
+        let known = earlier.map(Self::packages).unwrap_or_default();
+        let added = self.packages().iter().filter(|name| !known.contains(name));
+        added.map(String::as_str).collect()
+    }
+
     /// Returns the services of the site whose instances the templates list.
     pub fn backends(&self) -> &[String] {
         match &self.site {

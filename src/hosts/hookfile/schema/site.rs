@@ -26,6 +26,8 @@ pub struct SiteSettings {
     pub backends: Vec<String>,
     /// Whether the hook may replace a differing file that no hook has written.
     pub overwrites: bool,
+    /// The sorted names of the packages that the host must have.
+    pub packages: Vec<String>,
     /// The `default-mode` of each file that has one, by destination.
     pub default_modes: BTreeMap<PathBuf, u32>,
 }
@@ -39,6 +41,37 @@ impl SiteSettings {
     pub fn list_start_commands(&self) -> [Option<&str>; 2] {
         [self.before_start.as_deref(), self.after_start.as_deref()]
     }
+}
+
+/// A kind of file that systemd reads at boot, and that a site's service also applies in its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SystemFile {
+    Sysusers,
+    Tmpfiles,
+    Sysctl,
+}
+
+impl SystemFile {
+    pub fn from_path(path: &Path) -> Option<Self> {
+        if path.extension()? != "conf" {
+            return None;
+        }
+        match path.parent()?.to_str()? {
+            "/etc/sysusers.d" => Some(Self::Sysusers),
+            "/etc/tmpfiles.d" => Some(Self::Tmpfiles),
+            "/etc/sysctl.d" => Some(Self::Sysctl),
+            _ => None,
+        }
+    }
+}
+
+/// Returns whether apt and dnf take `text` for a name, and not for an option, a file, a pattern or a removal.
+pub fn is_package_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+-._".contains(&byte);
+    let has_other_meaning = ["-", ".deb", ".rpm"].iter().any(|end| text.ends_with(end));
+    text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.bytes().all(is_allowed)
+        && !has_other_meaning
 }
 
 /// Returns the unit to which a service's announcer is bound: the first `.service`, or else the first unit.
@@ -120,6 +153,7 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         "after-start",
         "port",
         "backends",
+        "packages",
         "overwrite",
     ];
     const WHAT: &str = "only the settings that this release knows (upgrade this host)";
@@ -143,6 +177,7 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         port: optional(node, "port", port)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),
         overwrites: optional(node, "overwrite", field::boolean)?.unwrap_or(false),
+        packages: optional(node, "packages", packages)?.unwrap_or_default(),
         default_modes: BTreeMap::new(),
     })
 }
@@ -172,6 +207,18 @@ fn backends(node: &Node) -> Result<Vec<String>, Expected> {
     let names = items.iter().map(|item| {
         let name = as_name(item).filter(|name| is_name(name));
         require(name, "the name of a service", item).map(String::from)
+    });
+    names.collect()
+}
+
+fn packages(node: &Node) -> Result<Vec<String>, Expected> {
+    let Value::List(items) = &node.value else {
+        return expected("a list of packages", node);
+    };
+
+    let names = items.iter().map(|item| {
+        let name = item.scalar().filter(|name| is_package_name(name));
+        require(name, "the name of a package", item).map(String::from)
     });
     names.collect()
 }

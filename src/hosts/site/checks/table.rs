@@ -218,6 +218,8 @@ checks! {
         "The first apply of a site would delete keys.";
     MissingHost "missing-host" Error V0_5 No
         "A host has not joined the site. `--allow-missing` continues without it.";
+    OldHost "old-host" Error V0_6 No
+        "A host's release is too old for a setting of its service.";
     BlockedChange "blocked-change" Error V0_5 No
         "Services would wait for each other, or a rename needs an apply of its own.";
 }

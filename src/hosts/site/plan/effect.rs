@@ -22,6 +22,7 @@ const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 const UNKNOWN_SECRET: &str = "it uses a secret that is missing or unreadable";
 const UNKNOWN_ATTRIBUTE: &str = "unless the path already has this mode and owner";
 pub(super) const IF_PATHS_CHANGE: &str = "unless the host already has this state";
+const IF_MISSING: &str = "those that the host lacks";
 const IF_UNPREPARED: &str = "unless it has run on the host before";
 const IF_CREATED: &str = "if the site has created the unit";
 const IF_RUNNING: &str = "if the unit keeps running and can reload";
@@ -336,6 +337,10 @@ fn list_commands(
     ];
 
     let mut commands = Vec::new();
+    if most.packages {
+        let names = new.list_added_packages(old).join(" ");
+        commands.push(to_command(CommandKind::Packages, &names, Some(IF_MISSING)));
+    }
     for (kind, text, must_run, may_run) in steps {
         let unknown = match kind {
             _ if must_run => None,

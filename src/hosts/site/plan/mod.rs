@@ -5,6 +5,7 @@
 //!
 //! - `planner` compares the two versions of each service, and `model` has its result.
 //! - `binding` matches the site's targets with the cluster's hosts.
+//! - `releases` names the hosts that are too old for a setting.
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
@@ -27,6 +28,7 @@ mod modes;
 mod offline;
 mod order;
 mod planner;
+mod releases;
 mod rendering;
 mod secrets;
 mod survey;

@@ -72,13 +72,14 @@ pub struct FileChange {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlannedCommand {
     pub kind: CommandKind,
-    /// The command's text, or the name of the unit.
+    /// The command's text, the name of the unit, or the names of the packages.
     pub text: String,
     pub unknown: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CommandKind {
+    Packages,
     Prepare,
     Check,
     BeforeStart,
@@ -134,6 +135,7 @@ impl Effect {
 impl CommandKind {
     pub fn name(self) -> &'static str {
         match self {
+            Self::Packages => "packages",
             Self::Prepare => "prepare",
             Self::Check => "check",
             Self::BeforeStart => "before-start",

@@ -18,7 +18,7 @@ use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::survey::{self, SiteReaders};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{addresses, binding, delivery, modes, secrets, takeover};
+use super::{addresses, binding, delivery, modes, releases, secrets, takeover};
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 
@@ -84,6 +84,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
             .or_else(|| transition.find_blocked_takeover())
             .map(|fault| fault.with_check(Check::BlockedChange).locate(compiled)),
     );
+    findings.extend(releases::check_hosts(input, &new));
     findings.extend(binding::check_hosts(input, &bound));
     findings.extend(addresses::check_reported(input));
     let warnings = compiled.policy.judge(findings)?;
@@ -92,6 +93,8 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     plan.waits = transition.list_waits();
     plan.waits.extend(transition.list_order_waits());
     plan.notes.extend(transition.note_unbalanced_restarts());
+    plan.notes
+        .extend(releases::note_system_files(input.status, &plan.changes));
     plan.rights = binding::compare_rights(&stored, &bound);
     plan.warnings = warnings;
     plan.warnings.extend(modes::warn_of_kept_modes(input));

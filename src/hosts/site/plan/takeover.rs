@@ -43,6 +43,10 @@ pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -
         return Some(String::from("`prepare`"));
     }
 
+    if !after.hook.list_added_packages(Some(before.hook)).is_empty() {
+        return Some(String::from("`packages`"));
+    }
+
     let effect = Comparer::default().compare(Some(before), after);
     let mut files = effect.files.iter();
     let edited = files.find(|file| file.unknown.is_none() && !is_announcer_path(&file.path))?;

@@ -142,10 +142,13 @@ impl Edit<'_> {
             predict_steps(old, self.new, &paths).command
         };
 
+        let may_install =
+            !self.new.words.is_empty() && !self.new.list_added_packages(self.old).is_empty();
+
         // A host may already run a service that is new in the site, as after a rebuild of the cluster.
         if runs(self.old.or(Some(self.new)), self.certain) {
             Chance::Certain
-        } else if runs(self.old, self.possible) {
+        } else if may_install || runs(self.old, self.possible) {
             Chance::Possible
         } else {
             Chance::Never

@@ -6,6 +6,7 @@
 //! - `sites` handles the services that a site gives to hosts, or takes from them.
 //! - `departure` decides when a host may retire a service of a site.
 //! - `sole_backend` decides when a balancer's edit waits for a backend that has only one host.
+//! - `survey` decides when a site's change waits for the hosts to look for foreign files.
 //! - `unreported` handles the hooks that did not fit into a host's report.
 //! - `results` merges each hook's steps and reports.
 //! - `hooks` determines each hook's progress.
@@ -26,6 +27,7 @@ mod results;
 mod sites;
 mod sole_backend;
 mod sources;
+mod survey;
 mod suspects;
 mod trials;
 mod unreported;
@@ -38,6 +40,7 @@ pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
 pub(super) use self::intake::take_new_changes;
 pub use self::order::OrderRequest;
+pub use self::survey::Survey;
 pub use self::suspects::list_halt_suspects;
 use self::verdict::Judge;
 use super::observations::Evidence;

@@ -119,7 +119,8 @@ fn can_proceed(backend: &KnownHook<'_>, turns: &Queue<'_>) -> bool {
         groups.any(|group| fleet.find(group, host).is_leaving())
     });
     let is_blocked = turns.find_obstacle(host, Some(backend.group)).is_some();
-    !is_blocked && !may_await_port && order.wait.is_none()
+    let is_waiting = order.wait.as_ref().is_some_and(|wait| !wait.is_for_survey);
+    !is_blocked && !may_await_port && !is_waiting
 }
 
 /// Returns whether `backend` has yet to finish `change`, and is within the time limits.

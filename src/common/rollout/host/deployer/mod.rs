@@ -209,6 +209,12 @@ impl Deployer {
         self.machine.defer(is_deferred);
     }
 
+    /// Fails the change without a turn. Call this only if [`Machine::can_reject`] allows it.
+    pub fn reject(&mut self, fault: Fault, now: Instant) {
+        self.machine.reject(fault.reason.clone(), now);
+        self.history.fault = Some(fault);
+    }
+
     /// Handles an operator's request to retry now.
     pub fn retry(&mut self) {
         self.machine.retry();

@@ -585,6 +585,14 @@ impl Machine {
         self.applying.back_off(now);
     }
 
+    /// Fails the change without a turn. Call this only if [`Machine::can_reject`] allows it.
+    pub(crate) fn reject(&mut self, reason: String, now: Instant) {
+        if let Some(target) = &self.target {
+            self.undo(target.view.clone(), Phase::Rejected, reason);
+            self.applying.back_off(now);
+        }
+    }
+
     /// Records the result of [`Action::RollBack`].
     pub(crate) fn rolled_back(&mut self, result: Result<(), impl Display>, now: Instant) {
         let Progress::Failed { attempt, reason } = &mut self.progress else {

@@ -42,6 +42,19 @@ impl Machine {
         }
     }
 
+    /// Returns whether the host has a change that it has not tried, and has finished the last one.
+    pub fn can_reject(&self) -> bool {
+        let Some(target) = &self.target else {
+            return false;
+        };
+        let is_untried = match &self.progress {
+            Progress::Settled => self.passed.is_none(),
+            Progress::Undone { view, .. } => !view.is_like(&target.view),
+            Progress::Changing(_) | Progress::Failed { .. } => false,
+        };
+        is_untried && !target.is_current && !self.is_drained()
+    }
+
     /// Returns the reason why the host cannot begin a change.
     pub(crate) fn find_inability(&self) -> Option<&String> {
         self.save_error.as_ref().or(self.inability.as_ref())

@@ -49,6 +49,7 @@ impl StatePlan {
         parts.extend(settings.map(String::into_bytes));
 
         parts.extend(self.digest_prepare().map(String::into_bytes));
+        parts.extend(self.hook.packages().iter().cloned().map(String::into_bytes));
         if let Some(site) = &self.hook.site {
             let commands = site.list_start_commands().into_iter().flatten();
             parts.extend(commands.map(Vec::from));
@@ -103,7 +104,9 @@ impl StatePlan {
     /// Returns whether no file may be written before the step `prepare` of a trial.
     pub(super) fn must_prepare(&self, record: &RenderRecord) -> bool {
         let command = self.digest_prepare();
-        self.lacks_owner || command.is_some_and(|command| !record.preparation.has_passed(&command))
+        self.lacks_owner
+            || self.has_untried_packages(record)
+            || command.is_some_and(|command| !record.preparation.has_passed(&command))
     }
 
     /// Returns a digest that covers the `verify` command, its environment and its user.

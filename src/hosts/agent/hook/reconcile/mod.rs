@@ -9,6 +9,7 @@
 //! - `versions` handles edits to a hook that is defined in a key.
 //! - `site` has what only the hooks of a site do.
 //! - `units` starts, restarts and reloads the units of a site's service.
+//! - `setup` installs a service's packages, and applies its users and kernel parameters.
 //! - `retirement` stops and prunes what a removed hook has created.
 //! - `commands` supports one-off commands such as `etcdctl hook write`.
 //!
@@ -41,6 +42,7 @@ mod run;
 mod schedule;
 mod secrecy_cache;
 mod service_names;
+mod setup;
 mod signature;
 mod site;
 pub(super) mod storage;

@@ -1,6 +1,7 @@
 //! Lets a hook start before the owners of its paths exist, because its `prepare` may create them.
+//! In a site, so may its packages, its files in `sysusers.d`, or a service that it comes after.
 //!
-//! Such a hook applies no change. It runs `prepare`, and then starts again with a complete plan.
+//! Such a hook applies no change. It takes those steps, and then starts again with a complete plan.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,11 +9,12 @@ use std::sync::Arc;
 use oxetcd_hookfile::schema::file::Hook;
 
 use super::plan::StatePlan;
+use super::setup;
 use crate::hook::command::CommandSpec;
 use crate::hook::user::UserError;
 
 impl StatePlan {
-    /// Creates a plan as [`Self::new`] does, but accepts missing owners if the hook has `prepare`.
+    /// Creates a plan as [`Self::new`] does, but accepts missing owners if a step may create them.
     pub(in crate::hook) fn before_prepare(
         name: &str,
         hook: &Hook,
@@ -25,7 +27,9 @@ impl StatePlan {
             complete,
             Err(UserError::NotFound(_) | UserError::GroupNotFound(_))
         );
-        if !lacks_owner || hook.prepare.is_none() {
+        let follows_service = hook.site.is_some() && !hook.after.is_empty();
+        let may_get_owner = hook.prepare.is_some() || setup::is_needed(hook) || follows_service;
+        if !lacks_owner || !may_get_owner {
             return complete;
         }
 

@@ -33,9 +33,11 @@ impl StatePlan {
         warnings
     }
 
-    /// Returns whether `prepare` may still create missing programs and directories.
+    /// Returns whether `prepare` or a package may still create missing programs and directories.
     fn awaits_prepare(&self) -> bool {
-        self.hook.prepare.is_some() && self.must_prepare(&RenderRecord::peek(&self.state))
+        let record = RenderRecord::peek(&self.state);
+        let may_install = !self.hook.packages().is_empty() && self.is_untried(&record);
+        may_install || self.hook.prepare.is_some() && self.must_prepare(&record)
     }
 
     fn warn_of_paths(&self, file: &FilePlan) -> Vec<String> {

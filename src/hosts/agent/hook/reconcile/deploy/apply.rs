@@ -177,11 +177,15 @@ pub(crate) enum ApplyError {
         "{path} {refusal}; correct the site's copy, or set `overwrite: true`", refusal = REFUSAL
     )]
     Foreign { path: PathBuf, diff: String },
-    #[error("prepare {0}; no file was replaced")]
-    PrepareCommand(Outcome),
-    #[error("{0}, although prepare has succeeded; create it there, or correct `owner`")]
+    /// A command that precedes the files has failed. Holds its name, such as `prepare`.
+    #[error("{0} {1}; no file was replaced")]
+    PrepareCommand(&'static str, Outcome),
+    /// Packages cannot be installed, although no command has failed. Holds the reason.
+    #[error("packages: {0}")]
+    Packages(String),
+    #[error("{0}; create it before the files are written, or correct `owner`")]
     MissingOwner(UserError),
-    #[error("prepare has created the owners of the files; starting again")]
+    #[error("the owners of the files exist now; starting again")]
     NewOwner,
     /// The hook's command failed. Holds the command's name and how it ended.
     #[error("{0} {1}")]
@@ -238,8 +242,10 @@ impl ApplyError {
                 format!("check: {}", outcome.summary())
             }
             Self::Unit(fault) => fault.to_string(),
-            Self::PrepareCommand(outcome) => format!("prepare: {}", outcome.summary()),
-            Self::Foreign { .. } | Self::MissingOwner(_) | Self::NewOwner => self.to_string(),
+            Self::PrepareCommand(name, outcome) => format!("{name}: {}", outcome.summary()),
+            Self::Foreign { .. } | Self::Packages(_) | Self::MissingOwner(_) | Self::NewOwner => {
+                self.to_string()
+            }
             Self::Command(_, outcome) => outcome.summary(),
             Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
             Self::Interrupted => String::from("interrupted"),
@@ -254,8 +260,8 @@ impl ApplyError {
             Self::Check(..) | Self::HookCheck(_) => ("check", true),
             Self::Command(..) | Self::Interrupted => ("command", true),
             Self::Verify(..) | Self::Superseded => ("verify", true),
-            Self::PrepareCommand(_) => ("prepare", true),
-            Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
+            Self::PrepareCommand(..) => ("prepare", true),
+            Self::Packages(_) | Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
             Self::Foreign { .. } | Self::Unit(_) => ("check", false),
             Self::Relapse(..) => ("hold", true),
             Self::Return(_) => ("return", false),
@@ -267,6 +273,26 @@ impl ApplyError {
             output.push(self.to_string().as_bytes());
         }
         (step, output.take())
+    }
+
+    /// Returns the setting whose time limit has expired, if that is the cause.
+    pub(crate) fn find_expired_limit(&self, is_of_site: bool) -> Option<&'static str> {
+        if matches!(self, Self::Verify(..)) {
+            return Some(if is_of_site {
+                "health-timeout"
+            } else {
+                "verify-timeout"
+            });
+        }
+
+        let (Self::Check(_, outcome)
+        | Self::HookCheck(outcome)
+        | Self::PrepareCommand(_, outcome)
+        | Self::Command(_, outcome)) = self
+        else {
+            return None;
+        };
+        outcome.is_timeout().then_some("timeout")
     }
 
     /// Returns whether the error is a local disk problem: a full disk, or a state file that cannot be written.
@@ -282,7 +308,7 @@ impl ApplyError {
             self,
             Self::Check(_, Outcome::Stopped)
                 | Self::HookCheck(Outcome::Stopped)
-                | Self::PrepareCommand(Outcome::Stopped)
+                | Self::PrepareCommand(_, Outcome::Stopped)
                 | Self::Command(_, Outcome::Stopped)
                 | Self::Interrupted
         )
@@ -294,7 +320,7 @@ impl ApplyError {
             Self::Check(_, outcome)
             | Self::HookCheck(outcome)
             | Self::Command(_, outcome)
-            | Self::PrepareCommand(outcome)
+            | Self::PrepareCommand(_, outcome)
             | Self::Verify(_, outcome)
             | Self::Relapse(_, outcome) => outcome.code(),
             Self::Prepare(_)
@@ -303,6 +329,7 @@ impl ApplyError {
             | Self::Record(..)
             | Self::Foreign { .. }
             | Self::Unit(_)
+            | Self::Packages(_)
             | Self::MissingOwner(_)
             | Self::NewOwner
             | Self::Return(_)

@@ -22,6 +22,7 @@ use oxetcd_system::host::stderr;
 use self::reload::ReloadWatch;
 pub(super) use self::units::UnitFiles;
 use super::plan::StatePlan;
+use super::setup;
 use super::units::{UnitTurn, activate};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
@@ -54,6 +55,10 @@ pub(super) async fn run_command(
         return load(&plan, spec, input, stage).await;
     };
 
+    let setting_up = setup::finish(&plan, turn.changed_paths(), &input, &stage);
+    if let Err(failure) = Box::pin(setting_up).await {
+        return failure;
+    }
     if turn.runs_before_start
         && let Some(script) = &site.before_start
         && let Err(failure) = run_step(&plan, "before-start", script, &input, &stage).await

@@ -1,4 +1,5 @@
-//! Keeps a site from replacing a differing file that no hook has written.
+//! Keeps a site from replacing a differing file that no hook has written, unless it is a package's
+//! default.
 
 use std::fs;
 use std::path::Path;
@@ -13,6 +14,7 @@ use super::replaceable::ReplaceableFiles;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::output::{self, WriteError, is_in_place};
 use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::setup::defaults;
 use crate::hook::reconcile::storage::owned::OwnedPaths;
 
 /// The size of the largest file that is compared line by line.
@@ -71,10 +73,14 @@ fn find_refusal(
     precedes_prepare: bool,
 ) -> Result<Option<ApplyError>, WriteError> {
     let replaceable = ReplaceableFiles::load(&plan.state);
+    let is_default = defaults::to_test(&plan.state);
+    let has_default = |dest: &Path| matches!(read_content(dest), Some(Content::File(bytes)) if is_default(dest, &bytes));
     let (vacant, refused): (Vec<&Rendered>, Vec<&Rendered>) =
         OwnedPaths::select_foreign(&plan.state, paths)
             .into_iter()
-            .partition(|path| replaceable.allows(&path.dest) || is_in_place(path));
+            .partition(|path| {
+                replaceable.allows(&path.dest) || is_in_place(path) || has_default(&path.dest)
+            });
 
     if let Some(first) = refused.first() {
         return Ok(Some(ApplyError::Foreign {

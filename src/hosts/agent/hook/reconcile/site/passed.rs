@@ -30,6 +30,8 @@ impl Attempt {
             .retain(|service, _| self.plan.hook.backends().contains(service));
         site.stopped_announcers
             .retain(|file| self.plan.hook.wants_absent(file));
+        site.new_packages
+            .retain(|package| !self.plan.hook.packages().contains(package));
         if self.plan.hook.site.is_none() {
             *site = SiteRecord::default();
         }

@@ -35,6 +35,9 @@ pub(crate) struct SiteRecord {
     /// The units that edits have added to the service, and how to return each to its earlier state.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) reversals: BTreeMap<String, UnitReversal>,
+    /// The packages that the hook has begun to install, and with which the service has not passed.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) new_packages: BTreeSet<String>,
     /// The paths that have changed since the units last passed with their files.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) changed_paths: BTreeSet<PathBuf>,
@@ -90,7 +93,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"changed_paths":["/etc/a"],"needs_only_reload":true}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"needs_only_reload":true}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

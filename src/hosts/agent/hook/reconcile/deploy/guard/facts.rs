@@ -5,6 +5,7 @@ use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings, Stop};
 use super::Guard;
 use crate::hook::reconcile::deploy::apply::Attempt;
 use crate::hook::reconcile::keys::feed::FeedState;
+use crate::hook::reconcile::setup;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::shutdown::Stage;
 
@@ -42,7 +43,7 @@ impl Attempt {
         HostFacts {
             is_command_pending: self.record.is_command_pending,
             has_never_passed: self.record.has_never_passed(),
-            must_prepare: self.plan.must_prepare(&self.record),
+            must_prepare: self.plan.must_prepare(&self.record) || setup::is_needed(&self.plan.hook),
             has_services: !self.record.services.is_empty(),
             has_previous_version: self.plan.find_previous(&self.record).is_some(),
             ..HostFacts::default()

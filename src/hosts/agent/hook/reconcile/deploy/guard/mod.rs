@@ -9,6 +9,7 @@ mod facts;
 mod idle;
 mod minimum;
 mod order;
+mod packages;
 mod prepare;
 mod progress;
 mod repair;
@@ -76,6 +77,8 @@ pub(crate) struct Guard {
     /// are not reverted.
     passed: Option<Passed>,
     drift: DriftDetector,
+    /// The index of the keys whose paths were last checked for foreign files outside a turn.
+    surveyed: Option<u64>,
     /// The status that was last reported.
     shown: Option<Status>,
     /// The exit code, once the hook has to exit. It is the error's code after a failure with
@@ -120,6 +123,7 @@ impl Guard {
             prepared: None,
             is_held: false,
             passed: None,
+            surveyed: None,
             shown: None,
             code: None,
         };
@@ -139,6 +143,7 @@ impl Guard {
         loop {
             Box::pin(self.catch_up(&mut targets)).await;
             Box::pin(self.follow_backends()).await;
+            Box::pin(self.survey_paths(&feed)).await;
             Box::pin(self.keep_order()).await;
             let facts = self.gather_facts(&feed.borrow_and_update(), *stage.borrow_and_update());
             let task = self.deployer.next(&facts, Instant::now());
@@ -344,11 +349,16 @@ impl Guard {
 
     /// Prints `error`, records the failure in the hook's status, and returns the error's summary.
     fn fail(&self, error: &ApplyError) -> String {
+        let mut text = error.to_string();
+        if let Some(setting) = error.find_expired_limit(self.attempt.plan.hook.site.is_some()) {
+            text += &format!("; `{setting}` sets that limit");
+        }
+
         if self.attempt.plan.is_guarded() || self.code.is_some() {
-            self.print(&error.to_string());
+            self.print(&text);
         } else {
             let seconds = self.deployer.machine().retry_delay().as_secs();
-            self.print(&format!("{error}; trying again in {seconds} s"));
+            self.print(&format!("{text}; trying again in {seconds} s"));
         }
         self.update(|status| status.fail(error.summary(), status::now()));
         error.summary()

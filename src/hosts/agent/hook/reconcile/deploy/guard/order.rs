@@ -220,6 +220,7 @@ impl Guard {
             }),
             has_removals: !list_prunable(plan, prepared).is_empty(),
             can_await_backends: self.can_await_backends(),
+            awaits_survey: plan.hook.site.is_some() && self.deployer.machine().can_reject(),
             ..OrderQuery::default()
         };
 
@@ -266,11 +267,12 @@ impl Guard {
             || query.has_removals
             || !query.local_successors.is_empty()
             || self.order.clearance.wait.is_some();
-        if !is_ordered && !query.can_await_backends && !self.may_have_to_yield(query) {
+        let may_wait = is_ordered || query.can_await_backends || query.awaits_survey;
+        if !may_wait && !self.may_have_to_yield(query) {
             return Clearance::default();
         }
 
-        let limit = if is_ordered || query.can_await_backends {
+        let limit = if may_wait {
             REQUEST_TIMEOUT
         } else {
             UNORDERED_TIMEOUT
@@ -325,6 +327,7 @@ fn decide_locally(query: &OrderQuery, cause: &str) -> Clearance {
             reason: format!("{start} the hook {name}, which has not passed on this host"),
             is_stuck: stage.is_failure(),
             has_yielded,
+            ..OrderWait::default()
         })
     };
 

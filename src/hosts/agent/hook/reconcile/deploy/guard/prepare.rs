@@ -1,4 +1,5 @@
-//! Runs the hook's `prepare`, which precedes all checks, writes and withdrawals of a change.
+//! Runs what precedes all checks, writes and withdrawals of a change: a service's packages and users,
+//! and the hook's `prepare`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
+use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Trial;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
@@ -15,6 +17,7 @@ use super::Guard;
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::output::WriteError;
+use crate::hook::reconcile::setup::system_files::to_sysusers_command;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::shutdown::Stage;
@@ -27,21 +30,65 @@ const LOCK_EVERY: Duration = Duration::from_millis(100);
 const SEARCHED_CHANGES_MAX: usize = 64;
 
 impl Guard {
-    /// Runs `prepare` if it is due, and succeeds if the change may continue.
+    /// Installs the packages, creates the users and runs `prepare`, as far as each is due. Succeeds if
+    /// the change may continue.
     pub(super) async fn run_prepare(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.attempt.plan);
-        let (Some(command), Some(rendering)) = (plan.digest_prepare(), &self.prepared) else {
+        let Some(rendering) = &self.prepared else {
             return Ok(());
         };
         // Do nothing irreversible for a change that is certain to fail.
-        if let Err(error) = &rendering.files {
-            return Err(ApplyError::Prepare(Arc::clone(error)));
+        let files = rendering.files.clone().map_err(ApplyError::Prepare)?;
+
+        let mut has_run = Box::pin(self.install_packages()).await?;
+        has_run |= self.create_users(&files).await?;
+        has_run |= self.run_prepare_if_due().await?;
+
+        if plan.lacks_owner {
+            plan.with_owners().map_err(ApplyError::MissingOwner)?;
+            return Err(ApplyError::NewOwner);
+        }
+        if !has_run {
+            return Ok(());
+        }
+
+        // The commands can take minutes, in which the hook or the fleet may have changed.
+        if *self.attempt.stage.borrow() >= Stage::Stopping {
+            return Err(ApplyError::Interrupted);
+        }
+        self.renew_turn(trial).await
+    }
+
+    /// Returns whether a command has run.
+    async fn create_users(&mut self, files: &[Rendered]) -> Result<bool, ApplyError> {
+        let command = to_sysusers_command(&self.attempt.plan, &self.attempt.record, files);
+        let Some(command) = command.map_err(ApplyError::Write)? else {
+            return Ok(false);
+        };
+
+        let _lock = self.lock_preparation().await?;
+        let stage = self.attempt.stage.clone();
+        self.execute_early("systemd-sysusers", &command.words, stage)
+            .await?;
+        Ok(true)
+    }
+
+    /// Returns whether the command has run.
+    async fn run_prepare_if_due(&mut self) -> Result<bool, ApplyError> {
+        let plan = Arc::clone(&self.attempt.plan);
+        let (Some(words), Some(command)) = (&plan.hook.prepare, plan.digest_prepare()) else {
+            return Ok(false);
+        };
+        if self.attempt.record.preparation.has_passed(&command) {
+            return Ok(false);
         }
 
         let need = self.attempt.record.preparation.find_need(&command);
         let is_due = self.attempt.is_prepare_due(need).await?;
         if is_due {
-            self.execute_prepare().await?;
+            let _lock = self.lock_preparation().await?;
+            let stage = self.attempt.stage.clone();
+            self.execute_early("prepare", words, stage).await?;
             self.attempt.record.preparation.note_run(&command);
             self.attempt.save().await?;
         } else if need == PrepareNeed::UnlessEarlier {
@@ -51,37 +98,30 @@ impl Guard {
         } else {
             self.print("skipping prepare, which has already run on this host");
         }
-
-        if plan.lacks_owner {
-            plan.with_owners().map_err(ApplyError::MissingOwner)?;
-            return Err(ApplyError::NewOwner);
-        }
-        if !is_due {
-            return Ok(());
-        }
-
-        // The command can take minutes, in which the hook or the fleet may have changed.
-        if *self.attempt.stage.borrow() >= Stage::Stopping {
-            return Err(ApplyError::Interrupted);
-        }
-        self.renew_turn(trial).await
+        Ok(is_due)
     }
 
-    async fn execute_prepare(&mut self) -> Result<(), ApplyError> {
+    pub(super) async fn lock_preparation(&mut self) -> Result<Option<Lock>, ApplyError> {
         let plan = Arc::clone(&self.attempt.plan);
         let stage = self.attempt.stage.clone();
-        let _lock = self
-            .follow_during(lock_prepare(&plan.state, &stage))
-            .await?;
+        self.follow_during(lock_prepare(&plan.state, &stage)).await
+    }
 
-        let spec = plan.to_spec(plan.hook.prepare.as_deref().unwrap_or_default());
+    /// Runs the command `name` outside the sandbox of the hook service, until it ends or `stage` ends it.
+    pub(super) async fn execute_early(
+        &mut self,
+        name: &'static str,
+        words: &[String],
+        stage: watch::Receiver<Stage>,
+    ) -> Result<(), ApplyError> {
+        let plan = Arc::clone(&self.attempt.plan);
         let mut input = self.attempt.begin_input();
         input.unit = unconfined::choose_unit(&plan.name, &plan.state);
 
         // Give the commands of following another buffer, so that they leave the output alone.
-        self.print("running prepare");
+        self.print(&format!("running {name}"));
         let output = std::mem::take(&mut self.attempt.output);
-        let running = Box::pin(command::run(Arc::new(spec), input, stage));
+        let running = Box::pin(command::run(Arc::new(plan.to_spec(words)), input, stage));
         let outcome = self.follow_during(running).await;
         self.attempt.output = output;
 
@@ -94,13 +134,13 @@ impl Guard {
             && let Some(path) = find_read_only(&plan, &self.attempt.record)
         {
             // Report the fault of the disk, which probably has failed the command too.
-            self.print(&format!("prepare {outcome}"));
+            self.print(&format!("{name} {outcome}"));
             Err(ApplyError::Write(WriteError::new(
                 path,
                 nix::Error::EROFS.into(),
             )))
         } else {
-            Err(ApplyError::PrepareCommand(outcome))
+            Err(ApplyError::PrepareCommand(name, outcome))
         }
     }
 

@@ -1,11 +1,15 @@
 //! Fits the steps that only a site's hook has between the guard's tasks and the steps of a trial.
 
+use tokio::sync::watch;
+
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_hookfile::render::PrepareError;
+use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Step;
 
 use super::Guard;
 use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
 use crate::hook::reconcile::storage::refusal::Refusal;
 
@@ -58,7 +62,8 @@ impl Guard {
                 self.attempt.follow_backends().await;
             }
             self.refresh_edit().await?;
-            self.refuse_overwrite(step).await?;
+            self.refuse_overwrite(self.list_rendered(), step == Step::Prepare)
+                .await?;
             Box::pin(self.attempt.note_unit_baseline()).await?;
             Box::pin(self.attempt.note_switch()).await?;
         }
@@ -84,15 +89,48 @@ impl Guard {
         }
     }
 
-    async fn refuse_overwrite(&self, step: Step) -> Result<(), ApplyError> {
-        let files = self
-            .prepared
-            .as_ref()
-            .and_then(|prepared| prepared.files.clone().ok());
-        let result = self
-            .attempt
-            .refuse_overwrite(files.unwrap_or_default(), step == Step::Prepare)
-            .await;
+    /// Refuses foreign files as soon as a change arrives. Call this before the hook waits or asks for
+    /// its turn, because the other hosts take that as a sign that it has found none.
+    pub(super) async fn survey_paths(&mut self, feed: &watch::Receiver<FeedState>) {
+        let index = self.prepared.as_ref().map(|prepared| prepared.index);
+        let is_due = self.attempt.plan.hook.site.is_some()
+            && self.surveyed != index
+            && self.turn.deferred.is_none()
+            && self.deployer.machine().can_reject();
+        if !is_due {
+            return;
+        }
+        let facts = self.gather_facts(&feed.borrow(), *self.attempt.stage.borrow());
+        if facts.is_stale || facts.has_outage || facts.lacks_claims || facts.stop.is_some() {
+            return;
+        }
+        self.surveyed = index;
+
+        // A balancer's templates may still lack instances, so only its turn can judge them.
+        let plan = &self.attempt.plan;
+        let mut files = self.list_rendered();
+        if !plan.hook.backends().is_empty() {
+            let templates = &plan.hook.templates;
+            files.retain(|file| templates.iter().all(|template| template.dest != file.dest));
+        }
+
+        // Leave any other error to the turn, which repeats the check.
+        if let Err(error @ ApplyError::Foreign { .. }) = self.refuse_overwrite(files, false).await {
+            self.reject(&error, index.unwrap_or_default()).await;
+        }
+    }
+
+    fn list_rendered(&self) -> Vec<Rendered> {
+        let files = self.prepared.as_ref().map(|prepared| &prepared.files);
+        files.into_iter().flatten().flatten().cloned().collect()
+    }
+
+    async fn refuse_overwrite(
+        &self,
+        files: Vec<Rendered>,
+        precedes_prepare: bool,
+    ) -> Result<(), ApplyError> {
+        let result = self.attempt.refuse_overwrite(files, precedes_prepare).await;
 
         if let Err(ApplyError::Foreign { path, diff }) = &result {
             let saved = Refusal::save(&self.attempt.plan.state, path, diff);

@@ -81,6 +81,13 @@ impl Guard {
         }
     }
 
+    /// Fails the change to the keys at `index` before it has a turn.
+    pub(super) async fn reject(&mut self, error: &ApplyError, index: u64) {
+        let fault = self.fail_change(error).await;
+        self.deployer.reject(fault, Instant::now());
+        self.update_progress(|progress| progress.abandoned = Some(index));
+    }
+
     async fn fail_change(&mut self, error: &ApplyError) -> Fault {
         let mut fault = to_fault(error);
         if fault.kind == FaultKind::Superseded {

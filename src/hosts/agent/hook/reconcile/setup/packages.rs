@@ -1,0 +1,118 @@
+//! Builds the commands that install a service's packages, and that start their daemons later.
+//!
+//! The scripts and their files are in the directory `.packages`, which all hooks share.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use oxetcd_system::host::atomic_file;
+
+use super::inventory::Inventory;
+use crate::hook::reconcile::output::WriteError;
+use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::storage::record::RenderRecord;
+use crate::hook::unconfined;
+
+/// The name and the text of each script. They cannot be in /run, which may be mounted with `noexec`.
+const SCRIPTS: [(&str, &str); 2] = [
+    (INSTALLER, include_str!("packages.sh")),
+    ("bin/systemctl", include_str!("systemctl.sh")),
+];
+const INSTALLER: &str = "packages.sh";
+
+impl StatePlan {
+    /// Returns whether the host has begun to install one of the listed packages, and the service
+    /// has not passed with that package since.
+    pub(crate) fn has_untried_packages(&self, record: &RenderRecord) -> bool {
+        let mut listed = self.hook.packages().iter();
+        listed.any(|package| record.site.new_packages.contains(package))
+    }
+}
+
+/// Writes the scripts, and returns the command that installs the packages which `inventory` lacks.
+/// That command also finishes an interrupted installation.
+pub(crate) fn to_install_command(
+    plan: &StatePlan,
+    inventory: &Inventory,
+) -> Result<Vec<String>, WriteError> {
+    let directory = locate_directory(&plan.state);
+    write_scripts(&directory).map_err(|error| WriteError::new(&directory, error))?;
+
+    let mut listed = list_of_all_services(plan);
+    listed.retain(|package| inventory.has(package));
+    let isolation = match unconfined::choose_unit(&plan.name, &plan.state) {
+        Some(_) => "unit",
+        None => "session",
+    };
+
+    let mut words = to_command(plan, "install");
+    words.extend([
+        inventory.manager.to_owned(),
+        isolation.to_owned(),
+        locate_held(plan).display().to_string(),
+        Vec::from_iter(listed).join(" "),
+        inventory.list_missing(plan.hook.packages()).join(" "),
+    ]);
+    Ok(words)
+}
+
+/// Returns the command that starts the daemons which the installation has held back, if there are
+/// any. It leaves the service's own units to the hook's command.
+pub(super) fn to_release_command(plan: &StatePlan, record: &RenderRecord) -> Option<Vec<String>> {
+    let held = locate_held(plan);
+    if !plan.has_untried_packages(record) || held.metadata().ok()?.len() == 0 {
+        return None;
+    }
+
+    let mut words = to_command(plan, "release");
+    words.push(held.display().to_string());
+    words.extend_from_slice(plan.hook.site_units());
+    Some(words)
+}
+
+/// Returns the shared directory, which is beside the state file of any hook.
+pub(super) fn locate_directory(state: &Path) -> PathBuf {
+    let directory = state.with_file_name(".packages");
+    std::path::absolute(&directory).unwrap_or(directory)
+}
+
+fn locate_held(plan: &StatePlan) -> PathBuf {
+    locate_directory(&plan.state).join(format!("{}.held", plan.name))
+}
+
+fn to_command(plan: &StatePlan, function: &str) -> Vec<String> {
+    let script = locate_directory(&plan.state).join(INSTALLER);
+    let script = script.display().to_string();
+    vec!["/bin/sh".to_owned(), script, function.to_owned()]
+}
+
+fn write_scripts(directory: &Path) -> io::Result<()> {
+    let mut builder = DirBuilder::new();
+    builder.recursive(true).mode(0o700);
+    builder.create(directory.join("bin"))?;
+
+    for (name, text) in SCRIPTS {
+        atomic_file::write(&directory.join(name), text.as_bytes(), 0o700)?;
+    }
+    Ok(())
+}
+
+/// Lists the packages of this service and of the others on the host. An upgrade of any of them
+/// would restart its daemon outside a turn.
+fn list_of_all_services(plan: &StatePlan) -> BTreeSet<String> {
+    let mut packages = BTreeSet::from_iter(plan.hook.packages().iter().cloned());
+
+    let entries = fs::read_dir(plan.state.with_file_name(".")).into_iter();
+    for path in entries.flatten().flatten().map(|entry| entry.path()) {
+        if path.extension() == plan.state.extension()
+            && let Some(source) = RenderRecord::peek(&path).hook
+            && let Ok(hook) = source.parse()
+        {
+            packages.extend(hook.packages().iter().cloned());
+        }
+    }
+    packages
+}

@@ -1,0 +1,49 @@
+#!/bin/sh
+# The systemctl of maintainer scripts. It records the units that a new package would start, and passes all else on.
+#
+# Only the installation has it in its PATH. Unlike a policy-rc.d, it thus affects no other run of dpkg, and needs no cleanup.
+set -uf
+
+directory=${0%/bin/systemctl}
+systemctl=$directory/systemctl
+verb='' units='' is_now=''
+
+for word; do
+  case $word in
+    --user | --global | --machine* | -M* | --root*) exec "$systemctl" "$@" ;;
+    --now) is_now=1 ;;
+    -*) ;;
+    *) if [ -z "$verb" ]; then verb=$word; else units="$units $word"; fi ;;
+  esac
+done
+
+case $verb in
+  start | restart | reload-or-restart) ;;
+  enable) [ -n "$is_now" ] || exec "$systemctl" "$@" ;;
+  *) exec "$systemctl" "$@" ;;
+esac
+if grep -qxF -- "${DPKG_MAINTSCRIPT_PACKAGE-}" "$directory/installed"; then
+  exec "$systemctl" "$@"
+fi
+
+if [ "$verb" = enable ]; then
+  # shellcheck disable=SC2086
+  "$systemctl" enable -- $units || exit
+  verb=start
+fi
+
+status=0
+for unit in $units; do
+  case $unit in
+    *.service | *.socket | *.timer | *.path | *.target | *.mount | *.automount | *.swap) ;;
+    *) unit=$unit.service ;;
+  esac
+
+  # A new package may restart the daemon of another one, as a module does.
+  if ! grep -qxF -- "$unit" "$directory/running" && ! "$systemctl" is-active --quiet -- "$unit"; then
+    echo "$unit" >>"$directory/held"
+    [ -e "$directory/released" ] || continue
+  fi
+  "$systemctl" "$verb" -- "$unit" || status=$?
+done
+exit $status

@@ -1,0 +1,169 @@
+//! Names the hosts whose release is too old for a service, before anything is written.
+
+use std::collections::BTreeSet;
+
+use oxetcd_base::util::plural::join_names;
+use oxetcd_fleet::site::SiteStatus;
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::site::SystemFile;
+
+use super::model::{Action, PlanInput, ServiceChange};
+use super::version::{Fault, ServiceVersion, SiteVersion};
+use crate::{Check, Diagnostic};
+
+const RELEASE_0_6: HostRelease = HostRelease {
+    name: "0.6.0",
+    schema: 2,
+};
+
+/// Each setting that is newer than sites, with its release and a test of whether a hook uses it.
+const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
+    ("`packages`", RELEASE_0_6, |hook| {
+        !hook.packages().is_empty()
+    }),
+    ("`after`", RELEASE_0_6, |hook| !hook.after.is_empty()),
+    ("a list of units", RELEASE_0_6, |hook| {
+        hook.site_units().len() > 1
+    }),
+    ("`on-change`", RELEASE_0_6, |hook| {
+        hook.site
+            .as_ref()
+            .is_some_and(|site| !site.reloading_paths.is_empty())
+    }),
+    ("`before-start`", RELEASE_0_6, |hook| {
+        hook.site
+            .as_ref()
+            .is_some_and(|site| site.before_start.is_some())
+    }),
+    ("`after-start`", RELEASE_0_6, |hook| {
+        hook.site
+            .as_ref()
+            .is_some_and(|site| site.after_start.is_some())
+    }),
+];
+
+type UsesSetting = fn(&Hook) -> bool;
+
+#[derive(Clone, Copy)]
+struct HostRelease {
+    name: &'static str,
+    /// The `HOOK_SCHEMA` that hosts of this release report.
+    schema: u32,
+}
+
+impl HostRelease {
+    /// Returns whether `host` is known to lack this release, or its member cannot tell. Hosts that
+    /// have not reported are left out, because they must not block the others.
+    fn is_lacking_on(self, host: &str, status: &SiteStatus) -> bool {
+        let host = status.hosts.get(host);
+        host.is_some_and(|host| host.has_opted_in && host.schema < self.schema)
+    }
+}
+
+/// Returns an error for each setting that a host of its service does not know.
+pub(super) fn check_hosts(input: &PlanInput<'_>, new: &SiteVersion) -> Vec<Diagnostic> {
+    let mut errors = Vec::new();
+    for service in new.services.values() {
+        for &(setting, release, is_used) in REQUIREMENTS {
+            let mut hosts = list_users(service, is_used);
+            hosts.retain(|host| release.is_lacking_on(host, input.status));
+            if hosts.is_empty() {
+                continue;
+            }
+
+            let message = format!(
+                "{} needs release {} on {} because of {setting}; upgrade the members and each such host, and restart \
+                 its etcd and etcd-hooks, or take a host that is gone out of the site",
+                service.name,
+                release.name,
+                join_names(hosts)
+            );
+            let fault = Fault::new(&service.hook_key(), &message).with_check(Check::OldHost);
+            errors.push(fault.locate(input.compiled));
+        }
+    }
+    errors
+}
+
+/// Returns a note if older hosts get a file that only newer ones apply. That is no error, because
+/// such a site was valid before.
+pub(super) fn note_system_files(status: &SiteStatus, changes: &[ServiceChange]) -> Option<String> {
+    let mut hosts = BTreeSet::new();
+    for change in changes {
+        let has_system_file = change.effect.files.iter().any(|file| {
+            file.action != Action::Remove && SystemFile::from_path(&file.path).is_some()
+        });
+        if has_system_file {
+            hosts.extend(change.hosts.iter().map(String::as_str));
+        }
+    }
+
+    hosts.retain(|host| RELEASE_0_6.is_lacking_on(host, status));
+    if hosts.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "files in sysusers.d, tmpfiles.d and sysctl.d take effect only at the next boot on {}; with release {} there and \
+         on the members, they would in the turn",
+        join_names(hosts),
+        RELEASE_0_6.name
+    ))
+}
+
+fn list_users(service: &ServiceVersion, is_used: UsesSetting) -> Vec<&str> {
+    let hosts = service.hosts.iter();
+    let users = hosts.filter(|(_, target)| service.find_hook(target).is_some_and(is_used));
+    users.map(|(host, _)| host.as_str()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use oxetcd_fleet::site::{SiteHost, StoredSite};
+
+    use super::*;
+    use crate::plan::plan;
+    use crate::tests::edit_example;
+    use crate::{SuppliedSecrets, compile};
+
+    /// Returns the errors or the notes of the example's plan, while h3 runs release 0.5.0.
+    fn plan_with_old_host(edits: &[(&str, &str)]) -> String {
+        let mut status = SiteStatus::default();
+        for (name, schema) in [("h2", 2), ("h3", 1), ("h4", 2)] {
+            let host = SiteHost {
+                has_opted_in: true,
+                schema,
+                ..SiteHost::default()
+            };
+            status.hosts.insert(name.to_owned(), host);
+        }
+
+        let result = plan(&PlanInput {
+            compiled: &compile(&edit_example(edits)).expect("the site is valid"),
+            stored: &StoredSite::default(),
+            status: &status,
+            secrets: &SuppliedSecrets::default(),
+            allowed_missing: &[],
+        });
+        match result {
+            Ok((plan, _)) => plan.notes.concat(),
+            Err(errors) => errors.iter().map(ToString::to_string).collect(),
+        }
+    }
+
+    #[test]
+    fn only_an_old_host_that_gets_a_newer_setting_is_named() {
+        let errors = plan_with_old_host(&[]);
+        let expected = "shop needs release 0.6.0 on h3 because of `packages`;";
+        assert!(errors.contains(expected), "{errors}");
+        assert!(!errors.contains("edge needs"), "{errors}");
+
+        let notes = plan_with_old_host(&[
+            (
+                "services/shop/service.yaml",
+                "restart: shop\nport: 8000\ntimeout: 10m",
+            ),
+            ("services/shop/files/etc/sysusers.d/shop.conf", "u shop -\n"),
+        ]);
+        assert!(notes.contains("only at the next boot on h3;"), "{notes}");
+    }
+}

@@ -1,0 +1,171 @@
+"""A service's packages, users and defaults, with the real apt, dpkg and systemd-sysusers. Needs root."""
+
+import hashlib
+import shutil
+
+import pytest
+from fixture.processes import run, wait_for
+from fixture.sites import FAILED, UNIT, SiteFleet
+
+pytestmark = pytest.mark.skipif(not (shutil.which("apt-get") and shutil.which("systemd-sysusers")), reason="needs Debian with systemd")
+
+# The hosts share /usr with the test, so the packages have files only in /etc.
+SET_UP_APT = """
+mount -t tmpfs none /var/cache
+mount -t tmpfs none /var/log
+rm -r /etc/apt /etc/dpkg/dpkg.cfg.d
+mkdir -p /etc/apt/apt.conf.d /etc/apt/preferences.d /var/log/apt /var/cache/apt/archives/partial /var/lib/apt/lists/partial
+mkdir -p /var/lib/dpkg/updates /var/lib/dpkg/info
+echo "deb [trusted=yes] file:$0 ./" >/etc/apt/sources.list
+echo 'APT::Sandbox::User "root";' >/etc/apt/apt.conf.d/sandbox
+touch /var/lib/dpkg/status
+dpkg --install "$0/base_1.deb"
+"""
+
+
+class PackagedSite(SiteFleet):
+    """Hosts that have only the package `base`, and no index of their repository."""
+
+    def __init__(self, programs, processes, names):
+        super().__init__(programs, processes)
+        self.repository = processes.folder / "repository"
+        self.repository.mkdir()
+        self.publish("base", files={"/etc/base.conf": "default\n", "/etc/edited.conf": "default\n"})
+
+        for host in self.start_site(names):
+            host.run("sh", "-ec", SET_UP_APT, self.repository)
+        self.write_groups({"web": {"hosts": names, "services": ["web"]}})
+
+    def publish(self, name, version=1, depends="", postinst="", files=None):
+        """Add a package to the repository. Its files are conffiles."""
+        control = f"Package: {name}\nVersion: {version}\nArchitecture: all\nMaintainer: T <t@example.com>\nDescription: test\n"
+        control += f"Depends: {depends}\n" if depends else ""
+        conffiles = "".join(f"{path}\n" for path in files or {})
+        content = {"/DEBIAN/control": control, "/DEBIAN/conffiles": conffiles, "/DEBIAN/postinst": f"#!/bin/sh -e\n{postinst}\n"}
+
+        tree = self.processes.folder / f"{name}_{version}"
+        for path, text in {**content, **(files or {})}.items():
+            (tree / path[1:]).parent.mkdir(parents=True, exist_ok=True)
+            (tree / path[1:]).write_text(text)
+        (tree / "DEBIAN/postinst").chmod(0o755)
+
+        deb = self.repository / f"{tree.name}.deb"
+        run("dpkg-deb", "-Znone", "--root-owner-group", "--build", tree, deb)
+        data = deb.read_bytes()
+        with (self.repository / "Packages").open("a") as index:
+            index.write(f"{control}Filename: ./{deb.name}\nSize: {len(data)}\nSHA256: {hashlib.sha256(data).hexdigest()}\n\n")
+
+    def publish_daemon(self, name, postinst="", **options):
+        files = {f"/etc/systemd/system/{name}.service": UNIT}
+        self.publish(name, postinst=f"systemctl start {name}\n{postinst}", files=files, **options)
+
+
+@pytest.fixture
+def site(programs, processes):
+    return PackagedSite(programs, processes, ["w1"])
+
+
+def list_installed(host):
+    return host.run("dpkg-query", "--show", "--showformat=${Package}=${Version} ${db:Status-Status}\n").splitlines()
+
+
+def test_daemons_start_after_the_files_and_only_a_missing_package_restarts(site):
+    host = site.hosts["w1"]
+    site.publish_daemon("helper")
+    site.publish_daemon("web", "echo generated >/etc/web.conf; useradd --system web", depends="helper")
+    site.publish("base", version=2)
+    site.publish("tool")
+    site.publish("plugin", depends="base (>= 2)")
+
+    def write(packages):
+        settings = {"restart": "web", "check": "echo web check >>/run/steps", "files": {"/etc/web.conf": {"owner": "web"}}}
+        site.write("services/web/service.yaml", {"packages": packages, "healthy-for": 0, **settings})
+
+    site.write("services/web/files/etc/web.conf", "from git\n")
+    write(["web"])
+    assert "\n  ? packages web  (those that the host lacks)\n" in site.ctl("apply", ".")
+    assert host.take_steps() == ["web check", "helper restart", "web restart"]
+    assert host.read("/etc/web.conf") == "from git\n"
+
+    write(["web", "base"])
+    assert site.apply() == {"w1": "unchanged"}
+    assert host.take_steps() == ["web check"]
+
+    write(["web", "base", "tool"])
+    site.apply()
+    assert host.take_steps() == ["web check", "web restart"]
+
+    # The dependency would upgrade a listed package.
+    write(["web", "base", "tool", "plugin"])
+    assert "error: `packages` failed on w1" in site.ctl("apply", ".", status=FAILED)
+    assert list_installed(host) == ["base=1 installed", "helper=1 installed", "tool=1 installed", "web=1 installed"]
+
+
+def test_a_package_that_needs_its_daemon_gets_it_until_it_is_configured(site):
+    host = site.hosts["w1"]
+    site.publish_daemon("db", "systemctl is-active db")
+    site.write_service("web", {}, packages="db", check="! systemctl is-active db")
+
+    site.apply()
+    assert host.take_steps() == ["db restart", "db stop", "db restart"]
+
+
+def test_dpkg_outlasts_the_time_limit_and_its_generated_file_is_no_obstacle(site):
+    host = site.hosts["w1"]
+    site.publish("slow", postinst="touch /run/begun; until test -e /run/gate; do sleep 0.1; done; echo generated >/etc/web.conf")
+    site.write_service("web", {"/etc/web.conf": "from git\n"}, packages="slow", timeout=2)
+
+    # On a busy machine, the limit can expire before dpkg has begun.
+    def fail_by_timeout():
+        assert "raise `timeout`" in site.ctl("apply", ".", status=FAILED)
+        return host.read("/run/begun") is not None
+
+    wait_for(fail_by_timeout, "the limit expires during dpkg")
+    host.run("touch", "/run/gate")
+    host.run("flock", "/var/lib/etcd-hooks/.packages/lock", "true")
+    assert "slow=1 installed" in list_installed(host)
+
+    site.write_service("web", {}, packages="slow")
+    site.apply()
+    assert host.read("/etc/web.conf") == "from git\n"
+
+
+def test_an_edited_default_is_refused_before_any_host_changes(programs, processes):
+    site = PackagedSite(programs, processes, ["w1", "w2"])
+    w1, w2 = site.hosts.values()
+    (w2.root / "etc/edited.conf").write_text("by hand\n")
+    site.write_groups({"web": {"hosts": ["w1", "w2"], "services": ["web"]}, "db": {"hosts": ["w1"], "services": ["db"]}})
+    site.write_service("web", {"/etc/base.conf": "from git\n", "/etc/edited.conf": "from git\n"}, restart="web")
+    site.write_service("db", {}, prepare="echo db prepare >>/run/steps")
+
+    printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    assert "failed on w2: /etc/edited.conf differs" in printed and "was undone" in printed
+    assert w1.take_steps() == w2.take_steps() == []
+    assert w1.read("/etc/base.conf") == "default\n"
+
+    (w2.root / "etc/edited.conf").write_text("default\n")
+    site.apply()
+    assert w1.read("/etc/base.conf") == w2.read("/etc/edited.conf") == "from git\n"
+
+
+def test_users_precede_the_files_and_a_rollback_applies_the_restored_ones(site):
+    host = site.hosts["w1"]
+    tmpfiles = "/etc/tmpfiles.d/web.conf"
+    sources = {
+        "/etc/sysusers.d/web.conf": "u web -\n",
+        tmpfiles: "f+ /srv/state 0600 web web - good\n",
+        "/etc/sysctl.d/60-web.conf": "vm.swappiness = 1\n",
+        "/srv/page": "page\n",
+    }
+    site.write_service("web", sources, prepare="id web", files={"/srv/page": {"owner": "web"}})
+    site.apply()
+    assert host.run("stat", "--format=%U", "/srv/page", "/srv/state").split() == ["web", "web"]
+    assert host.take_steps() == ["sysctl /vm/swappiness"]
+
+    settings = {"prepare": "id web", "health": "grep good /srv/state", "health-timeout": 2}
+    site.write_service("web", {"/srv/page": "newer\n"}, **settings)
+    site.apply()
+    site.write_service("web", {tmpfiles: "f+ /srv/state 0600 web web - bad\n"}, **settings)
+    assert "raise `health-timeout`" in site.ctl("apply", ".", status=FAILED)
+    assert host.read("/srv/state") == "good"
+    assert host.take_steps() == []

@@ -43,12 +43,17 @@ pub(crate) fn stage(
 ) -> Result<StagedPaths, WriteError> {
     // Restore the old files first, in case an earlier attempt failed to put them back.
     restore_old_files(plan)?;
-    plan.create_directories()?;
+    let before = OwnedPaths::peek(&plan.state);
+    let parents = before.list_new_parents(plan, &paths);
+    let mut implicit = before.create_directories(plan)?;
+    implicit.extend(parents.iter().map(|parent| parent.dest.clone()));
+    paths.extend(parents);
     apply_default_modes(plan, record, &mut paths);
 
     let mut staged = StagedPaths::default();
     let mut restorations = Vec::new();
     let owned = OwnedPaths::update(plan, |owned| {
+        owned.note_implicit(implicit);
         restorations = owned.list_restorations(plan, &paths, removals);
         staged.pruned = owned.begin(plan, record, &paths, removals);
         owned.begin_restoring(&restorations, removals);
@@ -132,10 +137,23 @@ fn check_replacement(
         Operation::PutDirectory if is_foreign_kind => Err(io::Error::other(
             "it is a file or a symbolic link, and not a directory; remove it, or set `dest` to the link's target",
         )),
-        Operation::PutFile | Operation::PutLink if new.was_directory && is_foreign_kind => {
-            Err(io::ErrorKind::IsADirectory.into())
-        }
         Operation::PutFile | Operation::PutLink | Operation::Remove if new.was_directory => {
+            let emptied = owned.list_emptied(&new.dest, &|entry| digests.contains_key(entry));
+            if let Err(obstacle) = emptied
+                && obstacle != new.dest
+            {
+                let name = obstacle.strip_prefix(&new.dest).unwrap_or(&obstacle);
+                return Err(io::Error::other(format!(
+                    "it is a directory that contains {}, which is another program's; move that away, or remove it with `absent: true` in an earlier change",
+                    name.display()
+                )));
+            }
+
+            if is_foreign_kind && !matches!(new.operation, Operation::Remove) {
+                return Err(io::Error::other(
+                    "it is a directory; remove it with `absent: true` in an earlier change, or choose another path",
+                ));
+            }
             directory::require_empty(&new.dest, |entry| digests.contains_key(entry))
         }
         Operation::PutFile

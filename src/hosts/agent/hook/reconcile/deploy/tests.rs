@@ -57,6 +57,7 @@ struct Host {
     root: TempDir,
     hook: &'static str,
     prunes: bool,
+    creates_dirs: bool,
     removals: Removals,
 }
 
@@ -135,6 +136,7 @@ fn roll_back(plan: &StatePlan) -> Result<(), Box<dyn Error>> {
     let mut record = RenderRecord::peek(&plan.state);
     restore_old_files(plan)?;
     let good = FileSet::load(plan, &record)?;
+    OwnedPaths::peek(&plan.state).create_directories(plan)?;
     good.restore()?;
 
     record.files.extend(good.to_digests());
@@ -151,6 +153,7 @@ impl Host {
             root: root.expect("a directory"),
             hook: "app",
             prunes: true,
+            creates_dirs: false,
             removals: Removals {
                 cluster: Some(String::from("c1")),
                 index: 5,
@@ -228,7 +231,9 @@ impl Host {
             }
             let dest = self.etc(name);
             items.push(match content {
-                Content::File(_) => json!({"dest": dest, "copy": "/app/file"}),
+                Content::File(_) => {
+                    json!({"dest": dest, "copy": "/app/file", "create-dirs": self.creates_dirs})
+                }
                 Content::Directory => json!({"dest": dest, "copy-dir": "/app/tree"}),
                 Content::Link(target) => json!({"dest": dest, "link": target}),
                 Content::Absent => json!({"dest": dest, "absent": true}),
@@ -863,4 +868,119 @@ fn create_dirs_inside_an_own_directory_leaves_nothing_behind() {
 
     assert_eq!(host.read(), to_paths(&["d/", "d/a/", "d/a/b/", "d/a/b/c/"]));
     assert_eq!(host.apply(&[]), Paths::new());
+}
+
+/// Returns a host with the files `d/a` and `d/sub/b` in implicit directories, and the hook's paths.
+fn fill_implicit_directory() -> (Host, Paths) {
+    let mut host = Host::new(&["outside/", "outside/a"]);
+    host.creates_dirs = true;
+    let tree = to_paths(&["d/a", "d/sub/b"]);
+    host.change(&tree, Course::Passes).expect("applied");
+    (host, tree)
+}
+
+fn to_leaf(content: Content) -> Paths {
+    let mode = matches!(content, Content::File(_)).then_some(0o644);
+    Paths::from([(PathBuf::from("d"), (content, mode))])
+}
+
+/// Kills a change at each step, and then either repeats it or goes back. Leaves it applied.
+fn try_replacement(host: &Host, (earlier, old): (&Paths, &Paths), (wanted, new): (&Paths, &Paths)) {
+    mirror(&host.at("disk"), &host.at("before"));
+    for course in [
+        Course::PassesCheck,
+        Course::FailsCheck,
+        Course::FailsCommand,
+    ] {
+        let outcome = if course == Course::PassesCheck {
+            new
+        } else {
+            old
+        };
+        let mut is_reached = true;
+        let mut step = 0;
+
+        while is_reached {
+            for (next, expected) in [(wanted, new), (earlier, old)] {
+                is_reached = host.interrupt(wanted, course, Fault::Kill, step);
+                let restarted = host.restart(wanted, course);
+                let results = [
+                    host.require("the restart", restarted, &[old, outcome]),
+                    host.require("the next", host.change(next, Course::Passes), &[expected]),
+                ];
+                assert_eq!(results, [Ok(()), Ok(())], "{course:?} at {step}");
+                mirror(&host.at("before"), &host.at("disk"));
+            }
+            step += 1;
+        }
+    }
+
+    let result = host.change(wanted, Course::Passes);
+    assert_eq!(host.require("the change", result, &[new]), Ok(()));
+}
+
+#[test]
+fn an_implicit_directory_becomes_a_link_or_a_file_and_returns_despite_a_kill_at_any_step() {
+    for content in [
+        Content::Link("outside".into()),
+        Content::File("text".into()),
+    ] {
+        let (host, tree) = fill_implicit_directory();
+        fs::set_permissions(host.etc("d/sub"), fs::Permissions::from_mode(0o700)).expect("set");
+        let with_tree = host.read();
+        let leaf = to_leaf(content);
+        let mut with_leaf = to_paths(&["outside/", "outside/a"]);
+        with_leaf.extend(leaf.clone());
+
+        try_replacement(&host, (&tree, &with_tree), (&leaf, &with_leaf));
+        try_replacement(&host, (&leaf, &with_leaf), (&tree, &with_tree));
+        assert_eq!(host.apply(&[]), to_paths(&["outside/", "outside/a"]));
+    }
+}
+
+#[test]
+fn a_directory_that_an_earlier_change_has_emptied_is_replaced() {
+    let (host, _) = fill_implicit_directory();
+    host.apply(&[]);
+    assert_eq!(
+        host.apply(&["d"]),
+        to_paths(&["d", "outside/", "outside/a"])
+    );
+}
+
+#[test]
+fn a_directory_is_not_replaced_while_it_has_a_foreign_path() {
+    for foreign in ["d/data", "d/sub/data", "d/sub/data/"] {
+        let (host, _) = fill_implicit_directory();
+        host.plant(&[foreign]);
+        let before = host.read();
+        let link = to_leaf(Content::Link("outside".into()));
+
+        let error = host.change(&link, Course::Passes).expect_err(foreign);
+        let path = foreign.trim_end_matches('/');
+        let part = format!("contains {},", &path["d/".len()..]);
+        assert!(error.to_string().contains(&part), "{error}");
+        assert_eq!(host.read(), before);
+
+        fs::rename(host.etc(path), host.at("moved")).expect("moved");
+        host.change(&link, Course::Passes).expect("applied");
+    }
+
+    for foreign in [&["d/"][..], &["d/", "d/adopted"]] {
+        let host = Host::new(foreign);
+        host.apply(&foreign[1..]);
+        assert!(host.change(&to_paths(&["d"]), Course::Passes).is_err());
+        assert_eq!(host.read(), to_paths(foreign));
+    }
+}
+
+#[test]
+fn a_link_that_the_hook_has_not_created_does_not_become_a_directory() {
+    let (host, tree) = fill_implicit_directory();
+    fs::rename(host.etc("d"), host.etc("moved")).expect("moved");
+    symlink("moved", host.etc("d")).expect("linked");
+    let before = host.read();
+
+    host.change(&tree, Course::Passes).expect("applied");
+    assert_eq!(host.read(), before);
 }

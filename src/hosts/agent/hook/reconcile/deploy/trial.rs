@@ -34,6 +34,7 @@ impl Attempt {
         let comparing = in_thread(move || {
             if let Some(files) = &mut files {
                 let owned = OwnedPaths::peek(&plan.state);
+                files.extend(owned.list_new_parents(&plan, files));
                 let pruned = owned.list_removals(&plan, files, &removals);
                 if !removals.is_deferred {
                     let due = owned.list_restorations(&plan, files, &removals);
@@ -324,7 +325,8 @@ impl Attempt {
         self.recovery.replaced.clear();
         in_thread(move || {
             good.save_displaced(&plan, &before);
-            plan.create_directories().and(good.restore())
+            let created = OwnedPaths::peek(&plan.state).create_directories(&plan);
+            created.and(good.restore())
         })
         .await?;
 

@@ -111,7 +111,7 @@ pub(crate) fn remove_temporary(path: &Path) -> io::Result<()> {
     remove_unless_filled(path)
 }
 
-fn is_temporary(path: &Path) -> bool {
+pub(crate) fn is_temporary(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.starts_with(NEW) || name.starts_with(KEPT)
 }

@@ -14,7 +14,7 @@ use crate::hook::notify::Notify;
 use crate::hook::reconcile::deploy::apply::{Attempt, TrialRecovery};
 use crate::hook::reconcile::keys::feed::Feeds;
 use crate::hook::reconcile::plan::StatePlan;
-use crate::hook::reconcile::storage::claim::find_declaring_hook;
+use crate::hook::reconcile::storage::declared::find_declaring_hook;
 use crate::hook::reconcile::storage::record::RecordFile;
 use crate::hook::shutdown::Stage;
 use crate::hook::tail::OutputTail;

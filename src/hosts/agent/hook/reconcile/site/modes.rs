@@ -1,5 +1,6 @@
 //! Chooses the mode of a file that has `default-mode`.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 
 use nix::unistd::{Gid, Group, Uid, User};
@@ -9,18 +10,21 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_system::host::atomic_file::MODE_BITS;
 
 use crate::hook::reconcile::link::{self, OTHERS};
-use crate::hook::reconcile::output::is_in_place;
+use crate::hook::reconcile::output::{directory, is_in_place};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
 
 /// Sets the mode of each file in `paths` that has a default, according to the file on disk.
 pub(crate) fn apply_default_modes(plan: &StatePlan, record: &RenderRecord, paths: &mut [Rendered]) {
     let previous = plan.find_previous(record);
+    let named = BTreeSet::from_iter(paths.iter().map(|path| path.dest.clone()));
     for path in paths {
         let Some(default) = plan.hook.find_default_mode(&path.dest) else {
             continue;
         };
         let present = match path.dest.symlink_metadata() {
+            // A file behind a link that becomes a directory is another file.
+            _ if directory::is_unreachable(&path.dest, |above| named.contains(above)) => None,
             Ok(found) if found.is_file() => Some(found.mode() & MODE_BITS),
             Ok(found) if found.is_symlink() => Some(link::inherit(&path.dest).0.mode),
             Ok(_) | Err(_) => None,

@@ -4,7 +4,6 @@
 use std::fs::{self, TryLockError};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -14,6 +13,8 @@ use oxetcd_base::util::digest::digest;
 use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_hookfile::render::ClaimError;
 
+use super::declared::{Declared, find_declaring_hook, is_declared_by_other, replace_declared};
+use super::owned::OwnedPaths;
 use crate::hook::lock_file;
 use crate::hook::reconcile::output::directory::resolve;
 use crate::hook::reconcile::plan::StatePlan;
@@ -24,47 +25,20 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
 
 const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The destinations of all hooks of this process, including those that hold no locks yet.
-static DECLARED: Mutex<Vec<Declared>> = Mutex::new(Vec::new());
-
-struct Declared {
-    hook: String,
-    state: PathBuf,
-    resolved: PathBuf,
-    is_tree: bool,
-}
-
 /// Replaces the list of defined hooks. Call this before any of them starts, so that a file that
 /// moves between two hooks is not pruned meanwhile.
 pub(crate) fn declare(plans: &[&StatePlan]) {
     let mut declared = Vec::new();
     for plan in plans {
-        declared.extend(plan.files.iter().map(|file| Declared {
+        let files = plan.files.iter().zip(OwnedPaths::resolve_dests(plan));
+        declared.extend(files.map(|(file, resolved)| Declared {
             hook: plan.name.clone(),
             state: plan.state.clone(),
-            resolved: resolve(&file.dest),
+            resolved,
             is_tree: file.is_tree(),
         }));
     }
-    *DECLARED.lock().unwrap_or_else(PoisonError::into_inner) = declared;
-}
-
-/// Returns the hook that has `resolved` as a destination or in a copied tree, unless that is the
-/// hook with the state file `state`. Of nested destinations, the innermost counts.
-pub(crate) fn find_declaring_hook(state: &Path, resolved: &Path) -> Option<String> {
-    find_declared_item(state, resolved).map(|(hook, _)| hook)
-}
-
-/// Does the same as [`find_declaring_hook`], and also returns the resolved `dest` of the item.
-pub(crate) fn find_declared_item(state: &Path, resolved: &Path) -> Option<(String, PathBuf)> {
-    let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
-    let innermost = declared
-        .iter()
-        .filter(|item| {
-            item.resolved == resolved || item.is_tree && resolved.starts_with(&item.resolved)
-        })
-        .max_by_key(|item| (item.resolved.as_os_str().len(), item.state == state))?;
-    (innermost.state != state).then(|| (innermost.hook.clone(), innermost.resolved.clone()))
+    replace_declared(declared);
 }
 
 /// Refuses a path in a copied tree that another hook writes. Only the tree's root has a lock.
@@ -79,7 +53,7 @@ pub(crate) fn check_tree_path(plan: &StatePlan, dest: &Path) -> Result<(), Claim
 /// Takes an exclusive lock for each output file. If one lock fails, none is kept. Dropping the
 /// returned guards releases the locks.
 pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<FileLock>, ClaimError> {
-    let claims = plan.resolved_dests().into_iter().map(|dest| {
+    let claims = OwnedPaths::resolve_dests(plan).into_iter().map(|dest| {
         let path = to_lock_path(plan, &dest);
         match lock(&path, &plan.name) {
             Ok(file) => Ok(file),
@@ -101,7 +75,7 @@ pub(in crate::hook) async fn wait_for_release(plan: &StatePlan, stage: &watch::R
     }
 
     let deadline = Instant::now() + RELEASE_TIMEOUT;
-    for dest in plan.resolved_dests() {
+    for dest in OwnedPaths::resolve_dests(plan) {
         while is_moving(plan, &dest)
             && *stage.borrow() == Stage::Running
             && Instant::now() < deadline
@@ -118,10 +92,7 @@ fn is_moving(plan: &StatePlan, resolved: &Path) -> bool {
         return false;
     }
 
-    let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
-    !declared
-        .iter()
-        .any(|item| item.resolved == resolved && item.state != plan.state)
+    !is_declared_by_other(&plan.state, resolved)
 }
 
 pub(super) fn to_lock_path(plan: &StatePlan, dest: &Path) -> PathBuf {

@@ -6,13 +6,14 @@
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
 //! - `lineage` chooses the version that a rollback restores.
 //! - `owned` records which paths the hook has created, and decides which to prune.
-//! - `claim` prevents two hooks from writing the same file.
+//! - `claim` prevents two hooks from writing the same file, and `declared` knows whose file it is.
 //! - `inheritance` carries over the state of a renamed hook.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
 //! - `drift` detects edits by other programs.
 
 pub(crate) mod backup;
 pub(crate) mod claim;
+pub(crate) mod declared;
 pub(crate) mod drift;
 pub(crate) mod good;
 pub(crate) mod inheritance;

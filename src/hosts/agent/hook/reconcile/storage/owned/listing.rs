@@ -71,7 +71,12 @@ pub(crate) fn list_left_by(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf
     if !left.is_empty() {
         let mut pruned = BTreeSet::from_iter(list_prunable(plan, prepared));
         pruned.extend(list_restorable(plan, prepared));
-        left.retain(|dest| !pruned.contains(dest));
+
+        // A created path above a wanted one is, or becomes, its directory.
+        let owned = OwnedPaths::peek(&plan.state);
+        let parents = BTreeSet::from_iter(named.iter().copied().flat_map(Path::ancestors));
+        let is_parent = |dest: &Path| parents.contains(dest) && owned.has_created(dest);
+        left.retain(|dest| !pruned.contains(dest) && !is_parent(dest));
     }
     left
 }

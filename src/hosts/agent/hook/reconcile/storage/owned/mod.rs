@@ -8,6 +8,7 @@
 mod displaced;
 mod listing;
 mod neighbors;
+mod parents;
 mod pruning;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,10 +25,10 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::watched::tree::Tree;
 
 use self::neighbors::Neighbors;
-use super::claim::find_declaring_hook;
+use super::declared::find_declaring_hook;
 use super::record::RenderRecord;
 use crate::hook::event::state::replace_file;
-use crate::hook::reconcile::output::directory::resolve;
+use crate::hook::reconcile::output::directory::{self, resolve};
 use crate::hook::reconcile::output::{NewFile, WriteError, fault_point, remove_temporaries};
 use crate::hook::reconcile::plan::StatePlan;
 
@@ -70,6 +71,10 @@ pub(crate) struct OwnedPaths {
     /// The paths that the hook has displaced and left missing, each with the index of that change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     unrestored: BTreeMap<PathBuf, u64>,
+    /// The directories that no item names, and that the hook has created or replaced. A replaced one
+    /// has the mode, the user and the group with which it returns.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    implicit: BTreeMap<PathBuf, Option<[u32; 3]>>,
     /// Whether the hook of a site has used this record last.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_of_site: bool,
@@ -169,6 +174,7 @@ impl OwnedPaths {
 
         // Prune nothing on the word of a file that another user could have written.
         if check_private_file(path).is_err() {
+            owned.implicit.clear();
             for entry in owned.paths.values_mut() {
                 entry.created = None;
                 entry.displaced = None;
@@ -198,7 +204,7 @@ impl OwnedPaths {
     }
 
     fn is_empty(&self) -> bool {
-        self.paths.is_empty() && self.unrestored.is_empty()
+        self.paths.is_empty() && self.unrestored.is_empty() && self.implicit.is_empty()
     }
 
     fn save(&self, path: &Path) -> io::Result<()> {
@@ -207,18 +213,26 @@ impl OwnedPaths {
     }
 
     /// Returns the paths that a change or a rollback may write: the hook's destinations, the content
-    /// of its copied trees, and the paths that are being removed.
+    /// of its copied trees, and the paths that are being removed or turned into directories.
     pub(crate) fn list_managed(&self, plan: &StatePlan) -> BTreeSet<PathBuf> {
         let recorded = self.paths.iter().filter(|(dest, path)| match path.state {
-            PathState::Named => plan.find_item(dest).is_some(),
+            PathState::Named => {
+                let is_implicit = path.is_directory && self.implicit.contains_key(*dest);
+                is_implicit || plan.find_item(dest).is_some()
+            }
             PathState::Removing => find_declaring_hook(&plan.state, &path.resolved).is_none(),
             PathState::Deferred | PathState::Left | PathState::Spared => false,
         });
         let configured = plan.files.iter().map(|file| &file.dest);
+        let replaced = configured
+            .clone()
+            .filter(|_| plan.prunes())
+            .filter_map(|dest| self.find_replaced_above(&plan.state, dest));
         recorded
             .map(|(dest, _)| dest)
             .chain(configured)
             .cloned()
+            .chain(replaced.map(Path::to_owned))
             .chain(list_implied_directories(&plan.hook))
             .collect()
     }
@@ -243,6 +257,7 @@ impl OwnedPaths {
         removals: &Removals,
     ) -> BTreeSet<PathBuf> {
         self.release_superseded(plan);
+        self.claim_emptied(plan, wanted, removals);
         let removed = self.list_removals(plan, wanted, removals);
         let due = self.list_removals(plan, wanted, &removals.to_immediate());
         let has_other_history = self.has_other_history(removals, record);
@@ -308,18 +323,7 @@ impl OwnedPaths {
                 || !was_created && was_written(record, dest);
 
             let known = earlier.filter(|path| path.resolved == resolved);
-            let mut path = known.unwrap_or(OwnedPath {
-                state: PathState::Left,
-                resolved,
-                created: None,
-                is_adopted: false,
-                named_at_ms: now_ms,
-                named_for: None,
-                is_directory,
-                changes_kind: false,
-                incoming: None,
-                displaced: None,
-            });
+            let mut path = known.unwrap_or_else(|| OwnedPath::new(resolved, is_directory, now_ms));
 
             let is_takeover = path.state != PathState::Named
                 && !record.files.contains_key(dest)
@@ -411,12 +415,18 @@ impl OwnedPaths {
         }
     }
 
-    /// Returns those of `paths` that no hook of this host manages or has created.
+    /// Returns those of `paths` that no hook of this host manages or has created. It leaves a
+    /// directory to staging, which knows whether the change empties it.
     pub(crate) fn select_foreign<'p>(state: &Path, paths: &'p [Rendered]) -> Vec<&'p Rendered> {
         let own = Self::peek(state);
         let neighbors = Neighbors::read(state);
 
         let is_foreign = |path: &&Rendered| {
+            let is_in_new_directory = own.find_replaced_above(state, &path.dest).is_some();
+            if is_in_new_directory || directory::exists(&path.dest) {
+                return false;
+            }
+
             let records = [
                 own.paths.get(&path.dest),
                 neighbors.find(&resolve(&path.dest)),
@@ -471,10 +481,26 @@ impl OwnedPaths {
             }
             exists && !path.is_restored(dest)
         });
+        self.forget_missing_implicit();
     }
 }
 
 impl OwnedPath {
+    fn new(resolved: PathBuf, is_directory: bool, now_ms: u64) -> Self {
+        Self {
+            state: PathState::Left,
+            resolved,
+            created: None,
+            is_adopted: false,
+            named_at_ms: now_ms,
+            named_for: None,
+            is_directory,
+            changes_kind: false,
+            incoming: None,
+            displaced: None,
+        }
+    }
+
     fn is_named_and_adopted(&self) -> bool {
         self.state == PathState::Named && self.is_adopted
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{EXTENSION, OwnedPath, OwnedPaths};
-use crate::hook::reconcile::storage::claim::{find_declared_item, find_declaring_hook};
+use crate::hook::reconcile::storage::declared::{find_declared_item, find_declaring_hook};
 
 /// The records of the other hooks in a state directory, including removed hooks.
 pub(super) struct Neighbors {

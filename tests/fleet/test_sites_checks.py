@@ -68,7 +68,6 @@ EDITS = {
         ("[Service]", "[Servcie]"), ("ExecStart", "Execstart"), ("/usr/bin", "venv/bin"), ("8000", "8000 > /tmp/log"),
         ("/usr/bin", "cd /srv && /usr/bin"), ("8000", "{{ version }}"), ("on-failure", "on_failure"),
         ("Restart=on-failure", "Type=oneshot"), ("multi-user", "multiuser"),
-        ("RestartSec=2\n\n[Install]\nWantedBy=multi-user.target", "RestartSec=2"),
     ],
 }
 

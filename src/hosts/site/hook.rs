@@ -161,6 +161,7 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
             Content::Link => {
                 json!({"link": values.get_for_path(dest, "link"), "create-dirs": true})
             }
+            Content::KeptLink(target) => json!({"link": target, "create-dirs": true}),
             Content::Absent => json!({"absent": true}),
         };
         item["dest"] = json!(dest);

@@ -25,6 +25,7 @@ pub mod git;
 mod hook;
 mod inventory;
 pub mod keys_file;
+mod links;
 mod load;
 mod loops;
 mod nginx;

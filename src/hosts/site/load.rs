@@ -18,8 +18,11 @@ use super::diagnostic::Diagnostic;
 use super::document::Document;
 use super::findings::Findings;
 use super::inventory::{Header, Inventory};
+use super::links;
 use super::schema::SITE_SCHEMA;
-use super::sources::{ANSIBLE_CONFIG, SITE_FILE, SourceFile, Sources, is_leftover, is_yaml};
+use super::sources::{
+    ANSIBLE_CONFIG, SITE_FILE, SourceFile, SourceLink, Sources, is_leftover, is_yaml,
+};
 use super::spelling::is_misspelling;
 use crate::keys_file::{IncludeError, Includes};
 
@@ -32,6 +35,8 @@ struct Loader<'a> {
     root: &'a Path,
     includes: Includes<'a>,
     sources: Sources,
+    /// The links in the services' `files/`, which wait until each service.yaml is read.
+    pending_links: Vec<String>,
     total_bytes: usize,
     findings: Findings,
 }
@@ -156,6 +161,7 @@ fn read_site_file(site_file: &Path) -> Sources {
     Sources {
         site_file: SITE_FILE.to_owned(),
         files: BTreeMap::from([(SITE_FILE.to_owned(), file)]),
+        links: BTreeMap::new(),
     }
 }
 
@@ -184,7 +190,9 @@ impl<'a> Loader<'a> {
             sources: Sources {
                 site_file: site_file.to_owned(),
                 files: BTreeMap::new(),
+                links: BTreeMap::new(),
             },
+            pending_links: Vec::new(),
             total_bytes: 0,
             findings: Findings::default(),
         };
@@ -212,6 +220,8 @@ impl<'a> Loader<'a> {
                 self.insert(&name, file);
             }
         }
+
+        self.add_links();
         Ok(())
     }
 
@@ -243,8 +253,40 @@ impl<'a> Loader<'a> {
         } else if is_leftover(path) {
             // Record only the name. The lock file of Emacs is a dangling link.
             self.insert(path, SourceFile::default());
+        } else if links::find_service(path).is_some() && self.root.join(path).is_symlink() {
+            self.pending_links.push(path.to_owned());
         } else {
             self.add_file(path);
+        }
+    }
+
+    /// Adds each pending link, either as a link or as the file to which it leads.
+    fn add_links(&mut self) {
+        let mut settings = BTreeMap::new();
+        for path in &std::mem::take(&mut self.pending_links) {
+            let service = links::find_service(path).unwrap_or_default();
+            let is_kept = *settings
+                .entry(service.to_owned())
+                .or_insert_with(|| links::are_kept(&self.sources, service));
+
+            if is_kept {
+                self.insert(path, SourceFile::default());
+            } else if !self.is_full() {
+                self.add_file(path);
+            }
+
+            match self.root.join(path).read_link() {
+                Ok(target) => {
+                    // An empty target is invalid, like the one that it stands for.
+                    let target = target.to_str().unwrap_or_default().to_owned();
+                    let link = SourceLink { target, is_kept };
+                    self.sources.links.insert(path.clone(), link);
+                }
+                Err(error) => {
+                    let message = format!("cannot read the link: {error}");
+                    self.findings.error(path, 1, message);
+                }
+            }
         }
     }
 
@@ -268,7 +310,7 @@ impl<'a> Loader<'a> {
         match self.read_file(path) {
             Ok(file) => self.insert(path, file),
             Err(error) => {
-                let message = describe_error(&error, self.root.join(path).is_symlink());
+                let message = describe_error(&error, path, self.root.join(path).is_symlink());
                 self.findings.error(path, 1, message);
             }
         }
@@ -311,16 +353,18 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn describe_error(error: &IncludeError, is_link: bool) -> String {
+fn describe_error(error: &IncludeError, path: &str, is_link: bool) -> String {
     let is_too_large = matches!(error, IncludeError::Unreadable(cause) if cause.kind() == io::ErrorKind::FileTooLarge);
     if is_too_large {
         format!("{error}; fetch a large file with `prepare`")
     } else if is_link {
         // Give one message for all causes, so that it does not reveal which files exist elsewhere.
-        String::from(
-            "a link must lead to a checked-out file that git tracks in the site's repository or, without git, to one in the site's directory; \
-             for a link on the host, use `link` below `files` in service.yaml",
-        )
+        let rule = "a link must lead to a checked-out file that git tracks in the site's repository or, without git, \
+                    to one in the site's directory";
+        match links::find_service(path) {
+            Some(_) => format!("{rule}; {}", links::ADVICE),
+            None => rule.to_owned(),
+        }
     } else {
         format!("cannot read the file: {error}")
     }

@@ -11,6 +11,7 @@ use super::checks::{Check, Extent};
 use super::diagnostic::find_line;
 use super::document::{Document, read_exemptions, read_pairs};
 use super::findings::Findings;
+use super::links;
 use super::settings::{Kind, is_path};
 use super::sources::{SourceFile, Sources, find_invalid_line, is_leftover};
 
@@ -37,6 +38,8 @@ pub(super) enum Content<'s> {
     },
     Directory,
     Link,
+    /// A link in `files/`, with its target.
+    KeptLink(&'s str),
     Absent,
 }
 
@@ -47,6 +50,7 @@ pub(super) fn read_paths<'s>(
     document: &Document,
     findings: &mut Findings,
 ) -> Paths<'s> {
+    links::check_setting(document, findings);
     let mut paths = read_files(sources, &format!("{directory}/files"), findings);
 
     for (key, section) in read_pairs(&document.root, "files") {
@@ -86,7 +90,7 @@ fn read_allow(
     let lines = BTreeSet::from_iter(nodes.map(|node| node.position.line));
     read_exemptions(section, &Extent::Lines(file.to_owned(), lines), findings);
 
-    if let Some(path) = path.filter(|path| matches!(path.content, Content::File { .. })) {
+    if let Some(path) = path.filter(|path| path.file != file) {
         read_exemptions(section, &Extent::File(path.file.clone()), findings);
     }
 }
@@ -124,34 +128,13 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
             );
         }
 
-        let source = &sources.files[&file];
-        let text = str::from_utf8(&source.bytes).ok();
-        let is_template = name.ends_with(".j2");
-        if let Some(text) = text {
-            check_text(&file, text, is_template, findings);
-        } else if is_template {
-            let message =
-                "a template must be UTF-8; convert it, or remove .j2 from its name to copy it";
-            findings.error(&file, find_invalid_line(&source.bytes), message);
-        } else if dest.starts_with("/etc/")
-            && matches!(
-                source.bytes.as_slice(),
-                [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..]
-            )
-        {
-            findings.report(
-                Check::Utf16File,
-                &file,
-                1,
-                "the file is UTF-16, which programs on Linux do not read; save it as UTF-8",
-            );
+        let link = sources.links.get(&file);
+        if let Some(link) = link {
+            link.check(&file, name, findings);
         }
-
-        let template = if is_template { text } else { None };
-        let content = Content::File {
-            name,
-            source,
-            template,
+        let content = match link {
+            Some(link) if link.is_kept => Content::KeptLink(&link.target),
+            Some(_) | None => read_content(&file, name, &sources.files[&file], findings),
         };
         paths.insert(
             dest,
@@ -164,6 +147,43 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
         );
     }
     paths
+}
+
+/// Checks the site's `file`, which has the path `name` below `files/`.
+fn read_content<'s>(
+    file: &str,
+    name: &'s str,
+    source: &'s SourceFile,
+    findings: &mut Findings,
+) -> Content<'s> {
+    let text = str::from_utf8(&source.bytes).ok();
+    let is_template = name.ends_with(".j2");
+    if let Some(text) = text {
+        check_text(file, text, is_template, findings);
+    } else if is_template {
+        let message =
+            "a template must be UTF-8; convert it, or remove .j2 from its name to copy it";
+        findings.error(file, find_invalid_line(&source.bytes), message);
+    } else if name.starts_with("etc/")
+        && matches!(
+            source.bytes.as_slice(),
+            [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..]
+        )
+    {
+        findings.report(
+            Check::Utf16File,
+            file,
+            1,
+            "the file is UTF-16, which programs on Linux do not read; save it as UTF-8",
+        );
+    }
+
+    let template = if is_template { text } else { None };
+    Content::File {
+        name,
+        source,
+        template,
+    }
 }
 
 /// Reports the traces of an editor or a merge that would reach the host.
@@ -226,6 +246,11 @@ fn add_declared(
     kinds.retain(|(name, _)| has(name));
 
     let message = match (kinds.as_slice(), paths.get_mut(dest)) {
+        ([], Some(path))
+            if matches!(path.content, Content::KeptLink(_)) && (has("mode") || has("owner")) =>
+        {
+            format!("{dest} is a link, so it takes no `mode` or `owner`")
+        }
         ([], Some(path)) => {
             path.has_entry = true;
             return;

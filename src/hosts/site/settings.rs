@@ -201,6 +201,11 @@ pub(super) const SERVICE: &[Setting] = &[
         "Settings of paths, by absolute path on the host.",
     ),
     scalar(
+        "keep-links",
+        Kind::Boolean,
+        "Keeps the symbolic links in files/ as links, instead of copying their targets.",
+    ),
+    scalar(
         "overwrite",
         Kind::Boolean,
         "Allows replacing a differing file that the site has not written.",

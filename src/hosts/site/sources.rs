@@ -18,12 +18,20 @@ pub struct Sources {
     pub(crate) site_file: String,
     /// The files, by their paths relative to the site's directory.
     pub files: BTreeMap<String, SourceFile>,
+    /// The links in the `files/` of the services. `files` has an empty entry for each kept one.
+    pub(crate) links: BTreeMap<String, SourceLink>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceFile {
     pub(crate) bytes: Vec<u8>,
     pub(crate) is_executable: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SourceLink {
+    pub(super) target: String,
+    pub(super) is_kept: bool,
 }
 
 impl SourceFile {
@@ -35,6 +43,12 @@ impl SourceFile {
 }
 
 impl Sources {
+    /// Lists the files whose content counts, which are all but the kept links.
+    pub fn list_read_files(&self) -> impl Iterator<Item = &String> {
+        let is_kept = |file: &String| self.links.get(file).is_some_and(|link| link.is_kept);
+        self.files.keys().filter(move |file| !is_kept(file))
+    }
+
     /// Returns the paths of the files below `directory`, relative to it.
     pub(super) fn list_below(&self, directory: &str) -> Vec<&str> {
         let prefix = format!("{directory}/");
@@ -44,13 +58,17 @@ impl Sources {
             .collect()
     }
 
-    /// Counts how often the text files contain a name or a path.
+    /// Counts how often the text files and the targets of kept links contain a name or a path.
     pub(super) fn count_mentions(&self, name: &str) -> usize {
         let texts = self
             .files
             .values()
             .filter_map(|file| user_file::decode(file.bytes.clone()).ok());
-        texts.map(|text| count_mentions(&text, name)).sum()
+        let kept = self.links.values().filter(|link| link.is_kept);
+        texts
+            .chain(kept.map(|link| link.target.clone()))
+            .map(|text| count_mentions(&text, name))
+            .sum()
     }
 
     /// Returns the text of a file of settings, with LF line ends and without a byte order mark.

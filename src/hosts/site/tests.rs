@@ -188,7 +188,7 @@ fn edits_without_an_effect_change_no_key() {
     ]);
 
     assert_eq!(compiled.keys, compile_example(&[]).keys);
-    assert_eq!(compiled.warnings.len(), 2);
+    assert_eq!(compiled.warnings.len(), 1);
 }
 
 #[test]

@@ -5,8 +5,11 @@
 use std::collections::BTreeMap;
 
 use super::checks::{Check, Extent};
-use super::content::{find_unit_type, is_crontab, strip_unit_directory};
+use super::content::{
+    advise_boot_link, find_unit_type, is_crontab, is_oneshot, strip_unit_directory,
+};
 use super::findings::Findings;
+use super::links;
 use super::paths::Content;
 use super::service::Service;
 use super::settings::Kind;
@@ -93,12 +96,21 @@ fn check_place(dest: &str, text: &str, sources: &Sources) -> Option<String> {
         && !is_included()
     {
         "only names that end in .conf are read in this directory, so rename the file"
-    } else if matches!(directory, "/etc/sudoers.d" | "/etc/cron.d") && name.contains('.') {
+    } else if matches!(directory, "/etc/sudoers.d" | "/etc/cron.d")
+        && name.contains('.')
+        && !has_only_comments(text)
+    {
         "sudo and Debian's cron skip a name with a dot, so rename the file"
     } else {
         return None;
     };
     Some(reason.to_owned())
+}
+
+/// Returns whether a file has nothing to be read, as a placeholder that keeps its directory.
+fn has_only_comments(text: &str) -> bool {
+    let mut lines = text.lines().map(str::trim_start);
+    lines.all(|line| line.is_empty() || line.starts_with('#'))
 }
 
 /// Returns why the file `name` below a directory of units has no effect.
@@ -108,6 +120,10 @@ fn check_unit(
     sources: &Sources,
     services: &BTreeMap<&str, Service<'_>>,
 ) -> Option<String> {
+    if name.contains(".wants/") || name.contains(".requires/") {
+        return Some(format!("systemd reads only links here; {}", links::ADVICE));
+    }
+
     let is_loaded = match name.split_once('/') {
         Some((directory, file)) => {
             directory
@@ -132,9 +148,13 @@ fn check_unit(
     {
         return None;
     }
-    Some(format!(
-        "nothing enables or starts {name}, so name it in `restart`, or in Wants= of that unit"
-    ))
+
+    let remedy = if is_oneshot(text) && !text.contains("RemainAfterExit") {
+        format!("to run it at boot, {}", advise_boot_link(name, text))
+    } else {
+        String::from("add it to the list in `restart` or `reload`")
+    };
+    Some(format!("nothing enables or starts {name}; {remedy}"))
 }
 
 /// Returns whether a setting of the service, or one of its other units, may start `unit`.

@@ -232,12 +232,6 @@ pub(super) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
     }
     let text = sources.read_text(file, findings)?;
     if is_encrypted(&text) {
-        findings.report(
-            Check::EncryptedVariableFile,
-            file,
-            1,
-            "skipped, because the file is encrypted; pipe its content to --secrets",
-        );
         return None;
     }
 

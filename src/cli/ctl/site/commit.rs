@@ -43,7 +43,7 @@ pub(super) fn read_checked(
     // Check the checkout first, because the compiler would report only the consequences of a missing file.
     let mut warnings = Vec::new();
     if let Some(checkout) = checkout {
-        let differences = checkout.list_differences(sources.files.keys())?;
+        let differences = checkout.list_differences(sources.list_read_files())?;
         (checkout.is_dirty, warnings) = sources.check_checkout(&differences)?;
     }
 

@@ -66,8 +66,6 @@ checks! {
         "No site file of the directory has the host or the group of a variable file.";
     SkippedVariableFile "skipped-variable-file" Warning V0_5 Yes
         "A file in `group_vars` or `host_vars` has a name that Ansible would skip.";
-    EncryptedVariableFile "encrypted-variable-file" Warning V0_5 Yes
-        "A variable file is encrypted, and so is skipped.";
     UnreadEncryptedFile "unread-encrypted-file" Error V0_5 Yes
         "A variable file is encrypted, and no service has `secrets`. A comment that names its path also exempts it.";
 
@@ -136,6 +134,8 @@ checks! {
         "Nothing would read a file under its path, or start a unit. An entry in `files` also exempts it.";
     SkippedFile "skipped-file" Warning V0_5 Yes
         "A file in `files/` has the name of a backup or a temporary file, and so is skipped.";
+    CopiedLink "copied-link" Warning V0_6 Yes
+        "A link leads to a file in the same `files/`, and becomes a copy because the service lacks `keep-links`.";
     PaddedFileName "padded-file-name" Error V0_5 Yes
         "A name in a file's path begins or ends with a space.";
     ReadOnlyPath "read-only-path" Warning V0_5 Yes
@@ -149,7 +149,7 @@ checks! {
     Utf16File "utf16-file" Error V0_5 Yes
         "A file below `/etc` is UTF-16.";
     NonUtf8File "non-utf8-file" Warning V0_6 Yes
-        "A file that is not UTF-8 fails a check that may be wrong about it, such as `missing-install`.";
+        "A file that is not UTF-8 fails a check that may be wrong about it, such as `shell-syntax`.";
     ByteOrderMark "byte-order-mark" Warning V0_5 Yes
         "A template, a script or a file below `/etc` begins with a byte order mark.";
     CarriageReturn "carriage-return" Warning V0_5 Yes
@@ -169,19 +169,21 @@ checks! {
     IgnoredDirective "ignored-directive" Error V0_5 Yes
         "A directive is misspelled, as `Restrat=` is, or is in the wrong section.";
     UnknownDirective "unknown-directive" Warning V0_5 Yes
-        "A directive is unknown to systemd 252, and resembles no known one.";
+        "A directive is unknown to systemd 257, and resembles no known one.";
     InvalidDirective "invalid-directive" Error V0_5 Yes
         "systemd would reject the value of a directive, such as `Restart=yes` or `After=network`.";
     ShellSyntax "shell-syntax" Error V0_5 Yes
         "A unit's command has the syntax of a shell, such as `> /tmp/log`.";
     ExecStartCount "exec-start-count" Error V0_5 Yes
-        "The service's unit has no `ExecStart`, or several without `Type=oneshot`.";
+        "A unit in `restart` or `reload` has no `ExecStart`, or several without `Type=oneshot`.";
     OneshotUnit "oneshot-unit" Error V0_5 Yes
-        "The service's unit has `Type=oneshot` without `RemainAfterExit`, and so is never healthy.";
+        "A unit in `restart` or `reload` has `Type=oneshot` without `RemainAfterExit`, and so is never healthy.";
+    MissingHealth "missing-health" Warning V0_6 Yes
+        "A service has neither `port` nor `health`, and its units stay active without a process, as a oneshot around Compose does.";
     MissingExecReload "missing-exec-reload" Error V0_5 Yes
         "A service with `reload` and `port` has no `ExecReload`, and is no balancer.";
-    MissingInstall "missing-install" Error V0_5 Yes
-        "The service's unit has no `[Install]`. An empty `[Install]` also exempts it.";
+    MissingInstall "missing-install" Warning V0_6 Yes
+        "A unit in `restart` or `reload` has no `[Install]`, and no other unit of the service starts it. An empty `[Install]` also exempts it.";
     IgnoredEnvironmentLine "ignored-environment-line" Error V0_5 Yes
         "systemd would ignore a line of an `EnvironmentFile`, such as one with `export`.";
     DoubtfulEnvironmentLine "doubtful-environment-line" Warning V0_6 Yes

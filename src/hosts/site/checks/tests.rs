@@ -428,7 +428,7 @@ fn unrelated_groups_with_different_values_get_a_warning() {
 /// `systemd-analyze verify` accepts Latin-1 in a comment, and refuses it elsewhere.
 #[test]
 fn a_unit_in_latin_1_is_checked() {
-    let cases: [(&[u8], Option<usize>, &str); 4] = [
+    let cases: [(&[u8], Option<usize>, &str); 5] = [
         (b"# caf\xe9\n[Install]", None, ""),
         (
             b"# caf\xe9\nRestrat=always\n[Install]",
@@ -436,7 +436,12 @@ fn a_unit_in_latin_1_is_checked() {
             "ignored-directive",
         ),
         (b"Environment=A=caf\xe9\n[Install]", Some(3), "unit-syntax"),
-        (b"# caf\xe9", Some(3), "non-utf8-file"),
+        (b"# caf\xe9", Some(3), "missing-install"),
+        (
+            b"# caf\xe9\nExecStop=/bin/a > b\n[Install]",
+            Some(4),
+            "non-utf8-file",
+        ),
     ];
 
     for (lines, line, name) in cases {
@@ -495,4 +500,118 @@ fn a_rendered_crontab_needs_its_last_line_end() {
         ]),
         NONE
     );
+}
+
+#[test]
+fn a_unit_without_install_gets_a_warning_unless_another_starts_it() {
+    let unit = "[Service]\nExecStart=/bin/a\n";
+    for (name, text, line) in [
+        ("other.service", "[Install]", Some(2)),
+        ("other.service", "[Unit]\nAfter=shop.service", Some(2)),
+        ("other.target", "[Unit]\nWants=a.service shop.service", None),
+        ("shop.socket", "[Socket]\nListenStream=8000", Some(2)),
+        ("shop.service.d/a.conf", "[Install]", None),
+    ] {
+        let other = UNIT.replace("shop.service", name);
+        assert_eq!(
+            list(&[(UNIT, unit), (&other, text)]),
+            expect(UNIT, line, "missing-install"),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_quadlet_file_needs_install_too() {
+    let file = "services/edge/files/etc/containers/systemd/web.container";
+    for (text, line) in [
+        ("[Container]\nImage=a\n", Some(2)),
+        (
+            "[Container]\nImage=a\n[Install]\nWantedBy=default.target\n",
+            None,
+        ),
+    ] {
+        let mut sources = edit_example(&[(EDGE, "restart: web"), (file, text)]);
+        sources.files.retain(|path, _| !path.contains("/nginx/"));
+        assert_eq!(
+            summarize(&diagnose(&sources, &Layer::new())),
+            expect(file, line, "missing-install")
+        );
+    }
+}
+
+#[test]
+fn a_unit_that_runs_once_at_boot_passes_with_the_advised_entry() {
+    let file = UNIT.replace("shop.service", "tune.service");
+    let text = "[Service]\nType=oneshot\nExecStart=/bin/a\n[Install]\nWantedBy=sysinit.target\n";
+    let entry = "/etc/systemd/system/sysinit.target.wants/tune.service: {link: ../tune.service}";
+
+    for settings in [SETTINGS, "restart: tune\nport: 8000\nallow: [unread-file]"] {
+        let message = find_message(&[(&file, text), (SHOP, settings)]);
+        assert!(message.contains(entry), "{message}");
+    }
+    let settings = format!("{SETTINGS}files:\n  {entry}");
+    assert_eq!(list(&[(&file, text), (SHOP, &settings)]), NONE);
+}
+
+#[test]
+fn a_placeholder_of_cron_and_a_directive_of_systemd_257_pass() {
+    let placeholder = "services/shop/files/etc/cron.d/.placeholder";
+    let unit = "[Service]\nExecStart=/bin/a\nDelegateSubgroup=main\n[Install]\n";
+    assert_eq!(list(&[(placeholder, "# Keep this.\n"), (UNIT, unit)]), NONE);
+    assert_eq!(
+        list(&[(placeholder, "@daily root a\n")]),
+        expect(placeholder, Some(1), "unread-file")
+    );
+}
+
+#[test]
+fn a_vault_file_gets_no_warning_once_a_service_lists_secrets() {
+    let vault = (
+        "group_vars/all/vault.yml",
+        "$ANSIBLE_VAULT;1.1;AES256\n6162\n",
+    );
+    assert_eq!(
+        list(&[vault]),
+        expect(vault.0, Some(1), "unread-encrypted-file")
+    );
+
+    let settings = format!("{SETTINGS}secrets: [token]");
+    let compiled = compile(&edit_example(&[vault, (SHOP, &settings)])).expect("a valid site");
+    assert_eq!(summarize(&compiled.warnings), NONE);
+}
+
+#[test]
+fn each_listed_unit_is_checked_and_may_start_another() {
+    let unit = (UNIT, "[Service]\nExecStart=/bin/a\n");
+    let socket = UNIT.replace(".service", ".socket");
+    let socket = (socket.as_str(), "[Socket]\nListenStream=8000\n[Install]\n");
+    assert!(find_message(&[unit, socket]).contains("list shop.socket in `restart`"));
+
+    let worker = UNIT.replace("shop.service", "worker.service");
+    let settings = "restart: [shop.socket, shop, worker]\nport: 8000";
+    assert_eq!(
+        list(&[
+            unit,
+            socket,
+            (&worker, "[Service]\n[Install]"),
+            (SHOP, settings)
+        ]),
+        expect(&worker, Some(1), "exec-start-count")
+    );
+}
+
+#[test]
+fn a_unit_without_a_process_is_no_evidence_of_health() {
+    let file = "services/edge/files/etc/systemd/system/stack.service";
+    let unit = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/a\n[Install]\n";
+    for (settings, line) in [
+        ("reload: stack", Some(2)),
+        ("reload: stack\nhealth: exec /bin/b", None),
+        ("reload: stack\nport: 80", None),
+        ("reload: [stack, nginx]", None),
+    ] {
+        let found = list(&[(EDGE, settings), (file, unit)]);
+        assert_eq!(found, expect(file, line, "missing-health"), "{settings}");
+    }
 }

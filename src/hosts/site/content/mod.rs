@@ -2,9 +2,11 @@
 //!
 //! - `unit_file` parses a unit file, and `directives` checks each of its lines.
 //! - `units` checks a service unit as a whole, with its drop-ins and the files that it names.
+//! - `boot` checks that a unit starts at boot.
 //! - `unit_kind` also recognizes user units and Quadlet files, and `specifiers` checks all of them.
 //! - `environment` checks the files of `EnvironmentFile=`.
 
+mod boot;
 mod directives;
 mod environment;
 mod specifiers;
@@ -19,6 +21,7 @@ use std::borrow::Cow;
 
 use super::checks::Check;
 
+pub(super) use boot::{advise_boot_link, is_oneshot};
 pub(super) use environment::{
     Alteration, Marks, QUOTED_APOSTROPHE, Reader, Readers, TagSyntax, is_unusable,
     list_altered_outputs, list_lossy_lines, mark_tags, may_be_environment_file,
@@ -30,11 +33,10 @@ pub(super) use unit_kind::UnitKind;
 const PLACEHOLDER: &str = "<secret ";
 
 /// The checks that a working file can fail.
-const GUESSES: [Check; 7] = [
+const GUESSES: [Check; 6] = [
     Check::DoubtfulJson,
     Check::InvalidJson,
     Check::MissingExecReload,
-    Check::MissingInstall,
     Check::OneshotUnit,
     Check::ShellSyntax,
     Check::UnknownDirective,
@@ -49,12 +51,14 @@ pub(super) struct HostFile<'a> {
     pub(super) is_utf8: bool,
 }
 
-/// The unit of `restart` or `reload`.
+/// A unit of `restart` or `reload`.
 #[derive(Clone, Copy)]
-pub(super) struct MainUnit<'a> {
+pub(super) struct ListedUnit<'a> {
     pub(super) name: &'a str,
     /// Whether the unit keeps getting requests during a change, although `restart` could prevent that.
     pub(super) must_reload: bool,
+    /// Whether the service has `port` or `health`, and so other evidence than the states of its units.
+    pub(super) has_probe: bool,
 }
 
 pub(super) struct Problem<'a> {
@@ -75,7 +79,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
 /// Checks the files of one host. `is_refused` says whether a problem is an error that the site does not allow.
 pub(super) fn check<'a>(
     files: &'a [HostFile<'a>],
-    main: Option<MainUnit<'_>>,
+    listed: &[ListedUnit<'_>],
     is_refused: impl Fn(&Problem<'_>) -> bool,
 ) -> Vec<Problem<'a>> {
     let mut problems = Vec::new();
@@ -94,7 +98,7 @@ pub(super) fn check<'a>(
 
     // Stop at a wrong line, because the checks of whole units would report its consequences.
     if !problems.iter().any(is_refused) {
-        problems.extend(units::check(&unit_files, files, main));
+        problems.extend(units::check(&unit_files, files, listed));
         problems.extend(environment::check(files));
     }
     problems

@@ -1,6 +1,6 @@
 //! The verdicts about single lines agree with `systemd-analyze verify` of version 252.
 
-use super::{HostFile, MainUnit, check};
+use super::{HostFile, ListedUnit, check};
 use crate::Check;
 
 const UNIT: &str = "/etc/systemd/system/a.service";
@@ -13,12 +13,13 @@ fn list_errors(files: &[(&str, &str)]) -> Vec<String> {
         is_executable: *dest == "/opt/run",
         is_utf8: true,
     }));
-    let main = MainUnit {
+    let main = ListedUnit {
         name: "a.service",
         must_reload: false,
+        has_probe: true,
     };
 
-    let errors = check(&files, Some(main), |problem| problem.check.is_error())
+    let errors = check(&files, &[main], |problem| problem.check.is_error())
         .into_iter()
         .filter(|problem| problem.check.is_error());
     errors

@@ -2,7 +2,7 @@
 
 use super::directives::is_true;
 use super::unit_file::{Directive, UnitFile};
-use super::{HostFile, MainUnit, PLACEHOLDER, Problem};
+use super::{HostFile, ListedUnit, PLACEHOLDER, Problem, boot};
 use crate::Check;
 
 struct Unit<'u, 'a> {
@@ -14,34 +14,50 @@ struct Unit<'u, 'a> {
 pub(super) fn check<'a>(
     unit_files: &[UnitFile<'a>],
     files: &'a [HostFile<'a>],
-    main: Option<MainUnit<'_>>,
+    listed: &[ListedUnit<'_>],
 ) -> Vec<Problem<'a>> {
     let mut problems = Vec::new();
     for directive in unit_files.iter().flat_map(|file| &file.directives) {
         problems.extend(check_program(directive, files));
     }
 
-    // Check only the unit that is certain to be started. Another one may be a mask, or be completed elsewhere.
-    if let Some(main) = main
-        && let Some(unit) = Unit::assemble(main.name, unit_files)
-    {
-        if main.name.ends_with(".service") {
-            problems.extend(unit.check_start());
-            problems.extend(unit.check_reload(main));
+    // Check only the units that are certain to be started. Another one may be a mask, or be completed elsewhere.
+    for entry in listed {
+        if entry.name.ends_with(".service")
+            && let Some(unit) = Unit::assemble(entry.name, unit_files)
+        {
+            problems.extend(unit.check_start(entry.name));
+            problems.extend(unit.check_reload(*entry));
         }
-
-        // Another unit of the service, such as a socket, may start this one.
-        let mut lines = unit_files.iter().flat_map(|part| part.file.text.lines());
-        if !lines.any(|line| line.trim_start_matches('\u{feff}').trim() == "[Install]") {
-            problems.push(unit.file.report(
-                Check::MissingInstall,
-                unit.file.text.lines().count(),
-                "the unit would not start after a reboot; add [Install] with WantedBy=multi-user.target, \
-                 or an empty [Install] if another unit starts it",
-            ));
-        }
+        problems.extend(boot::check(entry.name, listed, files));
     }
+    problems.extend(check_evidence(listed, unit_files));
     problems
+}
+
+/// Warns if the health of a service rests only on units that stay active without a process.
+fn check_evidence<'a>(
+    listed: &[ListedUnit<'_>],
+    unit_files: &[UnitFile<'a>],
+) -> Option<Problem<'a>> {
+    let mut first = None;
+    for entry in listed
+        .iter()
+        .filter(|entry| entry.name.ends_with(".service"))
+    {
+        let unit = Unit::assemble(entry.name, unit_files)?;
+        let kind = unit.find_oneshot()?;
+        if entry.has_probe || !unit.remains() {
+            return None;
+        }
+        first.get_or_insert(kind);
+    }
+
+    Some(first?.report(
+        Check::MissingHealth,
+        "this unit stays active without a process, so the service counts as healthy even if what it has started dies; \
+         add `health` to service.yaml",
+    ))
 }
 
 impl<'u, 'a> Unit<'u, 'a> {
@@ -59,16 +75,9 @@ impl<'u, 'a> Unit<'u, 'a> {
         })
     }
 
-    fn check_start(&self) -> Option<Problem<'a>> {
+    fn check_start(&self, name: &str) -> Option<Problem<'a>> {
         let commands = self.list("ExecStart");
-        let remains = self
-            .list("RemainAfterExit")
-            .pop()
-            .is_some_and(|flag| is_true(&flag.value));
-        let oneshot = self
-            .list("Type")
-            .pop()
-            .filter(|kind| kind.value == "oneshot");
+        let remains = self.remains();
 
         if commands.is_empty() && !remains {
             return Some(self.report(
@@ -76,11 +85,15 @@ impl<'u, 'a> Unit<'u, 'a> {
                 "the unit has no command; add ExecStart to [Service]",
             ));
         }
-        match oneshot {
+        match self.find_oneshot() {
             Some(_) if remains => None,
             Some(kind) => Some(kind.report(
                 Check::OneshotUnit,
-                "a oneshot unit does not stay active, and so is never healthy; add RemainAfterExit=yes, or name its timer in `restart`",
+                format!(
+                    "a oneshot unit does not stay active, and so is never healthy; add RemainAfterExit=yes, or name its timer \
+                     in `restart`; {}",
+                    self.advise_boot(name)
+                ),
             )),
             None => Some(commands.get(1)?.report(
                 Check::ExecStartCount,
@@ -89,12 +102,27 @@ impl<'u, 'a> Unit<'u, 'a> {
         }
     }
 
-    fn check_reload(&self, main: MainUnit<'_>) -> Option<Problem<'a>> {
+    fn remains(&self) -> bool {
+        let flag = self.list("RemainAfterExit").pop();
+        flag.is_some_and(|flag| is_true(&flag.value))
+    }
+
+    fn find_oneshot(&self) -> Option<&'u Directive<'a>> {
+        let kind = self.list("Type").pop();
+        kind.filter(|kind| kind.value == "oneshot")
+    }
+
+    fn advise_boot(&self, name: &str) -> String {
+        let advice = boot::advise_boot_link(name, self.file.text);
+        format!("to run it only at boot, take it out of that setting, and {advice}")
+    }
+
+    fn check_reload(&self, entry: ListedUnit<'_>) -> Option<Problem<'a>> {
         let has_signal = self
             .list("Type")
             .pop()
             .is_some_and(|kind| kind.value == "notify-reload");
-        if !main.must_reload || has_signal || !self.list("ExecReload").is_empty() {
+        if !entry.must_reload || has_signal || !self.list("ExecReload").is_empty() {
             return None;
         }
         Some(self.report(Check::MissingExecReload, "`reload` would restart this unit while it gets requests; add ExecReload, or use `restart` in service.yaml"))

@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::wanted::Content;
 
 use super::delivery;
 use super::rendering::{HostFaults, HostRendering, Renderer};
 use super::survey::SiteReaders;
-use crate::content::{HostFile, MainUnit};
+use crate::content::{HostFile, ListedUnit};
 use crate::supplied::Misreading;
 use crate::{Compiled, content};
 
@@ -31,16 +32,9 @@ pub(super) fn inspect(
         is_executable: mode & 0o111 != 0,
         is_utf8: matches!(text, Cow::Borrowed(_)),
     }));
-    let main = rendering.hook.site.as_ref().and_then(|site| {
-        Some(MainUnit {
-            name: site.unit()?,
-            must_reload: !rendering.hook.turn.withdraws
-                && site.port.is_some()
-                && site.backends.is_empty(),
-        })
-    });
+    let listed = list_units(&rendering.hook);
 
-    let mut problems = content::check(&files, main, |problem| {
+    let mut problems = content::check(&files, &listed, |problem| {
         let diagnostic = service.trace(problem).map(|fault| fault.locate(compiled));
         diagnostic.is_some_and(|found| found.is_error() && !compiled.policy.allows(&found))
     });
@@ -58,6 +52,21 @@ pub(super) fn inspect(
         &delivery::check(renderer, rendering, misreadings, readers.get(target)),
     );
     faults.add(target, &rendering.warnings);
+}
+
+fn list_units(hook: &Hook) -> Vec<ListedUnit<'_>> {
+    let Some(site) = &hook.site else {
+        return Vec::new();
+    };
+    let gets_requests = !hook.turn.withdraws && site.port.is_some() && site.backends.is_empty();
+    let has_command = hook.verify.iter().flatten().any(|word| word == "--command");
+
+    let listed = site.units.iter().map(|name| ListedUnit {
+        name,
+        must_reload: gets_requests && site.unit() == Some(name.as_str()),
+        has_probe: has_command || site.port.is_some(),
+    });
+    listed.collect()
 }
 
 /// Lists the path, the text and the mode of each file that is not binary.

@@ -32,6 +32,7 @@ impl Fleet {
             sources: Sources {
                 site_file: "site.yaml".to_owned(),
                 files: Default::default(),
+                links: Default::default(),
             },
             stored: StoredSite {
                 reads_secrets: true,

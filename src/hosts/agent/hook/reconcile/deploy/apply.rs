@@ -173,10 +173,12 @@ pub(crate) enum ApplyError {
     )]
     Unit(Box<UnitFault>),
     /// A site would replace a file that no hook has written. `diff` may contain secrets.
-    #[error(
-        "{path} {refusal}; correct the site's copy, or set `overwrite: true`", refusal = REFUSAL
-    )]
-    Foreign { path: PathBuf, diff: String },
+    #[error("{path} {refusal}; {remedy}", refusal = REFUSAL)]
+    Foreign {
+        path: PathBuf,
+        diff: String,
+        remedy: &'static str,
+    },
     /// A command that precedes the files has failed. Holds its name, such as `prepare`.
     #[error("{0} {1}; no file was replaced")]
     PrepareCommand(&'static str, Outcome),

@@ -86,6 +86,7 @@ fn find_refusal(
         return Ok(Some(ApplyError::Foreign {
             path: first.dest.clone(),
             diff: describe_all(&refused),
+            remedy: choose_remedy(first),
         }));
     }
     if precedes_prepare {
@@ -96,6 +97,14 @@ fn find_refusal(
         })?;
     }
     Ok(None)
+}
+
+fn choose_remedy(refused: &Rendered) -> &'static str {
+    if matches!(refused.content, Content::File(_)) && refused.dest.is_symlink() {
+        "the host has a link there, so copy it as a link (cp -a) and set `keep-links: true`, or set `overwrite: true` to make it a file"
+    } else {
+        "correct the site's copy, or set `overwrite: true`"
+    }
 }
 
 fn describe_all(refused: &[&Rendered]) -> String {

@@ -132,7 +132,7 @@ impl Guard {
     ) -> Result<(), ApplyError> {
         let result = self.attempt.refuse_overwrite(files, precedes_prepare).await;
 
-        if let Err(ApplyError::Foreign { path, diff }) = &result {
+        if let Err(ApplyError::Foreign { path, diff, .. }) = &result {
             let saved = Refusal::save(&self.attempt.plan.state, path, diff);
             self.publish_refusal(Some(diff.clone()), saved);
         }

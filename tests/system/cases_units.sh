@@ -126,7 +126,7 @@ scenario_units_alias() { # optional
   # A reload would not apply a drop-in.
   units_unit alias ssh.service.d/site.conf '[Service]' 'Environment=VERSION={{ version }}'
   units_apply 0 alias 4 >/dev/null
-  is 4 units_print_version ssh
+  [ "$(units_print_pid ssh)" != "$before" ] || fail "sshd has not restarted"
 }
 
 units_check_generated() { is "$1" units_print_version box; }

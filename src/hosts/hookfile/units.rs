@@ -53,7 +53,12 @@ impl UnitFile {
             path.file_name()?.to_str()?
         };
 
-        let (stem, kind) = name.rsplit_once('.')?;
+        // The directory `service.d` has the drop-ins of all services.
+        let (stem, kind) = match name.rsplit_once('.') {
+            Some(parts) => parts,
+            None if is_drop_in => ("", name),
+            None => return None,
+        };
         let unit = match kind {
             _ if !is_below(path, &QUADLET_DIRECTORIES) && UNIT_TYPES.contains(&kind) => {
                 name.to_owned()
@@ -83,14 +88,18 @@ impl UnitFile {
         Self::parse(path)
     }
 
-    /// Returns whether the file belongs to `unit` or to its template.
+    /// Returns whether the file belongs to `unit`, to its template, or to a group of units that includes it.
     pub fn configures(&self, unit: &str) -> bool {
-        match self.unit.split_once("@.") {
-            Some((stem, kind)) => unit
-                .strip_prefix(stem)
-                .and_then(|rest| rest.strip_prefix('@')?.rsplit_once('.'))
-                .is_some_and(|(_, suffix)| suffix == kind),
-            None => self.unit == unit,
+        let (stem, kind) = self.unit.rsplit_once('.').unwrap_or(("", &self.unit));
+        let is_of_kind = unit.rsplit('.').next() == Some(kind);
+        self.unit == unit || self.is_for_several() && is_of_kind && unit.starts_with(stem)
+    }
+
+    /// Returns whether the file is a template, or a drop-in for a prefix such as `app-` or for a whole type.
+    pub fn is_for_several(&self) -> bool {
+        match self.unit.rsplit_once('.') {
+            Some((stem, _)) => stem.ends_with('@') || self.is_drop_in && stem.ends_with('-'),
+            None => true,
         }
     }
 }
@@ -142,6 +151,18 @@ mod tests {
         ] {
             let found = UnitFile::parse_installed(Path::new(path)).map(|file| file.unit);
             assert_eq!(found.as_deref(), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_drop_in_may_configure_a_prefix_or_a_type() {
+        for directory in ["a-.service.d", "service.d"] {
+            let path = Path::new(UNIT_DIRECTORIES[0])
+                .join(directory)
+                .join("x.conf");
+            let file = UnitFile::parse_installed(&path).expect("a drop-in");
+            assert!(file.configures("a-b.service") && !file.configures("a-b.timer"));
+            assert_eq!(file.configures("ab.service"), directory == "service.d");
         }
     }
 

@@ -107,8 +107,10 @@ fn check_unit(unit: &str) -> Result<(), Exit> {
 
 /// Returns whether a unit has failed. A timer's job does not count, because it stays failed until its next run.
 fn is_failed_daemon(shown: &str) -> bool {
-    let has_failed = find_property(shown, "ActiveState") == "failed"
-        || find_property(shown, "SubState").contains("auto-restart");
+    // A unit with `Restart=always` also waits for its restart after a clean exit.
+    let has_crashed = find_property(shown, "SubState").contains("auto-restart")
+        && find_property(shown, "Result") != "success";
+    let has_failed = has_crashed || find_property(shown, "ActiveState") == "failed";
     has_failed && !find_property(shown, "TriggeredBy").contains(".timer")
 }
 
@@ -117,7 +119,7 @@ fn show_units(units: &[&str]) -> Result<String, Exit> {
     let output = process::Command::new("systemctl")
         .args([
             "show",
-            "--property=Id,ActiveState,SubState,ConsistsOf,TriggeredBy",
+            "--property=Id,ActiveState,SubState,Result,ConsistsOf,TriggeredBy",
             "--",
         ])
         .args(units)

@@ -12,7 +12,9 @@ use oxetcd_hookfile::steps::predict_steps;
 use oxetcd_hookfile::units::UnitFile;
 use oxetcd_hookfile::wanted::Content;
 
-use super::model::{Action, CommandKind, Effect, FileChange, PlannedCommand};
+use super::model::{
+    Action, CommandKind, Effect, FileChange, IF_PATHS_CHANGE, PlannedCommand, to_command,
+};
 use super::rendering::{HostRendering, PathState};
 use super::units::{Edit, shorten};
 
@@ -21,7 +23,6 @@ const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 const UNKNOWN_SECRET: &str = "it uses a secret that is missing or unreadable";
 const UNKNOWN_ATTRIBUTE: &str = "unless the path already has this mode and owner";
-pub(super) const IF_PATHS_CHANGE: &str = "unless the host already has this state";
 const IF_MISSING: &str = "those that the host lacks";
 const IF_UNPREPARED: &str = "unless it has run on the host before";
 const IF_CREATED: &str = "if the site has created the unit";
@@ -393,17 +394,5 @@ fn to_change(path: &Path, action: Action) -> FileChange {
         details: Vec::new(),
         diff: None,
         unknown: None,
-    }
-}
-
-pub(super) fn to_command(
-    kind: CommandKind,
-    text: &str,
-    unknown: Option<&'static str>,
-) -> PlannedCommand {
-    PlannedCommand {
-        kind,
-        text: text.to_owned(),
-        unknown,
     }
 }

@@ -7,6 +7,8 @@ use oxetcd_fleet::site::{SiteStatus, StoredSite};
 
 use crate::{Compiled, Diagnostic, SuppliedSecrets};
 
+pub(super) const IF_PATHS_CHANGE: &str = "unless the host already has this state";
+
 pub struct PlanInput<'a> {
     pub compiled: &'a Compiled,
     pub stored: &'a StoredSite,
@@ -144,5 +146,17 @@ impl CommandKind {
             Self::Reload => "reload",
             Self::Stop => "stop",
         }
+    }
+}
+
+pub(super) fn to_command(
+    kind: CommandKind,
+    text: &str,
+    unknown: Option<&'static str>,
+) -> PlannedCommand {
+    PlannedCommand {
+        kind,
+        text: text.to_owned(),
+        unknown,
     }
 }

@@ -8,8 +8,7 @@ use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::steps::predict_steps;
 use oxetcd_hookfile::units::{UnitFile, asks_for_reload};
 
-use super::effect::{IF_PATHS_CHANGE, to_command};
-use super::model::{Action, CommandKind, FileChange, PlannedCommand};
+use super::model::{Action, CommandKind, FileChange, IF_PATHS_CHANGE, PlannedCommand, to_command};
 
 const IF_RELATED: &str =
     "if it runs, and triggers a listed unit, is wanted by one or is part of one";
@@ -74,16 +73,23 @@ impl Edit<'_> {
         } else {
             change.action == Action::Change && !has_unit
         };
-        is_untouched.then(|| format!("{} is not restarted", shorten(&file.unit)))
+        // Only the host knows the aliases and the dependencies of a package's unit.
+        let exception = if has_unit {
+            ", unless it is a listed unit under another name, or follows one"
+        } else {
+            ""
+        };
+        is_untouched.then(|| format!("{} is not restarted{exception}", shorten(&file.unit)))
     }
 
     /// Lists the restart or the reload of a listed unit, or both if only the host can tell.
     fn list_for_unit(&self, unit: &str, condition: Option<&'static str>) -> Vec<PlannedCommand> {
+        let overwrites = self.new.site.as_ref().is_some_and(|site| site.overwrites);
         let is_own_file = |path: &Path| {
             let file = UnitFile::parse_installed(path);
-            // A new service is unlikely to find its own unit running.
+            // A new service finds its own unit running only if it may overwrite that unit's file.
             file.is_some_and(|file| {
-                file.configures(unit) && (self.old.is_some() || file.is_drop_in)
+                file.configures(unit) && (self.old.is_some() || file.is_drop_in || overwrites)
             })
         };
         let own_files = self.rate_paths(is_own_file);

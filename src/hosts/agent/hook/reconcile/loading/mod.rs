@@ -140,7 +140,7 @@ async fn load(
 
     let tail = input.tail.clone().unwrap_or_default();
     let outcome = match turn {
-        Some(turn) => Box::pin(activate(turn, timeout, &input, &stage)).await,
+        Some(turn) => Box::pin(activate(&turn.change, timeout, &input, &stage)).await,
         None => run_if_any(spec, input, stage.clone()).await,
     };
     if !outcome.is_success() {

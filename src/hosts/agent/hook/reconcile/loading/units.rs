@@ -91,8 +91,8 @@ fn list_units(dests: &[PathBuf]) -> BTreeSet<String> {
 
 /// Returns the unit that a unit file or a drop-in belongs to. A template is not a unit.
 fn to_unit(file: &Path) -> Option<String> {
-    let unit = UnitFile::parse(file)?.unit;
-    (!unit.contains("@.")).then_some(unit)
+    let file = UnitFile::parse(file)?;
+    (!file.is_for_several()).then_some(file.unit)
 }
 
 #[cfg(test)]

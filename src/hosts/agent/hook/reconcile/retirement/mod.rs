@@ -11,6 +11,7 @@ mod site;
 pub(super) mod units;
 mod withdrawal;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -202,9 +203,8 @@ impl Retirement {
         let reload = if restarted.is_empty() {
             self.choose_reload(stopped).await?
         } else {
-            let call = to_unit_call("restart", &restarted).await;
             self.missed_reload = None;
-            Some(call)
+            None
         };
         let has_passed = !self.attempt.record.has_never_passed();
         let mut plan = self.plan.clone();
@@ -217,6 +217,8 @@ impl Retirement {
             self.is_undone_in_site() && owned::list_restorable(&self.plan, &self.target).is_empty();
         let must_load = has_passed && !may_lack_files || restarts && self.was_running();
 
+        let mut changed = BTreeSet::from_iter(owned::list_prunable(&self.plan, &self.target));
+        changed.extend(owned::list_restorable(&self.plan, &self.target));
         let mut change = self.replace_files(plan).await?;
         change.wait_until_durable().await?;
         for line in std::mem::take(&mut self.attempt.written) {
@@ -226,13 +228,22 @@ impl Retirement {
         if self.has_unit_files && has_systemd() {
             self.attempt.call_systemctl(&["daemon-reload"]).await?;
         }
-        if let Some(spec) = reload {
-            match self.run_reload(spec).await {
-                Err(error) if must_load || error.is_shutdown() => return Err(error),
-                Err(error) => self.missed_reload = Some(error.summary()),
-                Ok(()) => self.has_restarted |= restarts,
+
+        let loaded = match reload {
+            Some(spec) => self.run_reload(spec).await,
+            None if restarted.is_empty() => Ok(()),
+            None => {
+                let result = self.attempt.restore_units(restarted, changed, false).await;
+                self.has_restarted |= result.is_ok();
+                result
             }
+        };
+        match loaded {
+            Err(error) if must_load || error.is_shutdown() => return Err(error),
+            Err(error) => self.missed_reload = Some(error.summary()),
+            Ok(()) => {}
         }
+
         Box::pin(self.attempt.revive_announcers()).await?;
         if self.has_restarted {
             Box::pin(self.wait_for_startup()).await?;

@@ -102,17 +102,14 @@ impl Retirement {
     }
 
     /// Lists the units that an undo restarts: those that run, or that ran before the undone change.
-    pub(super) async fn list_restarted(&self, stopped: &[String]) -> Result<Vec<&str>, ApplyError> {
+    pub(super) async fn list_restarted(
+        &self,
+        stopped: &[String],
+    ) -> Result<Vec<String>, ApplyError> {
         let mut units = Vec::new();
         for unit in self.list_outlasting(stopped) {
-            let is_wanted = if is_down(unit).await? {
-                self.has_found_running(unit)
-            } else {
-                // systemd refuses to restart a socket while its service runs.
-                !unit.ends_with(".socket") || self.attempt.site_units().len() == 1
-            };
-            if is_wanted {
-                units.push(unit);
+            if self.has_found_running(unit) || !is_down(unit).await? {
+                units.push(unit.to_owned());
             }
         }
         Ok(units)

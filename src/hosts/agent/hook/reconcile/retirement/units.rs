@@ -8,7 +8,7 @@ use crate::hook::command::CommandSpec;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
-use crate::hook::reconcile::site::announcer_drop_in;
+use crate::hook::reconcile::site::announcer_copy;
 use crate::hook::reconcile::units::{extend_limit, to_systemctl};
 use crate::unit::run_systemctl;
 
@@ -34,7 +34,10 @@ pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, Appl
 }
 
 /// Returns the call that stops, restarts or reloads `units`, with enough time for their own limits.
-pub(super) async fn to_unit_call(verb: &str, units: &[&str]) -> Arc<CommandSpec> {
+pub(in crate::hook::reconcile) async fn to_unit_call(
+    verb: &str,
+    units: &[&str],
+) -> Arc<CommandSpec> {
     let limit = extend_limit(TIMEOUT, units).await;
     to_systemctl(&[&[verb, "--"], units].concat(), limit)
 }
@@ -55,30 +58,23 @@ impl Attempt {
             let instances = if stem.ends_with('@') { "*" } else { "" };
             let pattern = format!("{stem}{instances}[.]{kind}");
 
-            // Disable an announcer first, because its service may start it again.
-            let is_announcer = unit.starts_with(ANNOUNCER);
-            let mut disabled = Ok(());
-            if is_announcer {
-                disabled = self.call_systemctl(&["disable", "--", unit]).await;
-            }
-
-            self.change_units("stop", &[&pattern]).await?;
+            self.run_call(to_unit_call("stop", &[&pattern]).await)
+                .await?;
             self.call_systemctl(&["reset-failed", "--", &pattern])
                 .await?;
 
-            if is_announcer {
+            // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
+            let disabled = self.call_systemctl(&["disable", "--", unit]).await;
+            if unit.starts_with(ANNOUNCER) {
                 disabled?;
-                // Ignore an error, because a drop-in has no effect without its unit.
-                let _ = announcer_drop_in::remove(unit);
+                // Ignore an error, because nothing starts a disabled announcer.
+                let _ = announcer_copy::remove(unit);
                 if self.plan.hook.site.is_some()
                     && let Some(service) = to_service(unit)
                 {
                     // Ignore an error, which only leaves a warning in the host's report for an hour.
                     let _ = Box::pin(report_retirement(&self.client, service)).await;
                 }
-            } else {
-                // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
-                let _ = self.call_systemctl(&["disable", "--", unit]).await;
             }
             self.log(&format!("stopped {unit}"));
         }
@@ -92,15 +88,10 @@ impl Attempt {
         self.run_call(to_systemctl(arguments, Some(TIMEOUT))).await
     }
 
-    pub(in crate::hook::reconcile) async fn change_units(
+    pub(in crate::hook::reconcile) async fn run_call(
         &self,
-        verb: &str,
-        units: &[&str],
+        call: Arc<CommandSpec>,
     ) -> Result<(), ApplyError> {
-        self.run_call(to_unit_call(verb, units).await).await
-    }
-
-    async fn run_call(&self, call: Arc<CommandSpec>) -> Result<(), ApplyError> {
         let outcome = self.execute(Arc::clone(&call)).await;
         if outcome.is_success() {
             return Ok(());

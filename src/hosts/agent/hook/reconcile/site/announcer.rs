@@ -8,7 +8,7 @@ use oxetcd_base::access::site_layout::{
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::wanted::Content;
 
-use super::announcer_drop_in;
+use super::announcer_copy;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::output::NewFile;
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
@@ -71,11 +71,11 @@ impl Attempt {
         Box::pin(self.revive_announcers()).await?;
 
         let installed = self.plan.find_installed_announcer(&self.record);
-        let has_other_drop_in = match &installed {
-            Some(announcer) if has_systemd() => self.update_drop_in(&announcer.name).await,
+        let has_other_copy = match &installed {
+            Some(announcer) if has_systemd() => self.update_copy(&announcer.name).await,
             Some(_) | None => false,
         };
-        if installed == self.record.site.announcer && !has_other_drop_in {
+        if installed == self.record.site.announcer && !has_other_copy {
             return Ok(());
         }
 
@@ -107,13 +107,17 @@ impl Attempt {
         Ok(())
     }
 
-    /// Returns whether the drop-in of `announcer` has changed.
-    async fn update_drop_in(&self, announcer: &str) -> bool {
-        let updated = Box::pin(announcer_drop_in::update(&self.plan, announcer)).await;
+    /// Returns whether the adapted copy of `announcer` has changed.
+    async fn update_copy(&self, announcer: &str) -> bool {
+        let updated = Box::pin(announcer_copy::update(
+            announcer,
+            self.plan.has_health_command(),
+        ))
+        .await;
         // Continue after an error, because a full disk must not prevent a rollback.
         updated.unwrap_or_else(|error| {
             self.log(&format!(
-                "warning: cannot update the drop-in of {announcer}: {error}"
+                "warning: cannot update the adapted copy of {announcer}: {error}"
             ));
             false
         })

@@ -280,16 +280,10 @@ fn with_commands_of(plan: &StatePlan, inputs: &BalancerInputs) -> StatePlan {
 
     plan.unit_turn = None;
 
-    // Only reload the services, because a dead backend gets requests until that is done.
-    let units = inputs.hook.site_units().iter().map(String::as_str);
-    let services = Vec::from_iter(units.filter(|unit| unit.ends_with(".service")));
-    Arc::make_mut(&mut plan.spec).words = if services.is_empty() {
-        inputs.hook.words.iter().map(OsString::from).collect()
-    } else {
-        let words = ["systemctl", "reload-or-restart"]
-            .into_iter()
-            .chain(services);
-        words.map(OsString::from).collect()
+    // Only reload the main unit, because a dead backend gets requests until that is done.
+    Arc::make_mut(&mut plan.spec).words = match inputs.hook.site_unit() {
+        Some(unit) => Vec::from(["systemctl", "reload-or-restart", unit].map(OsString::from)),
+        None => inputs.hook.words.iter().map(OsString::from).collect(),
     };
     plan
 }

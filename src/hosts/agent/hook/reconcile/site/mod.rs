@@ -1,7 +1,7 @@
 //! The additional reconciliation steps of a site's hook.
 //!
 //! - `announcer` starts and stops the service's announcer, without restarting the service.
-//! - `announcer_drop_in` adapts that announcer to its host.
+//! - `announcer_copy` adapts that announcer to its host.
 //! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.
 //! - `modes` applies `default-mode`.
 //! - `preflight` refuses a unit that cannot start.
@@ -19,7 +19,7 @@
 //! - `leaving` follows while a removed balancer waits for its retirement.
 
 mod announcer;
-pub(super) mod announcer_drop_in;
+pub(super) mod announcer_copy;
 pub(super) mod balancer;
 mod follow;
 pub(super) mod inputs;

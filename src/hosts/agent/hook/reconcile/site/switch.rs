@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
-use crate::hook::reconcile::retirement::units::is_down;
+use crate::hook::reconcile::retirement::units::{is_down, to_unit_call};
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitReversal;
 use crate::hook::reconcile::undo;
@@ -90,19 +90,23 @@ impl Attempt {
     }
 
     async fn reverse_switch(&self, unit: &str, reversal: UnitReversal) -> Result<(), ApplyError> {
+        let units = vec![unit.to_owned()];
         let verb = match reversal {
-            UnitReversal::Disable => return self.stop_units(&[unit.to_owned()]).await,
+            UnitReversal::Disable => return self.stop_units(&units).await,
             UnitReversal::Stop => "stop",
             UnitReversal::Restart => "restart",
             UnitReversal::Reload => "reload-or-restart",
         };
 
-        if reversal != UnitReversal::Stop {
-            // The failed change may have had a drop-in, or have reached the unit's start limit.
+        if reversal == UnitReversal::Stop {
+            self.run_call(to_unit_call(verb, &[unit]).await).await?;
+        } else {
+            // The failed change may have had a drop-in.
             reload_daemon().await;
-            run_systemctl(&["reset-failed", "--", unit]).await;
+            let changed = self.record.site.changed_paths.clone();
+            self.restore_units(units, changed, reversal == UnitReversal::Reload)
+                .await?;
         }
-        self.change_units(verb, &[unit]).await?;
         self.log(&format!(
             "ran `systemctl {verb} {unit}`, because the switch to that unit has failed"
         ));

@@ -202,6 +202,7 @@ impl RenderRecord {
         self.holding = None;
         self.working.clear();
         self.site.changed_paths.clear();
+        self.site.running_units.clear();
         self.site.needs_only_reload = false;
         self.services.clear();
     }

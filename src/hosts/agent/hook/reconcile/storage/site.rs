@@ -41,7 +41,10 @@ pub(crate) struct SiteRecord {
     /// The paths that have changed since the units last passed with their files.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) changed_paths: BTreeSet<PathBuf>,
-    /// Whether only those paths call for the pending command, and all of them ask for a reload.
+    /// The unlisted units around the service that ran before the pending change.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) running_units: BTreeSet<String>,
+    /// Whether only `changed_paths` call for the pending command, and all of them ask for a reload.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_only_reload: bool,
 }
@@ -93,7 +96,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"needs_only_reload":true}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"running_units":["a.socket"],"needs_only_reload":true}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

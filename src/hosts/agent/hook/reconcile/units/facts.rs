@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::unit::{SLOW_TIMEOUT, run_systemctl_within, unquote};
 
-const PROPERTIES: &str = "--property=Id,ActiveState,SubState,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
+const PROPERTIES: &str = "--property=Id,Names,ActiveState,SubState,Result,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
     Triggers,TriggeredBy,Wants,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec";
 
 /// The units of a time span as `systemctl show` prints it, in seconds: systemd.time(7).
@@ -37,13 +37,15 @@ pub(super) enum Activity {
 pub(super) struct UnitFacts {
     /// The unit's own name, even if systemd was asked for an alias.
     pub(super) name: String,
+    /// That name and all aliases.
+    pub(super) names: BTreeSet<String>,
     /// Whether the service names the unit in `restart` or `reload`.
     pub(super) is_listed: bool,
     pub(super) activity: Activity,
     /// The result of `systemctl is-enabled`.
     pub(super) file_state: String,
     pub(super) fragment: PathBuf,
-    /// The file from which a generator has made the unit.
+    /// The file from which a generator has made the unit, or to which `fragment` links.
     pub(super) source: PathBuf,
     pub(super) drop_ins: Vec<PathBuf>,
     pub(super) can_reload: bool,
@@ -71,7 +73,13 @@ impl UnitFacts {
         let shown = run_systemctl_within(SLOW_TIMEOUT, &arguments).await?;
 
         let blocks = shown.split("\n\n").filter(|block| !block.trim().is_empty());
-        Some(blocks.map(Self::parse).collect())
+        let mut units = Vec::from_iter(blocks.map(Self::parse));
+        for unit in &mut units {
+            if unit.fragment.is_symlink() {
+                unit.source = unit.fragment.canonicalize().unwrap_or_default();
+            }
+        }
+        Some(units)
     }
 
     /// Parses the lines that `systemctl show` prints for one unit.
@@ -87,7 +95,10 @@ impl UnitFacts {
         };
 
         let activity = match text("ActiveState") {
-            _ if text("SubState").contains("auto-restart") => Activity::Failed,
+            // A unit with `Restart=always` also waits for its restart after a clean exit.
+            _ if text("SubState").contains("auto-restart") && text("Result") != "success" => {
+                Activity::Failed
+            }
             "active" | "reloading" | "refreshing" => Activity::Active,
             "activating" | "deactivating" => Activity::Changing,
             "failed" => Activity::Failed,
@@ -103,6 +114,7 @@ impl UnitFacts {
 
         Self {
             name: text("Id").to_owned(),
+            names: list(&["Id", "Names"]),
             is_listed: false,
             activity,
             file_state: text("UnitFileState").to_owned(),

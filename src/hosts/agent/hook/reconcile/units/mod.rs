@@ -21,27 +21,27 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use self::facts::UnitFacts;
-use self::plan::{Call, UnitChange};
-pub(super) use self::turn::UnitTurn;
+pub(super) use self::plan::UnitTurn;
+use self::plan::{Call, UnitChange, Verb};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
 use crate::unit::run_systemctl;
 
 /// Starts, restarts or reloads the units. systemd must have read their new files.
 ///
-/// Each call of `systemctl` may take `timeout`, and also the time that the units allow themselves.
+/// Each call of `systemctl` may take `timeout`, and also the time that its units allow themselves.
 pub(super) async fn activate(
-    turn: &UnitTurn,
+    change: &UnitChange,
     timeout: Option<Duration>,
     input: &Input,
     stage: &watch::Receiver<Stage>,
 ) -> Outcome {
-    let Some(units) = find_units(&turn.change).await else {
+    let Some(units) = find_units(change).await else {
         return Outcome::Lost(String::from(
             "systemctl does not show the state of the units",
         ));
     };
-    let calls = turn.change.plan(&units);
+    let calls = change.plan(&units);
 
     // Clear the start limits, which would block a rollback. This fails for an unloaded unit.
     let names = BTreeSet::from_iter(calls.iter().flat_map(|call| &call.units));
@@ -51,10 +51,16 @@ pub(super) async fn activate(
         run_systemctl(&arguments).await;
     }
 
-    let limit = add_own_limits(timeout, &units);
-    for Call { verb, units } in &calls {
+    for Call { verb, units: names } in &calls {
         let mut arguments = vec![verb.name(), "--"];
-        arguments.extend(units.iter().map(String::as_str));
+        arguments.extend(names.iter().map(String::as_str));
+
+        // systemd also stops and starts the units that follow those of the call.
+        let involved = units.iter().filter(|unit| {
+            let follows = names.iter().any(|name| unit.follows.contains(name));
+            *verb != Verb::Enable && (follows || names.contains(&unit.name))
+        });
+        let limit = add_own_limits(timeout, involved);
 
         let spec = to_systemctl(&arguments, limit);
         let outcome = Box::pin(command::run(spec, input.clone(), stage.clone())).await;
@@ -83,8 +89,11 @@ pub(super) async fn extend_limit(timeout: Duration, names: &[&str]) -> Option<Du
     add_own_limits(Some(timeout), &units)
 }
 
-fn add_own_limits(timeout: Option<Duration>, units: &[UnitFacts]) -> Option<Duration> {
-    let mut limits = units.iter().map(|unit| unit.time_limit);
+fn add_own_limits<'u>(
+    timeout: Option<Duration>,
+    units: impl IntoIterator<Item = &'u UnitFacts>,
+) -> Option<Duration> {
+    let mut limits = units.into_iter().map(|unit| unit.time_limit);
     limits.try_fold(timeout?, |sum, limit| sum.checked_add(limit?))
 }
 
@@ -95,6 +104,7 @@ async fn find_units(change: &UnitChange) -> Option<Vec<UnitFacts>> {
         let mut unit = UnitFacts::query(&[name.as_str()]).await?.pop()?;
         if unit.name.is_empty() {
             unit.name.clone_from(name);
+            unit.names.insert(name.clone());
         }
 
         // An alias may name a unit that is already listed.

@@ -3,14 +3,36 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::units::UnitFile;
+use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::units::{UNIT_DIRECTORIES, UnitFile};
 
 use super::facts::{Activity, UnitFacts};
-use crate::hook::reconcile::owned_units::ANNOUNCER;
+
+/// What one turn of a site's service does in place of the hook's command.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UnitTurn {
+    pub(crate) change: UnitChange,
+    /// Whether the turn interrupts the service, so that the host leaves its balancers.
+    pub(crate) withdraws: bool,
+    pub(crate) runs_before_start: bool,
+}
+
+impl UnitTurn {
+    pub(crate) fn changed_paths(&self) -> &BTreeSet<PathBuf> {
+        &self.change.changed
+    }
+
+    /// Returns the command line that the turn amounts to, if it reloads the units.
+    pub(crate) fn describe_reload(&self) -> Option<Vec<String>> {
+        let command = ["systemctl", Verb::Reload.name()].map(String::from);
+        let words = command.into_iter().chain(self.change.listed.clone());
+        self.change.reloads.then(|| words.collect())
+    }
+}
 
 /// What a turn changes about a service.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnitChange {
+pub(crate) struct UnitChange {
     /// The units of `restart` or `reload`, in their order.
     pub(super) listed: Vec<String>,
     /// All paths of the service.
@@ -19,6 +41,10 @@ pub(super) struct UnitChange {
     pub(super) changed: BTreeSet<PathBuf>,
     /// Whether a reload is enough for a unit whose own files are unchanged.
     pub(super) reloads: bool,
+    /// Whether the listed units must also start at boot.
+    pub(super) enables: bool,
+    /// The unlisted units that ran before the change, and that a failed attempt may have stopped.
+    pub(super) ran_before: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,22 +79,21 @@ impl Verb {
 impl UnitChange {
     /// Lists the units that are related to `units`, among which [`Self::concerns`] selects.
     pub(super) fn list_neighbors(&self, units: &[UnitFacts]) -> BTreeSet<String> {
-        let has_stop = !self.list_stops(units).is_empty();
-
-        let mut names = BTreeSet::new();
+        let mut names = BTreeSet::from_iter(&self.ran_before);
         for unit in units {
             names.extend(&unit.parts);
             if unit.is_listed || self.ships(unit) {
                 names.extend(unit.wants.iter().chain(&unit.triggered_by));
                 names.extend(unit.triggers.iter().filter(|name| unit.listens_for(name)));
             }
-            if has_stop {
+            // Most of the system requires a mount, a slice or a target.
+            if unit.is_a("service") || unit.is_a("socket") {
                 names.extend(&unit.dependents);
             }
         }
 
         // The turn starts an announcer itself, after the service.
-        names.retain(|name| !name.starts_with(ANNOUNCER));
+        names.retain(|name| !is_announcer_path(&Path::new(UNIT_DIRECTORIES[0]).join(name)));
         names.into_iter().cloned().collect()
     }
 
@@ -76,7 +101,9 @@ impl UnitChange {
     pub(super) fn concerns(&self, unit: &UnitFacts, known: &[UnitFacts]) -> bool {
         let is_affected_by =
             |other: &UnitFacts| unit.follows.contains(&other.name) || other.listens_for(&unit.name);
-        self.ships(unit) || known.iter().any(is_affected_by)
+        let has_run = self.ran_before.contains(&unit.name);
+        let is_installed = !unit.fragment.as_os_str().is_empty();
+        self.ships(unit) || is_installed && (has_run || known.iter().any(is_affected_by))
     }
 
     /// Returns the calls for `units`, which begin with the listed ones.
@@ -95,8 +122,7 @@ impl UnitChange {
             let has_followed =
                 unit.is_running() && unit.follows.iter().any(|name| interrupted.contains(name));
             let verb = if interrupted.contains(&unit.name) || has_followed {
-                // Do not run a timer's job outside its schedule.
-                (unit.is_listed || !unit.is_job()).then_some(Verb::Start)
+                (unit.is_listed || may_start_unasked(unit)).then_some(Verb::Start)
             } else {
                 self.choose_verb(unit, units)
             };
@@ -134,7 +160,7 @@ impl UnitChange {
             "static" | "transient" => false,
             _ => true,
         };
-        unit.is_listed && can_enable
+        self.enables && unit.is_listed && can_enable
     }
 
     /// Lists the sockets that must open again, and their services. systemd refuses to start a socket
@@ -168,9 +194,14 @@ impl UnitChange {
             return self.changes(unit) || !unit.is_running();
         }
 
-        // A crash between the stop and the start leaves an enabled socket stopped.
-        let is_in_use = unit.activity != Activity::Stopped || unit.file_state == "enabled";
-        is_in_use && self.ships(unit) && self.changes(unit)
+        let has_new_file =
+            unit.activity != Activity::Stopped && self.ships(unit) && self.changes(unit);
+        has_new_file || self.has_lost(unit)
+    }
+
+    /// Returns whether `unit` ran before the change, and no longer does.
+    fn has_lost(&self, unit: &UnitFacts) -> bool {
+        !unit.is_running() && self.ran_before.contains(&unit.name)
     }
 
     fn choose_verb(&self, unit: &UnitFacts, units: &[UnitFacts]) -> Option<Verb> {
@@ -182,7 +213,7 @@ impl UnitChange {
         let listed = || units.iter().filter(|other| other.is_listed);
         let has_listed_socket = listed().any(|socket| socket.listens_for(&unit.name));
         if unit.is_listed || has_listed_socket && is_in_use {
-            let may_reload = self.reloads && !self.changes(unit);
+            let may_reload = self.reloads && !(unit.is_running() && self.changes(unit));
             return Some(if may_reload {
                 Verb::Reload
             } else {
@@ -190,22 +221,28 @@ impl UnitChange {
             });
         }
 
-        // A slice or a target has all its settings after the `daemon-reload`.
-        if unit.is_job() || unit.is_a("slice") || unit.is_a("target") {
+        if !may_start_unasked(unit) {
             return None;
         }
         let has_new_file = is_in_use && self.ships(unit) && self.changes(unit);
         // A failed part counts against the service's health, and its owner does not start it.
         let is_failed_part = unit.activity == Activity::Failed
             && listed().any(|owner| owner.parts.contains(&unit.name));
-        (has_new_file || is_failed_part).then_some(Verb::Restart)
+        (has_new_file || is_failed_part || self.has_lost(unit)).then_some(Verb::Restart)
     }
 }
 
-/// Returns whether the name of `path` makes it a file of `unit`. This also finds a removed file,
-/// which systemd no longer lists.
+/// Returns whether an unlisted unit may be started or restarted. A timer's job keeps its schedule,
+/// and a slice or a target has all its settings after the `daemon-reload`.
+fn may_start_unasked(unit: &UnitFacts) -> bool {
+    !unit.is_job() && !unit.is_a("slice") && !unit.is_a("target")
+}
+
+/// Returns whether the name of `path` makes it a file of `unit`. This also finds a file that
+/// systemd has yet to read, and a removed one.
 fn is_file_of(path: &Path, unit: &UnitFacts) -> bool {
-    UnitFile::parse(path).is_some_and(|file| file.configures(&unit.name))
+    let file = UnitFile::parse_installed(path);
+    file.is_some_and(|file| unit.names.iter().any(|name| file.configures(name)))
 }
 
 /// Orders the units for their start: the sockets, what the listed units may need, the listed units,

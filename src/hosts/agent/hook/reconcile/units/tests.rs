@@ -1,5 +1,6 @@
 //! The planner's choices. The case `units` of tests/system runs them against real systemd.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -37,6 +38,8 @@ fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
             .map(|name| PathBuf::from(DIRECTORY).join(name))
             .collect(),
         reloads,
+        enables: true,
+        ran_before: BTreeSet::from(["lost.service", "lost.socket"].map(String::from)),
     };
 
     let calls = change.plan(units).into_iter();
@@ -110,15 +113,35 @@ fn a_changed_socket_opens_again_while_its_service_is_stopped() {
 }
 
 #[test]
-fn a_rollback_opens_a_socket_that_the_change_has_left_closed() {
+fn a_rollback_starts_what_the_change_has_left_stopped() {
     for state in ["ActiveState=failed", "ActiveState=inactive"] {
-        let socket = unit("a.socket", &format!("Triggers=a.service,{state}"));
-        let units = [listed("a.service", "ActiveState=inactive"), socket];
+        let units = [
+            listed("a.service", "ActiveState=inactive"),
+            unit("lost.socket", &format!("Triggers=a.service,{state}")),
+            unit("lost.service", &format!("Requires=a.service,{state}")),
+            unit("off.service", "Requires=a.service,ActiveState=inactive"),
+        ];
         assert_eq!(
-            plan(&units, &["a.socket"], false),
-            "restart a.socket; restart a"
+            plan(&units, &["/etc/a.env"], false),
+            "restart lost.socket; restart a; restart lost"
         );
     }
+}
+
+#[test]
+fn a_file_counts_under_each_name_of_its_unit_but_not_in_another_directory() {
+    let units = [listed(
+        "ssh.service",
+        "Names=ssh.service sshd.service,UnitFileState=static",
+    )];
+    assert_eq!(
+        plan(&units, &["sshd.service.d/removed.conf"], true),
+        "restart ssh"
+    );
+    assert_eq!(
+        plan(&units, &["/etc/avahi/services/ssh.service"], true),
+        "reload-or-restart ssh"
+    );
 }
 
 #[test]

@@ -10,36 +10,14 @@ use tokio::time::timeout;
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::units::asks_for_reload;
 
-use super::facts::Activity;
-use super::find_units;
-use super::plan::{UnitChange, Verb};
+use super::facts::{Activity, UnitFacts};
+use super::plan::{UnitChange, UnitTurn, Verb};
+use super::{activate, find_units};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo;
-
-/// What one turn of a site's service does in place of the hook's command.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct UnitTurn {
-    pub(super) change: UnitChange,
-    /// Whether the turn interrupts the service, so that the host leaves its balancers.
-    pub(crate) withdraws: bool,
-    pub(crate) runs_before_start: bool,
-}
-
-impl UnitTurn {
-    pub(crate) fn changed_paths(&self) -> &BTreeSet<PathBuf> {
-        &self.change.changed
-    }
-
-    /// Returns the command line that the turn amounts to, if it reloads the units.
-    pub(crate) fn describe_reload(&self) -> Option<Vec<String>> {
-        let command = ["systemctl", Verb::Reload.name()].map(String::from);
-        let words = command.into_iter().chain(self.change.listed.clone());
-        self.change.reloads.then(|| words.collect())
-    }
-}
 
 impl Attempt {
     /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
@@ -80,27 +58,47 @@ impl Attempt {
             shipped: self.plan.hook.list_dests().map(PathBuf::from).collect(),
             changed: self.record.site.changed_paths.clone(),
             reloads: !restarts || self.record.site.needs_only_reload,
+            enables: true,
+            ran_before: BTreeSet::new(),
         };
+        if self.record.is_command_pending {
+            change
+                .ran_before
+                .clone_from(&self.record.site.running_units);
+        }
 
         // Judge by the units as they are now, because the host must withdraw before it replaces a file.
         let mut units = Vec::new();
         if has_systemd() {
             units = find_units(&change).await.unwrap_or_default();
         }
-        let main = units
-            .iter()
-            .find(|unit| unit.is_listed && unit.is_a("service"));
-        if restarts && !main.or(units.first()).is_some_and(|unit| unit.can_reload) {
+        if restarts && units.is_empty() {
             change.reloads = false;
         }
 
+        // Record the other running units, because a failed start or a crash can leave them stopped.
+        let running = units
+            .iter()
+            .filter(|unit| unit.activity == Activity::Active && !unit.is_listed);
+        change
+            .ran_before
+            .extend(running.map(|unit| unit.name.clone()));
+        self.record
+            .site
+            .running_units
+            .clone_from(&change.ran_before);
+
         let calls = change.plan(&units);
-        let mut interrupted = Vec::from_iter(&units);
-        interrupted.retain(|unit| {
+        let is_interrupted = |unit: &&UnitFacts| {
             let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
             unit.activity == Activity::Active
-                && calls.any(|call| matches!(call.verb, Verb::Stop | Verb::Restart))
-        });
+                && calls.any(|call| match call.verb {
+                    Verb::Stop | Verb::Restart => true,
+                    Verb::Reload => unit.is_a("service") && !unit.can_reload,
+                    Verb::Enable | Verb::Start => false,
+                })
+        };
+        let interrupted = Vec::from_iter(units.iter().filter(is_interrupted));
 
         // An unlisted unit that ran before must also run with its changed file.
         let mut plan = StatePlan::clone(&self.plan);
@@ -120,6 +118,35 @@ impl Attempt {
         }));
         self.plan = Arc::new(plan);
         Ok(())
+    }
+
+    /// Restarts or reloads `units` outside a turn, so that they get the `changed` files. It enables none.
+    pub(crate) async fn restore_units(
+        &self,
+        units: Vec<String>,
+        changed: BTreeSet<PathBuf>,
+        reloads: bool,
+    ) -> Result<(), ApplyError> {
+        let change = UnitChange {
+            listed: units,
+            changed,
+            reloads,
+            ..UnitChange::default()
+        };
+
+        let input = self.begin_input();
+        let outcome = Box::pin(activate(
+            &change,
+            self.plan.spec.timeout,
+            &input,
+            &self.stage,
+        ))
+        .await;
+        if outcome.is_success() {
+            return Ok(());
+        }
+        let name = if reloads { "the reload" } else { "the restart" };
+        Err(ApplyError::Command(name.to_owned(), outcome))
     }
 
     /// Returns whether the keys at `index` take back a change that this host has begun or passed.

@@ -174,9 +174,11 @@ host_start() {
   echo $! >"$HOSTS_STATE/$name/runner"
 }
 
-# host_container NAME: run its container, again after exit status 133, which means reboot.
+# host_container NAME: run its container, again after exit status 133, which means reboot. The optional file `environment`
+# beside its disk has variables for systemd-nspawn.
 host_container() {
-  local name=$1 group status=133
+  local name=$1 group status=133 variables=()
+  [ ! -e "$HOSTS_STATE/$name/environment" ] || mapfile -t variables <"$HOSTS_STATE/$name/environment"
   while [ "$status" = 133 ]; do
     status=0
     (
@@ -184,7 +186,8 @@ host_container() {
         mkdir -p "$group" && echo "$BASHPID" >"$group/cgroup.procs"
       done
       echo "$BASHPID" >"$HOSTS_STATE/$name/container"
-      exec env -i PATH="$PATH" systemd-nspawn --quiet --directory="$(host_disk "$name")" --machine="$HOSTS_BRIDGE-$name" --hostname="$name" \
+      exec env -i PATH="$PATH" "${variables[@]}" \
+        systemd-nspawn --quiet --directory="$(host_disk "$name")" --machine="$HOSTS_BRIDGE-$name" --hostname="$name" \
         --register=no --keep-unit --link-journal=no --resolv-conf=off --timezone=off --console=pipe \
         --network-namespace-path="/run/netns/$HOSTS_BRIDGE-$name" --capability=CAP_NET_ADMIN --boot
     ) </dev/null >>"$HOSTS_STATE/$name/console" 2>&1 || status=$?

@@ -43,7 +43,7 @@ struct ChangeFlags {
     message: Option<String>,
     #[arg(
         long,
-        help = "Wait until each state hook that watches these keys has applied them."
+        help = "Wait until the hosts have applied the change to their services and state hooks."
     )]
     wait: bool,
     #[arg(

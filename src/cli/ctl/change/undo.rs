@@ -29,9 +29,9 @@ const AWAITED_KEYS_MAX: usize = 16;
 #[derive(Parser)]
 #[command(
     name = "undo",
-    about = "Restore the values from before a change, as a new change.",
+    about = "Take back a change of services or keys, as a new change.",
     after_help = "Example: etcdctl undo 14 --wait\n\n\
-                  It refuses if one of the values has changed since. Revert the site or the keys file too, or the next apply repeats the change."
+                  It refuses if one of its services or keys has changed since. Revert the site or the keys file too, or the next apply repeats the change."
 )]
 struct UndoFlags {
     #[arg(

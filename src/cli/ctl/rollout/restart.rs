@@ -21,12 +21,12 @@ pub(crate) fn command() -> Command {
     Command::new("restart")
         .about("Restart a site's service, or run a hook's command, on its hosts in turns.")
         .after_help(
-            "Example: etcdctl restart web\n\
+            "Example: etcdctl restart web\n\n\
              Exits with 5, and names the hosts that have not restarted, if one fails, is drained or silent, or the time is over.\n\
-             Needs a hook with rollout, write permission for its first key, and cluster version 7.",
+             For a hook of your own, it needs the setting rollout, write permission for the hook's first key, and cluster version 7.",
         )
         .args([
-            Arg::new("hook").value_name("HOOK").required(true).help("Name of the hook, or of a service of the site."),
+            Arg::new("hook").value_name("SERVICE").required(true).help("Name of a service of the site, or of a hook."),
             args::key("Key of the hook, if several hooks have that name."),
             args::option("api", "API", "Only a hook in this keyspace (default: both).")
                 .value_parser(Api::NAMES),

@@ -32,6 +32,7 @@ mod nginx;
 mod order;
 mod paths;
 pub mod plan;
+mod reference;
 mod resolve;
 mod schema;
 mod service;
@@ -58,6 +59,7 @@ pub use diagnostic::Diagnostic;
 pub use failure::HostFailure;
 pub use inventory::Header;
 pub use load::{find_site_file, is_for_other_program, load, read_header, read_name_and_members};
+pub use reference::{SettingGroup, list_settings};
 pub use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
 pub use settings::NAME_RULE;
 #[cfg(test)]

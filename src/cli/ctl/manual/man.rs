@@ -1,7 +1,7 @@
 //! `etcdctl man`: the man pages of all programs, for packages.
 //!
-//! Section 1 comes from the command lines, section 5 (`man_files`) from the tables of options and of the keys of a
-//! hook.
+//! Section 1 comes from the command lines, section 5 (`man_files`) from the tables of options and of the settings of
+//! hooks and sites.
 
 use std::fs;
 use std::io;
@@ -14,13 +14,14 @@ use clap_mangen::roff::{Roff, bold, italic, roman};
 use oxetcd_system::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec};
 use oxetcd_system::config::{API_VERSION, VERSION};
 
-use super::man_files;
+use super::description::describe;
+use super::{man_files, markdown};
 use crate::mode::Mode;
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions, hook};
+use crate::{Exit, GlobalOptions};
 
 /// The pages that every page of a program refers to.
-const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-hooks(5), etcd-cloudinit(1), etcd-discovery(1)";
+const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-site(5), etcd-hooks(5), etcd-cloudinit(1), etcd-discovery(1)";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -36,6 +37,12 @@ pub(crate) fn command() -> Command {
                 .value_hint(ValueHint::DirPath)
                 .help("Directory for man1 and man5; it is created if it does not exist."),
         )
+        .arg(
+            Arg::new("markdown")
+                .long("markdown")
+                .action(ArgAction::SetTrue)
+                .help("Write the tables of the manual's reference instead."),
+        )
 }
 
 /// Write the pages.
@@ -43,7 +50,13 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some(directory) = matches.get_one::<PathBuf>("directory") else {
         return Err(Exit::usage("man: expected a directory"));
     };
-    match write_all(directory) {
+
+    let written = if matches.get_flag("markdown") {
+        markdown::write_all(directory)
+    } else {
+        write_all(directory)
+    };
+    match written {
         Ok(count) => Ok(output::print(&format!("{count} pages\n"))?),
         Err(error) => Err(Exit::usage(format!("{}: {error}", directory.display()))),
     }
@@ -88,15 +101,11 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     let name = command.get_display_name().unwrap_or(command.get_name());
     let about = command.get_about().map(ToString::to_string);
     let about = about.unwrap_or_default();
-    let long = command.get_long_about().map(ToString::to_string);
-    let long = long.unwrap_or_else(|| about.clone());
-    // The keys of a hook have their own page.
-    let long = long.replace(&hook::describe_file(), "etcd-hooks(5) describes the files.");
     let shown = command
         .clone()
         .name(String::from(name))
         .about(String::from(summary(&about)))
-        .long_about(long);
+        .long_about(describe(command));
     let man = Man::new(shown)
         .section("1")
         .source(format!("oxetcd {VERSION}"))
@@ -294,7 +303,7 @@ mod tests {
         ] {
             assert!(programs.iter().any(|name| name == page), "{page}");
         }
-        for page in ["etcd.conf.5", "etcd-hooks.5"] {
+        for page in ["etcd.conf.5", "etcd-hooks.5", "etcd-site.5"] {
             assert!(files.iter().any(|name| name == page), "{page}");
         }
         let read = |page: &str| fs::read_to_string(directory.path().join(page)).expect("text");

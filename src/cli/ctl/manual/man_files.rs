@@ -1,10 +1,11 @@
-//! The man pages of files: etcd.conf(5) and etcd-hooks(5).
+//! The man pages of files: etcd.conf(5), etcd-hooks(5) and etcd-site(5).
 
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
 use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS,
 };
+use oxetcd_site::SettingGroup;
 use oxetcd_system::config::VERSION;
 use oxetcd_system::config::table::{ETCD_OPTIONS, FileKey, Form, OptionSpec, Section};
 
@@ -64,20 +65,24 @@ command: [systemctl, reload, proxy]";
 
 /// The sections of the keys of a hook's file, by what takes them.
 const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 5] = [
-    ("KEYS", HOOK_KEYS, HookKind::Any),
+    ("Settings of a hook", HOOK_KEYS, HookKind::Any),
     (
-        "KEYS OF HOOKS THAT RUN FOR EACH CHANGE",
+        "Settings of hooks that run for each change",
         HOOK_KEYS,
         HookKind::Events,
     ),
     (
-        "KEYS OF HOOKS THAT KEEP FILES UP TO DATE",
+        "Settings of hooks that keep files up to date",
         HOOK_KEYS,
         HookKind::State,
     ),
-    ("KEYS OF A TEMPLATE", TEMPLATE_ITEM_KEYS, HookKind::State),
     (
-        "OTHER KINDS OF ITEM IN FILES",
+        "Settings of a template",
+        TEMPLATE_ITEM_KEYS,
+        HookKind::State,
+    ),
+    (
+        "Other kinds of item in files",
         FILE_ITEM_KEYS,
         HookKind::State,
     ),
@@ -142,8 +147,12 @@ const FUNCTIONS: [(&str, &str); 15] = [
 ];
 
 /// All pages of section 5, with their names.
-pub(crate) fn pages() -> [(&'static str, String); 2] {
-    [("etcd.conf", conf()), ("etcd-hooks", hooks())]
+pub(crate) fn pages() -> [(&'static str, String); 3] {
+    [
+        ("etcd.conf", conf()),
+        ("etcd-hooks", hooks()),
+        ("etcd-site", site()),
+    ]
 }
 
 fn conf() -> String {
@@ -223,7 +232,7 @@ fn hooks() -> String {
              writable by other users.",
         ],
     );
-    describe_keys(&mut page);
+    write_settings(&mut page, &list_hook_settings());
     describe_templates(&mut page);
     page.control("SH", ["ENVIRONMENT"]);
     paragraph(
@@ -273,14 +282,46 @@ fn hooks() -> String {
     )
 }
 
-/// The keys of a hook's file.
-fn describe_keys(page: &mut Roff) {
-    for (heading, keys, kind) in HOOK_SECTIONS {
-        page.control("SH", [heading]);
-        for key in keys.iter().filter(|key| key.of == kind) {
+fn site() -> String {
+    let about = "directory that describes hosts and their services";
+    let mut page = start("etcd-site", about, "DIR/site.yaml");
+    paragraphs(
+        &mut page,
+        &[
+            "A site says which hosts run which services. etcdctl-init(1) writes an example, etcdctl-plan(1) shows what \
+             would change, and etcdctl-apply(1) makes that change one host at a time, and undoes it if it fails.",
+            "site.yaml has the settings of the site and of its groups. It needs name, members and groups. \
+             services/NAME/service.yaml has the settings of a service and of its paths, all of which are optional.",
+            "services/NAME/files/ has the service's files, at their paths below /. A file whose name ends in .j2 is a \
+             template with Ansible's syntax. Variables come from group_vars/ and host_vars/, as in Ansible.",
+            "/usr/share/doc/oxetcd/docs/sites.md has the full rules.",
+        ],
+    );
+
+    write_settings(&mut page, &oxetcd_site::list_settings());
+    see_also(
+        &mut page,
+        "etcdctl-site(1), etcdctl-apply(1), etcd-hooks(5)",
+    )
+}
+
+/// Returns the settings of a hook's file, each with its default or an example.
+pub(super) fn list_hook_settings() -> [SettingGroup; 5] {
+    HOOK_SECTIONS.map(|(heading, keys, kind)| {
+        let rows = keys.iter().filter(|key| key.of == kind).map(|key| {
             let what = if key.is_default { "Default" } else { "Example" };
-            let text = format!("{} {what}: {}.", key.help, key.value);
-            entry(page, key.name, &text);
+            (key.name, format!("{} {what}: {}.", key.help, key.value))
+        });
+        (heading, Vec::from_iter(rows))
+    })
+}
+
+fn write_settings(page: &mut Roff, groups: &[SettingGroup]) {
+    for (heading, settings) in groups {
+        let heading = heading.to_uppercase();
+        page.control("SH", [heading.as_str()]);
+        for (name, help) in settings {
+            entry(page, name, help);
         }
     }
 }
@@ -350,7 +391,7 @@ mod tests {
 
     #[test]
     fn the_pages_have_every_option_and_key() {
-        let [(_, conf), (_, hooks)] = pages();
+        let [(_, conf), (_, hooks), (_, site)] = pages();
         let options = ETCD_OPTIONS
             .iter()
             .filter(|option| option.section != Section::Ignored);
@@ -363,6 +404,9 @@ mod tests {
         for key in HOOK_KEYS.iter().chain(TEMPLATE_ITEM_KEYS) {
             let line = format!("\\fB{}\\fR", key.name.replace('-', "\\-"));
             assert!(hooks.contains(&line), "{line}");
+        }
+        for name in ["members", "children", "restart", "owner"] {
+            assert!(site.contains(&format!("\\fB{name}\\fR")), "{name}");
         }
     }
 

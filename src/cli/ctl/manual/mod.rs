@@ -1,6 +1,8 @@
-//! Help screens, man pages and shell completions.
+//! Help screens, man pages, the reference in Markdown, and shell completions.
 
 pub(super) mod completion;
+mod description;
 pub(super) mod man;
 pub(super) mod man_files;
+mod markdown;
 pub(super) mod screens;

@@ -16,7 +16,7 @@ mod table;
 pub use counted::{Longest, Number};
 pub use histogram::{Distribution, Histogram};
 pub use sample::{Format, Sample};
-pub use table::{HOOK_TABLE, Kind, Metric, TABLE, Unit};
+pub use table::{ETCD_TABLE, HOOK_TABLE, Kind, Metric, TABLE, Unit};
 
 /// The durations of the writes to the log in this process, without their syncs. They are too frequent for [`rare`].
 pub static WAL_WRITES: LazyLock<Histogram> = LazyLock::new(Histogram::default);

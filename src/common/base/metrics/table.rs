@@ -180,7 +180,7 @@ pub static TABLE: &[Metric] = &[
 
 /// The other stable metrics of etcd, for existing alerts. As there, a series with labels may begin with its first event.
 #[rustfmt::skip]
-pub(super) static ETCD_TABLE: &[Metric] = &[
+pub static ETCD_TABLE: &[Metric] = &[
     row("etcd_mvcc_range_total", Counter, Count, &[], "Ranges that this member has read, without those of comparisons."),
     row("etcd_mvcc_put_total", Counter, Count, &[], "Puts that this member has applied."),
     row("etcd_mvcc_delete_total", Counter, Count, &[], "Deletions of ranges that this member has applied, and keys that ended with their lease."),
@@ -269,26 +269,6 @@ mod tests {
                 .find(|unit| name.ends_with(unit.suffix()));
             assert_eq!(unit.unwrap_or(Count), metric.unit, "{}", metric.name);
             assert!(metric.help.ends_with('.'), "{}", metric.name);
-        }
-    }
-
-    #[test]
-    fn the_page_lists_every_metric() {
-        let page = include_str!("../../../../docs/monitoring.md");
-        let row = |metric: &Metric| {
-            let labels = metric.labels.iter().map(|label| format!("`{label}`"));
-            let labels = labels.collect::<Vec<_>>().join(", ");
-            let Metric {
-                name, kind, help, ..
-            } = metric;
-            format!("| `{name}` | {} | {labels} | {help} |", kind.name())
-        };
-        for table in [TABLE, HOOK_TABLE] {
-            let rows = table.iter().map(row).collect::<Vec<_>>().join("\n");
-            assert!(
-                page.contains(&rows),
-                "docs/monitoring.md needs these rows:\n{rows}"
-            );
         }
     }
 

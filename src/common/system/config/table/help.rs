@@ -1,7 +1,8 @@
-//! The output of `-h` and `-version`.
+//! The output of `-h` and `-version`, and the description of etcd 3's options for the manual.
 
 use std::fmt::Write;
 
+use super::etcd3::{self, Outcome};
 use super::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec, Section};
 
 /// The version of etcd whose API is served; clients parse it.
@@ -46,6 +47,22 @@ pub fn help() -> String {
     );
     write_options(&mut text, ETCD_OPTIONS);
     text
+}
+
+/// Returns the options of etcd 3 for the manual: the names of each group, their outcome, and a note.
+pub fn list_etcd3_outcomes() -> Vec<(Vec<&'static str>, &'static str, String)> {
+    let groups = etcd3::OPTIONS.chunk_by(|one, other| one.outcome == other.outcome);
+    let rows = groups.map(|group| {
+        let names = Vec::from_iter(group.iter().map(|option| option.name));
+        let (outcome, note) = match group[0].outcome {
+            Outcome::Same(id) => ("honoured", format!("As `{}`.", id.spec().flag())),
+            Outcome::Honoured(text) => ("honoured", text.to_owned()),
+            Outcome::NoEffect(text) => ("without effect", text.to_owned()),
+            Outcome::Refused(text) => ("refused", format!("Use {text}.")),
+        };
+        (names, outcome, note)
+    });
+    rows.collect()
 }
 
 /// The output of `etcd-discovery -h`.

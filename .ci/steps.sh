@@ -176,10 +176,11 @@ step_clients() {
   counted env PROGRAMS="$programs" tests/clients/run
 }
 
-define docs any 'python3 curl openssl' 'the links and commands in README.md and docs/'
+define docs any 'python3 curl openssl' 'the links, the generated reference and the commands in README.md and docs/'
 step_docs() {
   counted tests/docs/links
   await_release
+  counted tests/docs/reference --programs "$programs"
   counted tests/docs/run --programs "$programs"
 }
 
@@ -202,6 +203,12 @@ step_console() {
   # Chromium cancels its requests whenever another suite adds a network interface.
   if is_selected v3 || is_selected packages; then network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -); fi
   for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
+}
+
+define book any 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'
+step_book() {
+  await_job tools
+  counted tests/docs/book --check
 }
 
 # The steps from here on wait for jobs of low priority, so a new suite belongs above.

@@ -35,8 +35,8 @@ provide_tools() {
   for tool in $(printf '%s\n' build-essential "$@" | sort -u); do
     if has_tool "$tool"; then continue; fi
     case $tool in
-      # Compiling it takes minutes.
-      cargo-deny) if $may_install && command -v micromamba >/dev/null; then prebuilt+=("$tool"); else crates+=("$tool"); fi ;;
+      # Compiling these takes minutes.
+      cargo-deny | mdbook) if $may_install && command -v micromamba >/dev/null; then prebuilt+=("$tool"); else crates+=("$tool"); fi ;;
       cargo-*) crates+=("$tool") ;;
       # Their suites install them. The earlier suites run without Debian's etcd and nginx.
       etcd-* | golang-* | nginx-light) $may_install || packages+=("$tool") ;;

@@ -1,6 +1,6 @@
 #cloud-config
 #
-# Each of the three members of the fleet in docs/fleet.md, which also fills in the secret.
+# Each of the three members of the fleet in cloud-config/fleet.md, which also fills in the secret.
 
 write_files:
   - path: /etc/credstore/etcd.cloud-config

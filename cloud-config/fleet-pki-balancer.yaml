@@ -1,6 +1,6 @@
 #cloud-config
 #
-# The load balancer of the fleet in docs/fleet.md, with your own PKI. That page fills in the @WORDS@. nginx follows the
+# The load balancer of the fleet in cloud-config/fleet.md, with your own PKI. That page fills in the @WORDS@. nginx follows the
 # web services that the workers announce.
 
 # The hook retries until nginx is installed.
@@ -26,7 +26,7 @@ write_files:
           proxy: readonly
           peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
         exec-watch:
-          # docs/balancers.md explains this hook, and has one for HAProxy.
+          # docs/run/balancers.md explains this hook, and has one for HAProxy.
           - name: nginx
             key: /services/web
             strict: true

@@ -1,6 +1,6 @@
 #cloud-config
 #
-# One of the three members of the fleet in docs/fleet.md, with your own PKI. That page fills in the @WORDS@.
+# One of the three members of the fleet in cloud-config/fleet.md, with your own PKI. That page fills in the @WORDS@.
 
 write_files:
   - {path: /etc/credstore/etcd.ca, permissions: "0600", content: "@CA@"}

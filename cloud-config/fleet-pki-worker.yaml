@@ -1,6 +1,6 @@
 #cloud-config
 #
-# A worker of the fleet in docs/fleet.md, with your own PKI. That page fills in the @WORDS@. It runs an announced web
+# A worker of the fleet in cloud-config/fleet.md, with your own PKI. That page fills in the @WORDS@. It runs an announced web
 # service, and is a candidate for a job that runs on one host at a time.
 
 write_files:

@@ -1,4 +1,4 @@
-# The alerts of the fleet in docs/guides/fleet.md. The members also report the hooks, services and backups of all other hosts.
+# The alerts of the fleet in docs/operate/monitoring.md. The members also report the hooks, services and backups of all other hosts.
 global: {scrape_interval: 15s, evaluation_interval: 15s}
 scrape_configs:
   - job_name: etcd

@@ -76,7 +76,7 @@ jobs:
         steps:
           - test-all
           - instructions faults v3
-          - discovery clients console docs hooks alerts dependencies soak
+          - discovery clients console docs book hooks alerts dependencies soak
     steps:
       - uses: actions/checkout@v4
         with:
@@ -89,8 +89,8 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ strategy.job-index }}
-      # For kube-apiserver.
-      - if: contains(matrix.steps, 'v3')
+      # For kube-apiserver and mdBook.
+      - if: contains(matrix.steps, 'v3') || contains(matrix.steps, 'book')
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

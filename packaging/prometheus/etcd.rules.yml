@@ -36,7 +36,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} knows no leader: writes fail there."
-          action: "Start the other members, and check that they reach each other at their peer addresses. See 'A lost quorum' in docs/troubleshooting.md."
+          action: "Start the other members, and check that they reach each other at their peer addresses. See 'A lost quorum' in docs/operate/troubleshooting.md."
 
       - alert: EtcdAlarm
         expr: oxetcd_alarm == 1

@@ -141,7 +141,7 @@ def main():
     report += f"\n\n{describe_run(args)}"
     print(report)
     if args.write:
-        page.replace(ROOT / "docs", "kubernetes.py", report)
+        page.replace(ROOT / "docs/reference", "kubernetes.py", report)
     if misses:
         sys.exit(f"above the limit: {'; '.join(misses)}")
 

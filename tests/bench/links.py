@@ -43,7 +43,7 @@ def parse_arguments():
     add("--rounds", type=int, default=3, help="turns of each side for each load")
     add("--duration", type=float, default=2, help="seconds of a turn")
     add("--dir", default=ROOT / "target", help="folder for data directories and the raw results, links.json")
-    add("--write", action="store_true", help="update docs/performance.md and its plots")
+    add("--write", action="store_true", help="update docs/reference/performance.md and its plots")
     args = parser.parse_args()
     args.ours, args.etcdctl = f"{args.programs}/etcd", f"{args.programs}/etcdctl"
     return args
@@ -123,7 +123,7 @@ def write_plot(results, name, round_trip, quantity, unit):
         for side in plots.SIDES
     }
     title, file = f"PUT at the leader, round trip of {round_trip} ms", f"performance-{name}-connections.svg"
-    plots.plot(ROOT / "docs" / file, title, "clients", unit, lines)
+    plots.plot(ROOT / "docs/reference" / file, title, "clients", unit, lines)
     return f"![{title}: {unit}]({file})"
 
 
@@ -140,7 +140,7 @@ def main():
     if args.write:
         rate = write_plot(results, "throughput", 0, "rate", "requests/s")
         latency = write_plot(results, "latency", 10, "p50", "median latency, ms")
-        page.replace(ROOT / "docs", "links.py", f"{report}\n\n{rate}\n\n{latency}")
+        page.replace(ROOT / "docs/reference", "links.py", f"{report}\n\n{rate}\n\n{latency}")
 
 
 if __name__ == "__main__":

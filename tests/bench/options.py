@@ -17,7 +17,7 @@ def prepare_parser(description, *, has_page=True):
     add("--theirs", default=ROOT / "target/v3-tools/upstream35/usr/bin/etcd", help="etcd 3.5, which tests/v3/run unpacks")
     add("--dir", type=Path, default=ROOT / "target", help="folder for data directories and raw results")
     if has_page:
-        add("--write", action="store_true", help="update docs/performance.md")
+        add("--write", action="store_true", help="update docs/reference/performance.md")
     return parser
 
 

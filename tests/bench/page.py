@@ -1,4 +1,4 @@
-"""The report of a run, and the measured parts of docs/performance.md."""
+"""The report of a run, and the measured parts of docs/reference/performance.md."""
 import os
 
 import plots

@@ -1,4 +1,4 @@
-"""The plots of docs/performance.md, as SVG."""
+"""The plots of docs/reference/performance.md, as SVG."""
 import math
 import os
 import re

@@ -196,7 +196,7 @@ def main():
     report = "\n\n".join([*tables, describe_run(args)])
     print(report)
     if args.write:
-        page.replace(ROOT / "docs", "scale.py", report)
+        page.replace(ROOT / "docs/reference", "scale.py", report)
 
 
 if __name__ == "__main__":

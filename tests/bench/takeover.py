@@ -76,7 +76,7 @@ def main():
     report += f"\n\n{describe_run(args)}"
     print(report)
     if args.write:
-        page.replace(ROOT / "docs", "takeover.py", report)
+        page.replace(ROOT / "docs/reference", "takeover.py", report)
 
 
 if __name__ == "__main__":

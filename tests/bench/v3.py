@@ -109,7 +109,7 @@ def main():
     for work, name in WORKLOADS.items() if args.baseline else ():
         print(f"{name}, × baseline: {median_with_spread(results.ratios(f'{work}, 0 ms', 'rate', 'baseline'))}")
     if args.write:
-        page.replace(ROOT / "docs", "v3.py", report)
+        page.replace(ROOT / "docs/reference", "v3.py", report)
 
 
 if __name__ == "__main__":

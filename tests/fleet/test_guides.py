@@ -50,15 +50,15 @@ def read_versions(site):
 def test_an_undo_a_canary_and_staging(site):
     follow(site, "readme/plan")
     change = re.search(r"change (\d+)", site.ctl("apply", "."))[1]
-    follow(site, "changing-configuration/undo", {"15": change})
+    follow(site, "deploy/undo", {"15": change})
     assert read_versions(site) == {"h2": "1.3.0", "h3": "1.3.0"}
 
     site.replace("site.yaml", "1.4.0", "1.3.0")
-    follow(site, "changing-configuration/canary")
-    follow(site, "changing-configuration/staging-file", {MEMBERS: json.dumps(site.members)})
-    follow(site, "changing-configuration/staging-login")
+    follow(site, "deploy/canary")
+    follow(site, "deploy/staging-file", {MEMBERS: json.dumps(site.members)})
+    follow(site, "deploy/staging-login")
     site.add_workers(["s1"], "staging")
-    follow(site, "changing-configuration/staging-apply")
+    follow(site, "deploy/staging-apply")
     assert read_versions(site) == {"h2": "1.3.0", "h3": "1.5.0", "s1": "1.6.0"}
 
 
@@ -79,8 +79,8 @@ def test_the_workflow_plans_and_applies(site):
     git = ["git", "-C", site.path, "-c", "user.name=Alice", "-c", "user.email=alice@example.com"]
     follow(site, "secrets/use")
     site.apply(secrets={"db_password": "unreadable"})
-    follow(site, "changing-configuration/certificates")
-    follow(site, "changing-configuration/workflow")
+    follow(site, "deploy/certificates")
+    follow(site, "deploy/workflow")
     run("actionlint", site.path / ".github/workflows/site.yml")
     run(*git, "init")
     run(*git, "add", ".")
@@ -126,22 +126,22 @@ def test_each_step_of_a_rotation_changes_one_side(site):
 
 def test_grants_a_job_a_colleague_and_a_role(site):
     worker = site.hosts["h2"]
-    follow(site, "services-and-jobs/grant")
-    guide_block("services-and-jobs/lock").run([*worker.enter, "bash"], timeout=site.timeout)
-    follow(site, "maintenance/grant")
+    follow(site, "services/grant")
+    guide_block("services/lock").run([*worker.enter, "bash"], timeout=site.timeout)
+    follow(site, "hosts/grant")
     worker.run("etcdctl", "reboot", "--max", "1")
 
-    follow(site, "services-and-jobs/unit")
+    follow(site, "services/unit")
     # These hosts have no package, and would refuse a unit whose program is missing.
     site.replace("services/job/files/etc/systemd/system/job.service", "/usr/bin/etcdctl", "/run/programs/etcdctl")
-    follow(site, "services-and-jobs/add", {"restart: job": "{restart: job, healthy-for: 0}"})
+    follow(site, "services/add", {"restart: job": "{restart: job, healthy-for: 0}"})
 
-    follow(site, "fleet/role")
+    follow(site, "hosts/role")
     assert "join-token" in (site.home / "pool.user-data").read_text()
     [added] = site.add_workers(["p1"], role="production.pool")
     wait_for(lambda: added.read(PAGE) == "shop 1.3.0 on p1\n", "the new host has the service")
 
-    follow(site, "fleet/colleague")
+    follow(site, "access/colleague")
     credentials = site.home / ".config/etcdctl/sites/production"
     shutil.rmtree(credentials)
     (site.home / "alice").rename(credentials)

@@ -114,7 +114,7 @@ case_package() {
   within 20 guide h1 one-host/rendered
   # A cloud-config below must start the hooks by itself.
   host_run h1 'systemctl disable --now --quiet etcd-hooks && rm /etc/etcd/hooks.d/motd.yaml'
-  host_run h1 test -f /usr/share/doc/oxetcd/docs/guides/one-host.md
+  host_run h1 test -f /usr/share/doc/oxetcd/docs/start/one-host.md
   is etcd host_run h1 stat -c %U /var/lib/etcd
   host_run h1 'curl -s http://127.0.0.1:4001/v2/keys/_etcd/machines | grep -q "\"/_etcd/machines/$(cat /proc/sys/kernel/hostname)\""'
 
@@ -243,9 +243,9 @@ case_written_documents() {
   done
 }
 
-# reads_with_tls HOST: run the command with which docs/security.md reads keys over TLS, and check its output.
+# reads_with_tls HOST: run the command with which docs/reference/tls-and-users.md reads keys over TLS, and check its output.
 reads_with_tls() {
-  host_run "$1" "cd /root; $(print_block docs/security.md "A secure cluster in three commands" 2)" | grep -qx /seen
+  host_run "$1" "cd /root; $(print_block docs/reference/tls-and-users.md "Certificates from files" 2)" | grep -qx /seen
 }
 
 # has_no_leader HOST: whether the member of a host has lost the quorum.
@@ -260,10 +260,10 @@ case_credentials() {
     mkdir -p -m 0700 "$(host_disk "h$number")/root/.ssh"
     cp "$(host_disk h4)/root/.ssh/id_ed25519.pub" "$(host_disk "h$number")/root/.ssh/authorized_keys"
   done
-  host_run h4 "set -e; cd /root; $(print_block docs/security.md "A secure cluster in three commands" 1)"
+  host_run h4 "set -e; cd /root; $(print_block docs/reference/tls-and-users.md "Certificates from files" 1)"
   within 20 reads_with_tls h4
   host_run h4 "curl -sk https://$(host_address h1):4001/version" && fail "a client without a certificate was served"
-  host_run h4 "set -e; cd /root; $(print_block docs/security.md "Certificates" 1)"
+  host_run h4 "set -e; cd /root; $(print_block docs/reference/tls-and-users.md "Renew certificates" 1)"
   within 20 reads_with_tls h4
   for number in 1 2 3; do within 20 has_voters "h$number" 3; done
 
@@ -274,10 +274,10 @@ case_credentials() {
   is "" host_run h3 'find /var/lib/etcd ! -user etcd'
   within 20 has_no_leader h1
   # The command asks before each of its two steps.
-  printf 'y\ny\n' | host_run h1 script -qec "$(print_block docs/troubleshooting.md "A lost quorum" 1)" /dev/null
+  printf 'y\ny\n' | host_run h1 script -qec "$(print_block docs/operate/troubleshooting.md "A lost quorum" 1)" /dev/null
   within 20 has_voters h1 1
-  printf 'y\ny\n' | host_run h2 script -qec "$(print_block docs/troubleshooting.md "A lost quorum" 2)" /dev/null
-  host_run h3 "$(print_block docs/troubleshooting.md "A lost quorum" 2) --yes"
+  printf 'y\ny\n' | host_run h2 script -qec "$(print_block docs/operate/troubleshooting.md "A lost quorum" 2)" /dev/null
+  host_run h3 "$(print_block docs/operate/troubleshooting.md "A lost quorum" 2) --yes"
   for number in 1 2 3; do
     within 20 has_voters "h$number" 3
     host_run "h$number" 'test ! -e /run/systemd/system/etcd.service.d/99-recover.conf'
@@ -503,7 +503,7 @@ index_package() {
 upgrade() {
   cp -r "$2" "$(host_disk "$1")/root/repository"
   host_run "$1" 'rm -f /etc/apt/sources.list && echo "deb [trusted=yes] file:/root/repository ./" >/etc/apt/sources.list.d/next.list'
-  guide "$1" upgrading/repository >"$HOSTS_STATE/$1/apt"
+  guide "$1" upgrade/repository >"$HOSTS_STATE/$1/apt"
 }
 
 # boot_with_token HOST TOKEN: boot a new disk with the package and a cloud-config.
@@ -623,16 +623,16 @@ case_life() {
   writer=$!
   trap "kill $writer 2>/dev/null || true" EXIT
   repack 99.0-1 "$work/oxetcd_99.deb"
-  guide h1 upgrading/prepare >/dev/null
+  guide h1 upgrade/prepare >/dev/null
   for number in 1 2 3; do
     cp "$work/oxetcd_99.deb" "$(host_disk "h$number")/root"
-    guide "h$number" upgrading/try >/dev/null
-    guide "h$number" upgrading/install >/dev/null
+    guide "h$number" upgrade/try >/dev/null
+    guide "h$number" upgrade/install >/dev/null
     is 99.0-1 host_run "h$number" dpkg-query -W -f '${Version}' oxetcd
     within 30 is_active "h$number" etcd
     within 30 is_active "h$number" etcd-hooks
     within 30 has_voters "h$number" 3
-    within 30 guide "h$number" upgrading/health
+    within 30 guide "h$number" upgrade/health
   done
   touch "$work/stop"
   wait "$writer"
@@ -685,24 +685,24 @@ case_readme() {
   mkdir "$(host_disk h2)/root/packaging"
   ln -s /usr/bin/true "$(host_disk h2)/root/packaging/build"
   host_run h2 "set -e; cd /root; export PAGER=cat; $(print_block README.md "etcd as a system service" 1)
-    $(print_block docs/install.md "Install it" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
+    $(print_block docs/start/install.md "Install it" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
     { cat "$HOSTS_STATE/h2/apt" >&2; fail "not installed"; }
   within 20 is_active h2 etcd
-  host_run h2 "set -e; export PAGER=cat; $(print_block docs/install.md "Install it" 2)" >/dev/null
+  host_run h2 "set -e; export PAGER=cat; $(print_block docs/start/install.md "Install it" 2)" >/dev/null
   # The first member, then this one.
   install h1
   print_peers_config 1 >"$(host_disk h1)/etc/default/etcd"
   host_run h1 systemctl restart etcd
-  host_run h2 "set -e; $(print_block docs/install.md "Install it" 3)"
+  host_run h2 "set -e; $(print_block docs/start/install.md "Install it" 3)"
   within 30 has_voters h2 2
   is "h1 n2" print_names h2
   within 10 host_run h2 'systemctl status etcd | grep -q "follower of h1\|leader of 2"'
-  host_run h2 "set -e; $(print_block docs/backup.md "Backups" 1)" | grep -q '\.' || fail "no backup"
+  host_run h2 "set -e; $(print_block docs/operate/backup.md "Make backups" 1)" | grep -q '\.' || fail "no backup"
   # All units and paths in it exist.
-  for unit in $(print_section docs/install.md "Install it" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
+  for unit in $(print_section docs/start/install.md "Install it" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
     host_run h2 "systemctl cat ${unit/NAME/x}" >/dev/null || fail "no $unit"
   done
-  for path in $(print_section docs/install.md "Install it" | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
+  for path in $(print_section docs/start/install.md "Install it" | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
     case $path in /var/lib/cloud/*) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
   done
   printf 'key: /a\ncommand: touch /run/seen\n' >"$(host_disk h2)/etc/etcd/hooks.d/x.yaml"
@@ -713,7 +713,7 @@ case_readme() {
   host_run h2 'etcdctl set /a 2'
   # The block on hooks: the hook's own service replaces the one for all hooks.
   printf 'key: /services\ncommand: touch /run/proxy\n' >"$(host_disk h2)/etc/etcd/hooks.d/proxy.yaml"
-  host_run h2 "export PAGER=cat; $(print_block docs/hooks.md "Running hooks" 1)" >/dev/null
+  host_run h2 "export PAGER=cat; $(print_block docs/reference/hooks.md "Running hooks" 1)" >/dev/null
   within 10 is_active h2 etcd-hook@proxy
   is inactive host_run h2 'systemctl is-active etcd-hooks || true'
   host_run h2 'etcdctl set /services 1'
@@ -723,7 +723,7 @@ case_readme() {
   printf '[template]\nsrc = "nginx.tmpl"\ndest = "/run/nginx.conf"\nkeys = ["/services"]\n' \
     >"$(host_disk h2)/etc/confd/conf.d/nginx.toml"
   echo 'server {{getv "/services"}};' >"$(host_disk h2)/etc/confd/templates/nginx.tmpl"
-  host_run h2 "set -e; $(print_block docs/templates.md "Coming from confd" 1)" | grep -qx '+server 1;'
+  host_run h2 "set -e; $(print_block docs/reference/templates.md "Coming from confd" 1)" | grep -qx '+server 1;'
 
   # The section on cloud-config, with an equivalent document.
   cat >"$(host_disk h2)/root/user-data.yaml" <<END
@@ -735,10 +735,10 @@ coreos:
     peer-addr: $(host_address h2):7001
     peers: $(host_address h1):7001
 END
-  host_run h2 "set -e; cd /root; $(print_block docs/cloud-config.md "Run it on a host" 1)"
+  host_run h2 "set -e; cd /root; $(print_block docs/reference/cloud-config.md "Run it on a host" 1)"
   within 20 is_active h2 etcd
   within 30 has_voters h2 2
-  host_run h2 "export PAGER=cat; $(print_block docs/cloud-config.md "Run it on a host" 2)" >/dev/null
+  host_run h2 "export PAGER=cat; $(print_block docs/reference/cloud-config.md "Run it on a host" 2)" >/dev/null
   within 20 is_active h2 etcd
   within 30 has_voters h2 2
 }

@@ -1,5 +1,5 @@
 # The case `files` of tests/system/run: hosts have exactly the files that git names. sudo, nginx, dpkg and systemd are the judges.
-# It boots the hosts of docs/fleet.md with their packaged units: the member h1, and the workers h4 and h5.
+# It boots the hosts of cloud-config/fleet.md with their packaged units: the member h1, and the workers h4 and h5.
 #
 # shellcheck shell=bash
 

@@ -103,8 +103,8 @@ case_flatcar() {
   within 60 host_run h2 etcdctl get /services/web/h2
   has_state h2 idle inactive
 
-  guide h1 flatcar/status >/dev/null
-  guide h1 flatcar/keys >/dev/null
+  guide h1 install/status >/dev/null
+  guide h1 install/keys >/dev/null
   within 10 host_run h2 'etcdctl get /message | grep -x hello'
   host_run h1 test -f "$(host_run h1 etcd -h 2>&1 | grep -o '/usr/share/doc/[^ ]*')"
 }
@@ -135,9 +135,9 @@ scenario_flatcar_sysupdate() { # optional
   host_boot h4
   within 60 has_voters h4 1
 
-  guide h4 flatcar/fetch >/dev/null
+  guide h4 upgrade/fetch >/dev/null
   is "/opt/extensions/oxetcd/$image" host_run h4 realpath /etc/extensions/oxetcd.raw
   cmp "$(print_image)" "$disk/opt/extensions/oxetcd/$image"
   rm "$disk/etc/extensions/oxetcd.raw"
-  guide h4 flatcar/switch >/dev/null
+  guide h4 upgrade/switch >/dev/null
 }

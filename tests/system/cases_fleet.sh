@@ -1,4 +1,4 @@
-# Cases of tests/system/run: the example of docs/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
+# Cases of tests/system/run: the example of cloud-config/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
 #
 # shellcheck shell=bash
 
@@ -53,10 +53,10 @@ fleet_check_rights() {
 
 case_fleet_pki() {
   local host
-  fleet_make_disks "$(print_block docs/fleet.md "With your own PKI" 1)" n1 n2 n3 worker worker balancer
+  fleet_make_disks "$(print_block cloud-config/fleet.md "With your own PKI" 1)" n1 n2 n3 worker worker balancer
   for host in h1 h2 h3; do host_start "$host"; done
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
-  host_run h1 "set -e; cd /root/fleet; $(print_block docs/fleet.md "With your own PKI" 2)" >/dev/null
+  host_run h1 "set -e; cd /root/fleet; $(print_block cloud-config/fleet.md "With your own PKI" 2)" >/dev/null
   for host in h4 h6; do host_start "$host"; done
   within 120 fleet_serves h4
   within 30 fleet_job_runs_on h4

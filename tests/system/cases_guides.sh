@@ -1,4 +1,4 @@
-# The blocks of docs/guides/ and of the other pages in tests/fixture/manual.py, for the cases of tests/system/run.
+# The blocks of the guides and of the other pages in tests/fixture/manual.py, for the cases of tests/system/run.
 #
 # shellcheck shell=bash
 

@@ -1,4 +1,4 @@
-# The case `join` of tests/system/run: four running servers join the fleet of docs/fleet.md, without cloud-init.
+# The case `join` of tests/system/run: four running servers join the fleet of cloud-config/fleet.md, without cloud-init.
 # h1 to h3 become members, and h4 a worker. h3 and h4 run Debian's nginx, and join the group `static`. h6 is the laptop.
 #
 # shellcheck shell=bash
@@ -63,7 +63,7 @@ case_join() {
 # Joining again restarts nothing.
 scenario_join_repeat() {
   local host before command
-  command=$(print_block docs/cloud-config.md "Join a running server" 1)
+  command=$(print_block docs/reference/cloud-config.md "Join a running server" 1)
 
   for host in h3 h4; do
     before=$(host_run "$host" systemctl show -P InvocationID etcd etcd-hooks nginx)

@@ -128,7 +128,7 @@ life_check_member() {
   is "$(life_cluster_id n1)" life_cluster_id "$1"
   life_has_handled "$1" "set /orders/$2"
   within 60 grep -qx "$2" "$(host_disk "$1")/etc/step"
-  life_run "$1" "$(print_block docs/backup.md "Backups" 1)"
+  life_run "$1" "$(print_block docs/operate/backup.md "Make backups" 1)"
   within 60 life_is_well "$1"
   # A key that returns shows that the announcer still writes.
   within 60 host_run "$1" etcdctl rm "/services/ssh/$1"
@@ -163,7 +163,7 @@ life_check_silence() {
 # life_check_worker: on a host that is no member, root gets in by the client configuration, and other users do not.
 # As a proxy, the host then serves those who send a password.
 life_check_worker() {
-  print_section docs/etcdctl.md "Client configuration" |
+  print_section docs/reference/etcdctl.md "Client configuration" |
     sed -n "/^#cloud-config/,/password_file/{s/10\.0\.0\./$HOSTS_NET.1/g;p}" >"$(host_disk h4)/root/worker.yaml"
   life_run n1 'etcdctl user add web:secret; etcdctl role add web; etcdctl role grant web --path /step --read
     etcdctl user grant web --roles web'
@@ -188,16 +188,16 @@ case_lifecycle() {
   life_check formed open
   first=$(life_cluster_id n1)
 
-  life_run h4 "$(print_block docs/security.md "A secure cluster in three commands" 1)"
+  life_run h4 "$(print_block docs/reference/tls-and-users.md "Certificates from files" 1)"
   life_check tls tls
 
-  life_run n1 "$(print_block docs/security.md "Access control" 1)"
+  life_run n1 "$(print_block docs/reference/tls-and-users.md "Access control" 1)"
   life_check access-control users
 
-  life_run h4 "$(print_block docs/security.md "Certificates" 1)"
+  life_run h4 "$(print_block docs/reference/tls-and-users.md "Renew certificates" 1)"
   life_check renewed users
 
-  life_run h4 "$(print_block docs/security.md "Replace the CA" 1)"
+  life_run h4 "$(print_block docs/reference/tls-and-users.md "Replace the CA" 1)"
   life_check new-ca users
 
   later=$(DPKG_DEB_COMPRESSOR_TYPE=none build_later_version 99.0.0-1)
@@ -222,16 +222,16 @@ case_lifecycle() {
   for name in n2 n3; do host_run "$name" systemctl stop etcd; done
   within 60 has_no_leader n1
   life_check_silence
-  life_run n1 "$(print_block docs/troubleshooting.md "A lost quorum" 1) --yes"
-  for name in n2 n3; do life_run "$name" "$(print_block docs/troubleshooting.md "A lost quorum" 2) --yes"; done
+  life_run n1 "$(print_block docs/operate/troubleshooting.md "A lost quorum" 1) --yes"
+  for name in n2 n3; do life_run "$name" "$(print_block docs/operate/troubleshooting.md "A lost quorum" 2) --yes"; done
   life_check recovered users
 
   # This order is not in the backup, so the restore takes it back.
   life_run n1 'etcdctl set /orders/late 1'
   life_each life_has_handled 'set /orders/late'
-  life_each life_run "$(print_block docs/backup.md "Restore a cluster" 1)"
-  life_run n1 "$(print_block docs/backup.md "Restore a cluster" 2)"
-  for name in n2 n3; do life_run "$name" "$(print_block docs/backup.md "Restore a cluster" 3)"; done
+  life_each life_run "$(guide_text backup/empty)"
+  life_run n1 "$(print_block docs/operate/backup.md "Restore without a site" 1)"
+  for name in n2 n3; do life_run "$name" "$(print_block docs/operate/backup.md "Restore without a site" 2)"; done
   life_each life_has_handled 'delete /orders/late'
   life_check restored users
   life_check_worker

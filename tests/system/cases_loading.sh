@@ -1,5 +1,5 @@
 # The case `loading` of tests/system/run: a change counts only once nginx, HAProxy, systemd and the cluster have accepted it.
-# It boots the example of docs/fleet.md with one member, h1. h4 and h5 are backends. h6 runs nginx, and HAProxy at port 81.
+# It boots the example of cloud-config/fleet.md with one member, h1. h4 and h5 are backends. h6 runs nginx, and HAProxy at port 81.
 #
 # shellcheck shell=bash
 
@@ -41,7 +41,7 @@ loading_check_following() {
 
 # loading_print_haproxy_hook: print the hook of the manual, without the retries that would hide a failed request.
 loading_print_haproxy_hook() {
-  print_section docs/balancers.md HAProxy | sed -n '/^key:/,/^wait:/p' | sed 's/bind :80/bind :81/; s/retries 3/retries 0/'
+  print_section docs/run/balancers.md HAProxy | sed -n '/^key:/,/^wait:/p' | sed 's/bind :80/bind :81/; s/retries 3/retries 0/'
 }
 
 case_loading() {

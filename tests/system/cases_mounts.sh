@@ -79,12 +79,12 @@ scenario_late_mount_restore() {
     : >/etc/default/etcd; rm -f /run/systemd/system/etcd.service.d/20-cloudinit.conf
     systemctl daemon-reload; systemctl start etcd; etcdctl set /later 1' >/dev/null
 
-  host_run h1 "set -e; $(print_block docs/backup.md "Restore a cluster" 1)
-    $(print_block docs/backup.md "Restore a cluster" 2)" >/dev/null
+  host_run h1 "set -e; $(guide_text backup/empty)
+    $(print_block docs/operate/backup.md "Restore without a site" 1)" >/dev/null
   is /boots host_run h1 etcdctl ls /
 
   # shellcheck disable=SC2016 # Expanded on the host.
-  host_run h1 "set -e; $(print_block docs/backup.md "Restore a cluster" 1)"'
+  host_run h1 "set -e; $(guide_text backup/empty)"'
     etcdutl snapshot restore "$(ls /var/lib/etcd-backup/*.snap | head -n 1)" --data-dir /var/lib/etcd 2>&1
     chown -R etcd:etcd /var/lib/etcd; systemctl start etcd' >/dev/null
   is written host_run h1 etcdctl get /boots/1

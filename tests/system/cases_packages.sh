@@ -102,18 +102,18 @@ case_upgrade() {
   is "etcdutl (oxetcd $version)" host_run h1 etcdutl --version
   is "etcd version 0.4.6" host_run h1 etcd --version
 
-  says "$(guide h1 upgrading/versions)" "^h1 .* $version"
+  says "$(guide h1 upgrade/versions)" "^h1 .* $version"
 
   # Back, and forward for good.
   command install -D "$old" "$(host_disk h1)/root/previous/oxetcd_old.deb"
-  guide h1 upgrading/back >/dev/null
+  guide h1 upgrade/back >/dev/null
   is "$previous" print_version h1
   within 20 is_active h1 etcd
   is v2 host_run h1 etcdctl get /kept
   host_run h1 apt-get upgrade -y -q >/dev/null 2>&1
   is "$version-1" print_version h1
   within 20 is_active h1 etcd
-  guide h1 upgrading/raise >/dev/null
+  guide h1 upgrade/raise >/dev/null
 
   is ETCD_SNAPSHOT_COUNT=12345 host_run h1 tail -n 1 /etc/default/etcd
   host_run h1 'test -f /etc/etcd/etcd.conf && dpkg -P oxetcd && test ! -e /etc/default/etcd && test ! -e /etc/etcd' >/dev/null
@@ -178,7 +178,7 @@ case_sysext() {
   unsquashfs -quiet -no-progress -dest "$disk/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
   print_hook_config 'name: merged' >"$disk/etc/credstore/etcd.cloud-config"
   host_boot h1
-  host_run h1 "set -e; $(print_block docs/install.md "System extension" 1)" 2>/dev/null
+  host_run h1 "set -e; $(print_block docs/start/install.md "System extension" 1)" 2>/dev/null
   host_run h1 test ! -w /usr/bin
   cmp packaging/etc/needrestart.conf "$disk/etc/needrestart/conf.d/oxetcd.conf"
   check_hook_runs h1

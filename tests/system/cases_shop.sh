@@ -1,4 +1,4 @@
-# The case `shop` of tests/system/run: four bare hosts follow docs/guides/site.md, for the scenarios of cases_shop_*.sh.
+# The case `shop` of tests/system/run: four bare hosts follow docs/start/first-site.md, for the scenarios of cases_shop_*.sh.
 # h1 to h3 are members, h2 and h3 backends, and h4 is the balancer. h6 is the laptop.
 #
 # shellcheck shell=bash
@@ -132,10 +132,10 @@ case_shop() {
   for host in h1 h2 h3 h4 h6; do host_wait "$host"; done
 
   [ "$(shop_count_commands site/init site/join site/start)" -le 10 ] || fail "the first page needs more than ten commands"
-  guide h6 site/init >/dev/null
+  guide h6 first-site/init >/dev/null
   [ "$(shop_run 'cat site.yaml services/*/service.yaml' | grep -cv -e '^#' -e '^checks:')" -le 15 ] || fail "the example has more than 15 lines of YAML"
-  shop_guide site/join
-  shop_guide site/start
+  shop_guide first-site/join
+  shop_guide first-site/start
   within 30 shop_serves h4 h2 h3
 
   shop_run 'git init -q -b main'

@@ -7,7 +7,7 @@ scenario_shop_deploy() {
   shop_start_load
   shop_edit site.yaml s/1.3.0/1.4.0/
   shop_commit
-  shop_guide site/deploy
+  shop_guide first-site/deploy
 
   is $'shop 1.4.0 on h2\nshop 1.4.0 on h3' host_run h6 curl 'http://{h2,h3}:8000/'
   shop_print_starts shop h3 h2 | sort -nc || fail "h3 was not the first"
@@ -57,13 +57,13 @@ scenario_shop_certificate() {
   before=$(shop_print_starts nginx h4)
   shop_start_load
   shop_set edge secrets '[tls_cert, tls_key]'
-  shop_guide site/certificate
+  shop_guide first-site/certificate
   shop_edit nginx '/listen 80/a listen 443 ssl; ssl_certificate shop.crt; ssl_certificate_key shop.key;'
   shop_commit
 
   for _ in added rotated; do
     shop_make_certificate
-    shop_guide site/secrets
+    shop_guide first-site/secrets
     within 10 host_run h6 curl -f --cacert /root/tls_cert https://h4/
   done
 
@@ -149,7 +149,7 @@ scenario_shop_rebuild() {
 
   for host in h1 h2 h3; do host_run "$host" 'systemctl stop etcd && find /var/lib/etcd -mindepth 1 -delete'; done
   shop_run 'cd; mv .config/etcdctl/sites/production/fleet.secret .; rm -rf .config/etcdctl shop.git; mv shop shop.git'
-  guide h6 site/rebuild git@example.com:ops=/root >/dev/null
+  guide h6 first-site/rebuild git@example.com:ops=/root >/dev/null
 
   print_failure 0 shop_run 'etcdctl plan .' >/dev/null
   for host in h2 h3; do within 60 host_run h4 etcdctl get "/services/production.shop/$host"; done

@@ -21,12 +21,12 @@ case_single() {
   for host in h2 h6; do host_start "$host"; done
   for host in h2 h6; do host_wait "$host"; done
 
-  guide h6 site/init >/dev/null
+  guide h6 first-site/init >/dev/null
   single_set_members h2
   shop_run 'rm -r services/edge; git init -q -b main'
   shop_set shop healthy-for 0
   shop_commit
-  shop_guide site/join 'h1 h2 h3 h4=h2'
+  shop_guide first-site/join 'h1 h2 h3 h4=h2'
   print_failure 0 shop_run 'etcdctl site login; etcdctl apply .' >/dev/null
 
   is 'shop 1.3.0 on h2' host_run h6 curl http://h2:8000/
@@ -51,7 +51,7 @@ scenario_single_growth() { # optional
   single_set_members h1 h2 h3
   says "$(print_failure 1 shop_join h2)" 'join the new members first'
 
-  shop_guide site/join 'h1 h2 h3 h4=h1 h3'
+  shop_guide first-site/join 'h1 h2 h3 h4=h1 h3'
   within 60 single_has_members 3
   shop_join h2
   within 60 shop_run 'etcdctl cluster-health'

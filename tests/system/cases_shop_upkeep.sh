@@ -5,14 +5,14 @@
 scenario_shop_upkeep() {
   local host backup
   shop_start_load
-  shop_guide services-and-jobs/list
-  shop_guide maintenance/drain
+  shop_guide services/list
+  shop_guide hosts/drain
   within 30 shop_serves h4 h2
-  shop_guide maintenance/resume
+  shop_guide hosts/resume
 
   shop_run 'mkdir -p services/job/files/etc/systemd/system'
-  shop_guide services-and-jobs/unit
-  shop_guide services-and-jobs/add
+  shop_guide services/unit
+  shop_guide services/add
 
   shop_guide backup/save
   backup=etcd-20260131T040000Z.snap=$(host_run h6 'ls ~/etcd-backup | tail -n 1')
@@ -37,8 +37,8 @@ scenario_shop_uninstall() {
   local host before
   before=$(shop_print_starts shop h2 h3; shop_print_starts nginx h4)
   shop_start_load
-  shop_guide maintenance/uninstall
-  shop_guide maintenance/clean
+  shop_guide hosts/uninstall
+  shop_guide hosts/clean
 
   for host in h1 h2 h3 h4; do host_run "$host" test ! -e /usr/bin/etcdctl; done
   shop_check_no_outage

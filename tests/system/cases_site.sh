@@ -1,4 +1,4 @@
-# The case `site` of tests/system/run: it boots the example of docs/fleet.md, for the scenarios of cases_site_*.sh.
+# The case `site` of tests/system/run: it boots the example of cloud-config/fleet.md, for the scenarios of cases_site_*.sh.
 # h1 to h3 are members, and h4 and h5 backends. h6 is the load balancer, and stands in for the laptop and for CI.
 #
 # shellcheck shell=bash

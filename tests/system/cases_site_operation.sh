@@ -1,4 +1,4 @@
-# Scenarios of the case `site`: its protection, and the failures of docs/fleet.md. Each leaves both backends serving.
+# Scenarios of the case `site`: its protection, and the failures of cloud-config/fleet.md. Each leaves both backends serving.
 #
 # shellcheck shell=bash
 
@@ -35,7 +35,7 @@ scenario_site_rights() {
 scenario_site_lost_laptop() {
   host_run h6 'cd; cp -rT fleet/alice fleet/thief; sed s/alice/thief/g alice.env >thief.env'
   site_as thief 'etcdctl get /secrets/web/password' >/dev/null
-  guide h1 fleet/revoke >/dev/null
+  guide h1 access/revoke >/dev/null
   guide h6 example/laptop >/dev/null
   site_as alice 'etcdctl get /secrets/web/password' >/dev/null
   says "$(print_failure 2 site_as thief 'etcdctl get /secrets/web/password')" 'access is refused'
@@ -47,7 +47,7 @@ scenario_site_maintenance() {
   id=$(host_run h4 cat /etc/machine-id)
   host_run h4 etcdctl set "$lock/hosts/$id" '{"name":"h4","worker":true}' >/dev/null
   host_run h4 etcdctl set "$lock/semaphore" "{\"semaphore\":0,\"max\":1,\"holders\":[\"$id\"]}" >/dev/null
-  site_guide alice maintenance/release h3=h4 >/dev/null
+  site_guide alice hosts/release h3=h4 >/dev/null
   within 10 reboot_is_free
   is_active h1 etcd-backup.timer
   for host in h1 h4; do
@@ -86,12 +86,12 @@ scenario_site_crashed_leader() {
   # The load shares the round robin, so a few requests may all reach one backend.
   FLEET_REQUESTS=40 fleet_serves h4 h5 || fail "a backend was lost with the leader"
   fleet_job_runs_on "$first" || fail "the job was lost with the leader"
-  within 30 guide "$second" services-and-jobs/waiting "h2=$first"
-  guide "$first" services-and-jobs/stop production.shop=web shop=web "h3=$second" >/dev/null
-  guide "$first" services-and-jobs/move
+  within 30 guide "$second" services/waiting "h2=$first"
+  guide "$first" services/stop production.shop=web shop=web "h3=$second" >/dev/null
+  guide "$first" services/move
   within 40 fleet_serves "$second"
   within 40 fleet_job_runs_on "$second"
-  guide "$first" services-and-jobs/start shop=web
+  guide "$first" services/start shop=web
   host_heal "$leader"
   host_start "$leader"
   within 120 has_voters "$leader" 3

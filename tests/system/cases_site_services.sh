@@ -104,8 +104,8 @@ site_retire_api() {
 
 scenario_site_own_service() {
   local host api_load api_requests=$HOSTS_STATE/h6/api-requests
-  site_guide alice services-and-jobs/list production.shop=web h2=h4 h3=h5 2:8000=4:8080 >/dev/null
-  guide h4 services-and-jobs/lock >/dev/null
+  site_guide alice services/list production.shop=web h2=h4 h3=h5 2:8000=4:8080 >/dev/null
+  guide h4 services/lock >/dev/null
   site_start_load
   site_add_api
 

@@ -59,15 +59,15 @@ case_debian() {
   boot_with_debian
   succeeds 'etcdctl user add root:secret; etcdctl auth enable; echo "# edited" >>/etc/default/etcd'
   options=$(print_files /etc/default/etcd) listeners=$(print_listeners h1)
-  guide h1 moving-from-etcd/dry-run >/dev/null
+  guide h1 from-etcd/dry-run >/dev/null
   # The files count, not the running process, and they are read as the user etcd.
   is_refused 'cp -p /etc/default/etcd kept; printf "%s\n" ETCD_TLS_MIN_VERSION=SSL ETCD_DATA_DIR=/root >>/etc/default/etcd
     oxetcd/usr/bin/etcd -dry-run' "obstacle: ETCD_TLS_MIN_VERSION"
   has_said "obstacle: etcd runs on /var/lib/etcd/default, which oxetcd would not take over"
   has_said "have changed since etcd started"
   is member host_run h1 'mv /root/kept /etc/default/etcd; ls /var/lib/etcd/default'
-  guide h1 moving-from-etcd/snapshot >/dev/null
-  succeeds "$(guide_text moving-from-etcd/install)"
+  guide h1 from-etcd/snapshot >/dev/null
+  succeeds "$(guide_text from-etcd/install)"
   has_said "wrote /etc/etcd/default-api"
   check_serves "${ctl[@]}"
   is "$listeners" print_listeners h1
@@ -75,9 +75,9 @@ case_debian() {
   is h1 host_run h1 "${ctl[*]} member list | cut -d, -f3 | xargs"
   before=$(print_files "$member")
   succeeds "${ctl[*]} put new ours; systemctl start etcd-backup"
-  guide h1 moving-from-etcd/backups >/dev/null
-  guide h1 moving-from-etcd/hook
-  guide h1 moving-from-etcd/hook-run >/dev/null
+  guide h1 from-etcd/backups >/dev/null
+  guide h1 from-etcd/hook
+  guide h1 from-etcd/hook-run >/dev/null
   within 30 host_run h1 'journalctl -u etcd-hook@greet -o cat | grep -x hello'
   succeeds 'systemctl disable --now etcd-hook@greet; rm /etc/etcd/hooks.d/greet.yaml'
   host_reboot h1
@@ -87,16 +87,16 @@ case_debian() {
   is "$options" print_files /etc/default/etcd
 
   succeeds 'ETCDCTL_DEFAULT_API=2 etcdctl set /of-v2 1'
-  guide h1 moving-from-etcd/export >/dev/null
+  guide h1 from-etcd/export >/dev/null
   succeeds 'systemctl stop etcd'
-  guide h1 moving-from-etcd/back >/dev/null
+  guide h1 from-etcd/back >/dev/null
   is "$options" print_files /etc/default/etcd
   is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'
   is enabled host_run h1 systemctl is-enabled etcd
   is value print_old_key "${ctl[@]}"
   is "" host_run h1 "${ctl[@]}" get new
   is_refused './oxetcdctl --endpoints 127.0.0.1:2379 import keys.json' "for import --api v3"
-  guide h1 moving-from-etcd/import >/dev/null
+  guide h1 from-etcd/import >/dev/null
   is ours host_run h1 "${ctl[@]}" get --print-value-only new
   is_refused 'oxetcd/usr/bin/etcd -dry-run' "obstacle: etcd has written to $member"
   # The data that was taken over outlives the removal, and is protected.
@@ -191,7 +191,7 @@ case_old_script() {
     dpkg -i oxetcd_*.deb; test ! -e /etc/etcd/default-api'
   within 20 is_active h1 etcd
   is ours host_run h1 etcdctl get /new
-  succeeds "$(print_block docs/upgrade.md "From 0.1.0" 1)"
+  succeeds "$(print_block docs/operate/upgrade.md "From 0.1.0" 1)"
   is value print_old_key
   is_refused 'dpkg -P etcd-server' "apt-get purge oxetcd"
   succeeds 'apt-get purge oxetcd; systemctl restart etcd'
@@ -279,7 +279,7 @@ case_upstream() {
 
   # The switch of the operator's unit.
   succeeds 'mv etcd.service /etc/systemd/system; systemctl daemon-reload; systemctl start etcd'
-  succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 3)"
+  succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 3)"
   check_serves /usr/bin/etcdctl
 }
 
@@ -289,11 +289,11 @@ case_rpm_switch() {
   boot_with_debian
   mkdir -p "$(host_disk h1)/var/lib/extensions"
   unsquashfs -quiet -no-progress -dest "$(host_disk h1)/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
-  succeeds "$(print_block docs/install.md "System extension" 1)"
-  succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 1)"
+  succeeds "$(print_block docs/start/install.md "System extension" 1)"
+  succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 1)"
   check_serves
   succeeds 'rm /etc/etcd/default-api; /usr/libexec/oxetcd/other-etcd merge; test ! -e /etc/etcd/default-api; systemctl stop etcd'
-  succeeds "$(print_block docs/moving-from-etcd.md "What the packages do" 2)"
+  succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 2)"
   is value print_old_key
   succeeds 'etcd --version | grep "Version: 3"; systemctl is-enabled etcd; rm -r /var/lib/etcd/default/oxetcd /etc/etcd
     mkdir fedora; cp /usr/bin/etcd /usr/bin/etcdctl fedora

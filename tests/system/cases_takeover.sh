@@ -148,18 +148,18 @@ case_takeover() {
   echo "  etcd serves after $SECONDS s"
 
   cp "$SYSTEM_DEB" "$work/client.crt" "$(host_disk h2)/root"
-  guide h2 moving-from-etcd/dry-run >/dev/null
-  guide h2 moving-from-etcd/certificate | grep "client.crt: accepted" >/dev/null
+  guide h2 from-etcd/dry-run >/dev/null
+  guide h2 from-etcd/certificate | grep "client.crt: accepted" >/dev/null
   host_run h1 patronictl -c /etc/patroni/config.yml pause --wait pg >/dev/null
   # The first host waits, and the others go on.
-  guide h2 moving-from-etcd/install >/dev/null
-  within 20 guide h2 moving-from-etcd/status
+  guide h2 from-etcd/install >/dev/null
+  within 20 guide h2 from-etcd/status
   has_state h2 etcd activating || fail "h2 does not wait"
   for name in h1 h3; do
     within 20 host_run h2 "systemctl show -P StatusText etcd | grep -w $name"
   done
   await_writes h1 h3
-  for name in h1 h3; do guide "$name" moving-from-etcd/stop; done
+  for name in h1 h3; do guide "$name" from-etcd/stop; done
   install h3
   await_writes h2 h3
   within 20 host_run h2 'systemctl show -P StatusText etcd | grep "not joined: h1 "'
@@ -178,7 +178,7 @@ case_takeover() {
   takeover_configure h4
   # Before that, it is a worker.
   host_run h4 "sed -i.member '/^ETCD_PEER_/!d' /etc/default/etcd"
-  guide h4 moving-from-etcd/worker
+  guide h4 from-etcd/worker
   within 30 host_run h4 ETCDCTL_DEFAULT_API=2 etcdctl -u root:root-secret with-lock /locks/worker -- true
   host_run h4 'systemctl stop etcd; rm -r /var/lib/etcd; mv /etc/default/etcd.member /etc/default/etcd'
   as_root "etcdctl member add h4 --peer-urls=https://$(host_address h4):2380" | grep ^ETCD_ >>"$(host_disk h4)/etc/default/etcd"

@@ -1,4 +1,4 @@
-"""Kubernetes' API server on three hosts with mutual TLS, set up by the commands of docs/guides/kubernetes.md."""
+"""Kubernetes' API server on three hosts with mutual TLS, set up by the commands of docs/migrate/kubernetes.md."""
 
 import contextlib
 import itertools

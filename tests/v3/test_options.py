@@ -15,7 +15,7 @@ from fixture.network import list_files
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, kill_tree, run, wait_for
 
-DOCS = Path(__file__).parents[2] / "docs" / "configuration.md"
+DOCS = Path(__file__).parents[2] / "docs" / "reference" / "options.md"
 CONFIG_ERROR = 78
 
 

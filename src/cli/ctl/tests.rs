@@ -42,29 +42,6 @@ fn every_command_has_a_description_and_an_example() {
 }
 
 #[test]
-fn the_reference_lists_every_command_in_its_group() {
-    let page = include_str!("../../../docs/etcdctl.md");
-    let is_shown = |command: &&Command| !command.is_hide_set();
-    for (heading, verbs) in groups(Mode::Own) {
-        let title = format!("{heading}\n");
-        let section = page.split("\n## ").find(|text| text.starts_with(&title));
-        let section = section.unwrap_or_else(|| panic!("docs/etcdctl.md lacks {heading}"));
-        for verb in verbs.iter().filter(is_shown) {
-            let inner = verb.get_subcommands().filter(is_shown);
-            for name in inner
-                .map(|inner| format!("{verb} {inner}"))
-                .chain([verb.to_string()])
-            {
-                assert!(
-                    section.contains(&format!("`{name}")),
-                    "{heading} in docs/etcdctl.md lacks {name}"
-                );
-            }
-        }
-    }
-}
-
-#[test]
 fn the_help_lists_each_visible_command_under_its_heading() {
     let help = command(Mode::Own).render_help().to_string();
     assert!(

@@ -433,7 +433,7 @@ mod tests {
 
     #[test]
     fn the_reference_lists_exactly_these_settings() {
-        let reference = include_str!("../../../docs/sites.md");
+        let reference = include_str!("../../../docs/reference/site-format.md");
         let tables = reference
             .split("\n\n")
             .filter(|block| block.starts_with("| setting"));

@@ -82,7 +82,7 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let property = show("ExecStart")?;
     let command = parse_command(&property).ok_or_else(|| {
         Exit::usage(format!(
-            "this host has no {UNIT}; see \"A lost quorum\" in troubleshooting.md"
+            "this host has no {UNIT}; see \"A lost quorum\" in docs/operate/troubleshooting.md"
         ))
     })?;
     join.as_ref().map(check_reachable).transpose()?;

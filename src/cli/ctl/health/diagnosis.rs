@@ -167,7 +167,7 @@ fn quorum(answered: &[Answered], members: &[Member<'_>], has_quorum: bool) -> Fi
         let advice = if is_expired {
             "the quorum returns once the members run with renewed certificates"
         } else {
-            "start the others; docs/troubleshooting.md describes a lost quorum"
+            "start the others; docs/operate/troubleshooting.md describes a lost quorum"
         };
         return finding(Level::Problem, check, text, advice);
     }
@@ -381,7 +381,11 @@ fn joining(members: &[Member<'_>]) -> Option<Finding> {
 fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     if metrics.number_or_0("oxetcd_wal_vanished") > 0.0 {
         let text = "its data directory has vanished, and it stops".to_owned();
-        return Some((Level::Problem, text, "docs/troubleshooting.md describes it"));
+        return Some((
+            Level::Problem,
+            text,
+            "docs/operate/troubleshooting.md describes it",
+        ));
     }
     let active = metrics
         .all("oxetcd_alarm")
@@ -392,7 +396,7 @@ fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
             "compare /hash of all members, and restart the one that differs with an empty data directory"
         }
         "NOSPACE" => return Some(explain_no_space(metrics)),
-        _ => "docs/monitoring.md describes it",
+        _ => "docs/operate/monitoring.md describes it",
     };
     Some((Level::Problem, format!("alarm {name}"), advice))
 }

@@ -43,7 +43,7 @@ pub(super) fn check(directory: &Path) -> Result<(), Failure> {
         Some(other) => Err(Failure::Directory(format!(
             "{other} holds the data of etcd, which this start would not take over: ETCD_DATA_DIR does not name it, or the \
              user of the service cannot read it. Nothing was changed; see \"Data that is not taken over\" in \
-             /usr/share/doc/oxetcd/docs/moving-from-etcd.md"
+             /usr/share/doc/oxetcd/docs/migrate/from-etcd.md"
         ))),
         None => Ok(()),
     }

@@ -1,6 +1,6 @@
 //! What is measured: the table of all metrics, the types that count, and the text formats of Prometheus.
 //!
-//! [`TABLE`] has each metric once: its name, type, unit, labels and help. `docs/monitoring.md` lists the same rows.
+//! [`TABLE`] has each metric once: its name, type, unit, labels and help. `docs/reference/metrics.md` is generated from it.
 //! [`HOOK_TABLE`] has those of hooks, which `etcdctl` makes.
 //! [`Number`], [`Histogram`] and [`Longest`] count where something happens, without a lock; a [`Sample`] holds all
 //! values at one moment.

@@ -1,4 +1,4 @@
-//! The table of checks, from which `docs/site-checks.md` is generated.
+//! The table of checks, from which `docs/reference/site-checks.md` is generated.
 //!
 //! Names are permanent, because `allow` has them. A new check that guesses must be a warning. An error is for what
 //! is certain to fail, to disclose a secret or to alter one.

@@ -1,4 +1,4 @@
-//! The options of etcd 3.4 to 3.6, each with its outcome. The table in the documentation is checked against this one.
+//! The options of etcd 3.4 to 3.6, each with its outcome. The table in the documentation is generated from this one.
 
 use Outcome::{Honoured, NoEffect, Refused, Same};
 

@@ -43,7 +43,7 @@ pub fn help() -> String {
          Flags take one or two dashes; a value follows after a space or =.\n\
          A flag overrides its variable, and a variable overrides the configuration file.\n\
          The options of etcd 3 work too, such as --listen-client-urls and --config-file;\n\
-         /usr/share/doc/oxetcd/docs/configuration.md lists them.\n",
+         /usr/share/doc/oxetcd/docs/reference/options.md lists them.\n",
     );
     write_options(&mut text, ETCD_OPTIONS);
     text

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::config::sources::env::Variables;
-use crate::config::table::etcd3::{OPTIONS, Outcome};
 use crate::config::values::etcd3::parse_duration;
 use crate::config::{Action, AutoCompaction, MemberConfig, read_action};
 
@@ -55,31 +54,6 @@ fn addresses(config: &MemberConfig) -> String {
         .map(|port| format!("{} ({})", port.advertised.url(), port.listen));
     let peers: Vec<String> = config.peers.iter().map(ToString::to_string).collect();
     format!("{} {} [{}]", config.name, ports.join(" "), peers.join(","))
-}
-
-#[test]
-fn the_documentation_has_the_outcome_of_each_option() {
-    let rows = OPTIONS
-        .chunk_by(|one, other| one.outcome == other.outcome)
-        .map(|group| {
-            let names: Vec<String> = group
-                .iter()
-                .map(|option| format!("`{}`", option.name))
-                .collect();
-            let (outcome, text) = match group[0].outcome {
-                Outcome::Same(id) => ("honoured", format!("As `{}`.", id.spec().flag())),
-                Outcome::Honoured(text) => ("honoured", text.to_owned()),
-                Outcome::NoEffect(text) => ("without effect", text.to_owned()),
-                Outcome::Refused(text) => ("refused", format!("Use {text}.")),
-            };
-            format!("| {} | {outcome} | {text} |\n", names.join(", "))
-        });
-    let rows: String = rows.collect();
-    let page = include_str!("../../../../../docs/configuration.md");
-    assert!(
-        page.contains(&rows),
-        "docs/configuration.md needs these rows:\n{rows}"
-    );
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use crate::config::sources::{env, flags};
-use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form};
+use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS};
 use crate::config::validate::Merged;
 use crate::config::{ConfigError, Listen, MemberConfig, Verbosity, help};
 
@@ -344,32 +344,6 @@ fn the_help_lists_every_flag_and_variable() {
     assert!(help.lines().all(|line| line.len() <= 88), "{help}");
     assert_eq!(help::version("etcd"), "etcd version 0.4.6");
     assert!(help::help().starts_with("etcd 0.4.6 (oxetcd "));
-}
-
-#[test]
-fn the_pages_list_every_option() {
-    let page = include_str!("../../../../../docs/configuration.md");
-    let row = |option: &crate::config::table::OptionSpec| {
-        let flag = match option.form {
-            Form::Switch => option.flag(),
-            Form::Value(placeholder) => format!("{} {placeholder}", option.flag()),
-        };
-        let variable = option
-            .variables
-            .first()
-            .map_or(String::new(), |name| format!("`{name}`"));
-        let default = match (option.default, option.form) {
-            (None, _) | (Some("false"), Form::Switch) => String::new(),
-            (Some(default), _) => format!("`{default}`"),
-        };
-        format!("| `{flag}` | {variable} | {default} | {} |", option.help)
-    };
-    let rows: Vec<String> = ETCD_OPTIONS.iter().map(row).collect();
-    let rows = rows.join("\n");
-    assert!(
-        page.contains(&rows),
-        "docs/configuration.md needs these rows:\n{rows}"
-    );
 }
 
 #[test]

@@ -55,7 +55,7 @@ units_check_kinds() {
   is "$1" units_print_version app
   is "$1" units_print_version worker
   is ":900$1" units_print_ports
-  is "$1000" print_property h1 app.slice TasksMax
+  is "${1}000" print_property h1 app.slice TasksMax
   says "$(print_property h1 job.timer TimersCalendar)" "0$1:00:00"
   says "$(host_run h1 findmnt -n /srv/data)" "size=$(($1 * 1024))k"
   is "Version $1" print_property h1 app.target Description
@@ -166,7 +166,7 @@ scenario_units_crashes() { # optional
   units_apply 0 crashes 1 >/dev/null
 
   host_run h1 'touch /srv/outage; systemctl kill --signal=KILL flaky'
-  within 60 host_run h1 'test "$(systemctl show -P NRestarts flaky)" -ge 6 || systemctl is-failed flaky'
+  within 60 host_run h1 'systemctl show -P NRestarts flaky | grep -x "[6-9]" || systemctl is-failed flaky'
   host_run h1 rm /srv/outage
   within 30 units_run 'etcdctl status .'
 

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from fixture.processes import run, wait_for
-from fixture.sites import FAILED, UNIT, SiteFleet
+from fixture.sites import FAILED, UNIT, SiteFleet, to_step
 
 pytestmark = pytest.mark.skipif(not (shutil.which("apt-get") and shutil.which("systemd-sysusers")), reason="needs Debian with systemd")
 
@@ -108,6 +108,76 @@ def test_a_package_that_needs_its_daemon_gets_it_until_it_is_configured(site):
 
     site.apply()
     assert host.take_steps() == ["db restart", "db stop", "db restart"]
+
+
+def test_an_unrelated_broken_package_starts_no_daemon_early(site):
+    host = site.hosts["w1"]
+    site.publish("broken", postinst="false")
+    host.run("sh", "-c", '! dpkg --install "$0"', site.repository / "broken_1.deb")
+    site.publish_daemon("web")
+    site.write_service("web", {}, packages="web", check=to_step("web", "check"))
+
+    site.apply()
+    assert host.take_steps() == ["web check", "web restart"]
+
+
+def test_an_installation_neither_restarts_nor_upgrades_a_running_daemon(site):
+    host = site.hosts["w1"]
+    (host.root / "run/web.service.properties").write_text("FragmentPath=/etc/systemd/system/web.service\n")
+    site.publish_daemon("web")
+    site.publish("module", depends="web", postinst="systemctl restart web; systemctl try-restart web.service")
+    site.publish("stack", depends="web")
+
+    def write(*packages):
+        site.write("services/web/service.yaml", {"packages": packages, "restart": "web", "check": to_step("web", "check"), "healthy-for": 0})
+
+    write("stack")
+    site.apply()
+    host.take_steps()
+
+    write("stack", "module")
+    site.apply()
+    assert host.take_steps() == ["web check", "web restart"]
+
+    site.publish_daemon("web", version=2)
+    site.publish("plugin", depends="web (>= 2)")
+    write("stack", "module", "plugin")
+    assert "error: `packages` failed on w1" in site.ctl("apply", ".", status=FAILED)
+    assert "web=1 installed" in list_installed(host)
+
+
+def test_no_alias_or_other_unit_starts_a_daemon_ahead_of_before_start(site):
+    host = site.hosts["w1"]
+    (host.root / "run/alias.service.properties").write_text("Id=web.service\n")
+    (host.root / "run/umbrella.service.properties").write_text("Wants=other.service web.service\n")
+    units = {f"/etc/systemd/system/{name}.service": UNIT for name in ("alias", "umbrella", "helper")}
+    site.publish("web", postinst="systemctl start alias umbrella helper", files=units)
+    steps = {step: to_step("web", step) for step in ("before-start", "after-start")}
+    site.write_service("web", {}, packages="web", restart="web", **steps)
+
+    site.apply()
+    assert host.take_steps() == ["helper restart", "web before-start", "web restart", "umbrella restart", "web after-start"]
+
+
+def test_the_files_and_links_of_a_killed_transaction_are_defaults(site):
+    host = site.hosts["w1"]
+    site.publish("first")
+    site.publish("second")
+    site.write_service("web", {}, packages="first")
+    site.apply()
+
+    # The transaction kills its worker, as a power cut would.
+    transaction = "echo generated >/etc/made.conf; ln -s base.conf /etc/made.link; kill -KILL $PPID"
+    worker = 'cd /var/lib/etcd-hooks/.packages; touch environment; ! setsid --wait sh ./packages.sh work sh -c "$0"'
+    host.run("sh", "-c", worker, transaction)
+    assert host.read("/var/lib/etcd-hooks/.packages/baseline")
+    site.write_service("web", {}, packages=["first", "second"])
+    site.apply()
+
+    site.write_service("web", {"/etc/made.conf": "from git\n", "/etc/made.link": "from git\n"}, packages=["first", "second"])
+    site.apply()
+    assert host.read("/etc/made.conf") == host.read("/etc/made.link") == "from git\n"
+    assert host.read("/etc/base.conf") == "default\n"
 
 
 def test_dpkg_outlasts_the_time_limit_and_its_generated_file_is_no_obstacle(site):

@@ -33,6 +33,15 @@ systemd-run --quiet --collect --unit="$1" --description="prepare of an etcd hook
   --property=Type=oneshot --property=TimeoutStopSec=4 --property=IgnoreSIGPIPE=no /bin/sh "$3/script" &
 wait
 
+# systemd-run also exits when systemd re-executes itself, as in an upgrade of libc. Only systemd's answer proves the unit's end.
+until [ -s "$3/status" ]; do
+  case $(systemctl show --property=ActiveState,Job "$1" 2>/dev/null) in
+    *Job=[0-9]*) ;;
+    *ActiveState=inactive* | *ActiveState=failed*) break ;;
+  esac
+  sleep 0.2
+done
+
 if [ ! -s "$3/status" ]; then
   echo "the command has not finished in its unit; see journalctl -u $1" >&2
   exit 126

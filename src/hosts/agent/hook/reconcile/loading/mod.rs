@@ -67,8 +67,14 @@ pub(super) async fn run_command(
     }
 
     let outcome = Box::pin(load(&plan, spec, input.clone(), stage.clone())).await;
-    if outcome.is_success()
-        && let Some(script) = &site.after_start
+    if !outcome.is_success() {
+        return outcome;
+    }
+
+    if let Err(failure) = Box::pin(setup::start_held_units(&plan, &[], &input, &stage)).await {
+        return failure;
+    }
+    if let Some(script) = &site.after_start
         && let Err(failure) = run_step(&plan, "after-start", script, &input, &stage).await
     {
         return failure;

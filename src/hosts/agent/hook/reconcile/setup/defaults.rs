@@ -8,6 +8,8 @@ use data_encoding::HEXLOWER;
 use md5::{Digest, Md5};
 use ring::digest::{SHA256, digest};
 
+use oxetcd_hookfile::wanted::Content;
+
 use super::inventory::query;
 use super::packages::locate_directory;
 
@@ -16,9 +18,9 @@ const UCF_DIGESTS: &str = "/var/lib/ucf/hashfile";
 
 const RPM_FORMAT: &str = "[%{FILEFLAGS:fflags} %{FILEDIGESTS} %{FILENAMES}\\n]";
 
-/// Returns a test of whether a file with a given content is a package's default. The test asks dpkg
+/// Returns a test of whether a file or a link is a package's default. The test asks dpkg
 /// only once, and only if it is used. `state` is the state file of any hook.
-pub(crate) fn to_test(state: &Path) -> impl Fn(&Path, &[u8]) -> bool {
+pub(crate) fn to_test(state: &Path) -> impl Fn(&Path, &Content) -> bool {
     let conffiles =
         LazyCell::new(|| query("dpkg-query", &["--show", "--showformat=${Conffiles}\\n"]));
     let generated = locate_directory(state).join("generated");
@@ -27,11 +29,19 @@ pub(crate) fn to_test(state: &Path) -> impl Fn(&Path, &[u8]) -> bool {
         let Some(dest) = dest.to_str() else {
             return false;
         };
-        let md5 = HEXLOWER.encode(&Md5::digest(content));
-        let is_in_sums = |sums: &Path| {
+        let is_in_sums = |sums: &Path, sum: &str| {
             let text = fs::read(sums).unwrap_or_default();
-            has_sum(&String::from_utf8_lossy(&text), dest, &md5)
+            has_sum(&String::from_utf8_lossy(&text), dest, sum)
         };
+        let content: &[u8] = match content {
+            Content::File(bytes) => bytes,
+            Content::Link(target) => {
+                return is_in_sums(&generated, &format!("-> {}", target.display()));
+            }
+            Content::Directory | Content::Absent => return false,
+        };
+
+        let md5 = HEXLOWER.encode(&Md5::digest(content));
         let is_of_rpm = || {
             let files = query("rpm", &["-qf", "--queryformat", RPM_FORMAT, "--", dest]);
             let sha256 = HEXLOWER.encode(digest(&SHA256, content).as_ref());
@@ -39,8 +49,8 @@ pub(crate) fn to_test(state: &Path) -> impl Fn(&Path, &[u8]) -> bool {
         };
 
         has_conffile(&conffiles, dest, &md5)
-            || is_in_sums(Path::new(UCF_DIGESTS))
-            || is_in_sums(&generated)
+            || is_in_sums(Path::new(UCF_DIGESTS), &md5)
+            || is_in_sums(&generated, &md5)
             || is_of_rpm()
     }
 }

@@ -5,7 +5,8 @@
 //! - `system_files` applies the files in `sysusers.d`, `tmpfiles.d` and `sysctl.d`.
 //! - `sysctl` selects the kernel parameters to set and to restore.
 //!
-//! The guard runs the packages and the users in the step of `prepare`. [`finish`] does the rest.
+//! The guard runs the packages and the users in the step of `prepare`. [`finish`] does the rest,
+//! except for the daemons that [`start_held_units`] starts after the service's units.
 
 pub(super) mod defaults;
 pub(super) mod inventory;
@@ -46,19 +47,38 @@ pub(super) async fn finish(
 ) -> Result<(), Outcome> {
     let runner = Runner { plan, input, stage };
     let applied = system_files::apply_changed(&runner, changed).await;
-    let record = RenderRecord::peek(&plan.state);
 
     // A rollback must reach the service's units, even if the restored files have never worked.
-    let is_rollback = matches!(record.progress, Some(Progress::Failed { .. }));
-    if is_rollback && applied != Err(Outcome::Stopped) {
+    if is_rollback(&RenderRecord::peek(&plan.state)) && applied != Err(Outcome::Stopped) {
         return Ok(());
     }
     applied?;
 
-    match packages::to_release_command(plan, &record) {
-        Some(words) => runner.run("packages", &words).await,
-        None => Ok(()),
+    start_held_units(plan, plan.hook.site_units(), input, stage).await
+}
+
+/// Starts the daemons that an installation has held back, except for the `awaited` units and those
+/// that would start one of them. A rollback starts none.
+pub(super) async fn start_held_units(
+    plan: &StatePlan,
+    awaited: &[String],
+    input: &Input,
+    stage: &watch::Receiver<Stage>,
+) -> Result<(), Outcome> {
+    if plan.hook.packages().is_empty() {
+        return Ok(());
     }
+
+    let runner = Runner { plan, input, stage };
+    let record = RenderRecord::peek(&plan.state);
+    match packages::to_release_command(plan, &record, awaited) {
+        Some(words) if !is_rollback(&record) => runner.run("packages", &words).await,
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn is_rollback(record: &RenderRecord) -> bool {
+    matches!(record.progress, Some(Progress::Failed { .. }))
 }
 
 /// The context in which [`finish`] runs its programs.

@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_system::host::atomic_file;
 
 use super::inventory::Inventory;
@@ -41,8 +42,16 @@ pub(crate) fn to_install_command(
     let directory = locate_directory(&plan.state);
     write_scripts(&directory).map_err(|error| WriteError::new(&directory, error))?;
 
-    let mut listed = list_of_all_services(plan);
+    // An upgrade of any service's package would restart its daemon outside a turn.
+    let passed = list_passed_hooks(&plan.state);
+    let mut listed = BTreeSet::from_iter(plan.hook.packages().iter().cloned());
+    let mut units = BTreeSet::from_iter(plan.hook.site_units().iter().cloned());
+    for hook in &passed {
+        listed.extend(hook.packages().iter().cloned());
+        units.extend(hook.site_units().iter().cloned());
+    }
     listed.retain(|package| inventory.has(package));
+
     let isolation = match unconfined::choose_unit(&plan.name, &plan.state) {
         Some(_) => "unit",
         None => "session",
@@ -55,13 +64,19 @@ pub(crate) fn to_install_command(
         locate_held(plan).display().to_string(),
         Vec::from_iter(listed).join(" "),
         inventory.list_missing(plan.hook.packages()).join(" "),
+        plan.hook.site_units().join(" "),
+        Vec::from_iter(units).join(" "),
     ]);
     Ok(words)
 }
 
 /// Returns the command that starts the daemons which the installation has held back, if there are
-/// any. It leaves the service's own units to the hook's command.
-pub(super) fn to_release_command(plan: &StatePlan, record: &RenderRecord) -> Option<Vec<String>> {
+/// any. It starts neither the `awaited` units, nor a unit that would start one of them.
+pub(super) fn to_release_command(
+    plan: &StatePlan,
+    record: &RenderRecord,
+    awaited: &[String],
+) -> Option<Vec<String>> {
     let held = locate_held(plan);
     if !plan.has_untried_packages(record) || held.metadata().ok()?.len() == 0 {
         return None;
@@ -69,7 +84,7 @@ pub(super) fn to_release_command(plan: &StatePlan, record: &RenderRecord) -> Opt
 
     let mut words = to_command(plan, "release");
     words.push(held.display().to_string());
-    words.extend_from_slice(plan.hook.site_units());
+    words.extend_from_slice(awaited);
     Some(words)
 }
 
@@ -100,19 +115,18 @@ fn write_scripts(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Lists the packages of this service and of the others on the host. An upgrade of any of them
-/// would restart its daemon outside a turn.
-fn list_of_all_services(plan: &StatePlan) -> BTreeSet<String> {
-    let mut packages = BTreeSet::from_iter(plan.hook.packages().iter().cloned());
+/// Lists the hooks of this host, as each has last passed. `state` is the state file of any hook.
+fn list_passed_hooks(state: &Path) -> Vec<Hook> {
+    let mut hooks = Vec::new();
 
-    let entries = fs::read_dir(plan.state.with_file_name(".")).into_iter();
+    let entries = fs::read_dir(state.with_file_name(".")).into_iter();
     for path in entries.flatten().flatten().map(|entry| entry.path()) {
-        if path.extension() == plan.state.extension()
+        if path.extension() == state.extension()
             && let Some(source) = RenderRecord::peek(&path).hook
             && let Ok(hook) = source.parse()
         {
-            packages.extend(hook.packages().iter().cloned());
+            hooks.push(hook);
         }
     }
-    packages
+    hooks
 }

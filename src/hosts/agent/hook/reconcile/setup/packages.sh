@@ -13,13 +13,54 @@ PATH=$PATH:/usr/sbin:/usr/bin:/sbin:/bin
 # Use LANGUAGE for English messages, because a maintainer script may derive a default from the locale.
 export PATH LANGUAGE=C DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none NEEDRESTART_SUSPEND=1 UCF_FORCE_CONFFOLD=1
 
+lock_errors='Could not get lock|locked by another process|Failed to obtain rpm transaction lock'
+lock_errors="$lock_errors|can't create transaction lock on .*temporarily unavailable"
+
 # retry_if_locked COMMAND...: run the command again for as long as another process has one of its locks.
 retry_if_locked() {
   while true; do
     { "$@" 2>&1; echo $? >"$directory/status"; } | tee "$directory/output"
     [ "$(cat "$directory/status")" != 0 ] || return 0
-    grep -Eq 'Could not get lock|locked by another process|Failed to obtain rpm transaction lock' "$directory/output" || return 1
+    grep -Eq "$lock_errors" "$directory/output" || return 1
     sleep 2
+  done
+}
+
+# show PROPERTY,... UNIT...: print the words in these properties of the units, one on each line.
+show() {
+  properties=$1
+  shift
+  [ $# = 0 ] || systemctl show --property="$properties" -- "$@" 2>/dev/null |
+    sed -En "s/^($(echo "$properties" | tr , '|'))=//p" | tr ' ' '\n' | grep .
+}
+
+# list_names UNIT...: print all names of the units, including their aliases.
+list_names() {
+  [ $# = 0 ] || printf '%s\n' "$@"
+  show Id,Names "$@"
+}
+
+select_active() {
+  for unit; do
+    ! systemctl is-active --quiet -- "$unit" 2>/dev/null || printf '%s\n' "$unit"
+  done
+}
+
+# work_in_unit COMMAND...: run a worker in a transient unit, and wait for its end.
+work_in_unit() {
+  unit=etcd-packages-$(date +%s%N).service
+  # With KillMode=mixed, a shutdown sends SIGTERM only to the worker's shell, and then waits for the transaction.
+  systemd-run --quiet --collect --unit="$unit" --description="Installation of a site's packages" \
+    --property=Type=oneshot --property=KillMode=mixed --property=TimeoutStopSec=15min --property=IgnoreSIGPIPE=no \
+    /bin/sh "$0" work "$@"
+
+  # systemd-run also exits when systemd re-executes itself, as in an upgrade of libc. Only systemd's answer proves the unit's end.
+  until [ -s "$directory/result" ]; do
+    case $(systemctl show --property=ActiveState,Job "$unit" 2>/dev/null) in
+      *Job=[0-9]*) ;;
+      *ActiveState=inactive* | *ActiveState=failed*) break ;;
+    esac
+    sleep 1
   done
 }
 
@@ -30,10 +71,7 @@ detach() {
   : >"$directory/log"
 
   if [ "$isolation" = unit ]; then
-    # With KillMode=mixed, a shutdown sends SIGTERM only to the worker's shell, and then waits for the transaction.
-    systemd-run --quiet --collect --unit="etcd-packages-$(date +%s%N)" --description="Installation of a site's packages" \
-      --property=Type=oneshot --property=KillMode=mixed --property=TimeoutStopSec=15min --property=IgnoreSIGPIPE=no \
-      /bin/sh "$0" work "$@" &
+    work_in_unit "$@" &
   else
     setsid --wait /bin/sh "$0" work "$@" >/dev/null 2>&1 &
   fi
@@ -41,7 +79,47 @@ detach() {
   [ "$(cat "$directory/result")" = 0 ]
 }
 
-list_etc() { find /etc -xdev -type f | LC_ALL=C sort; }
+list_etc() { find /etc -xdev '(' -type f -o -type l ')' | LC_ALL=C sort; }
+
+# Lists /etc before a transaction. The list of an interrupted transaction stays, because its new files are not recorded yet.
+save_baseline() {
+  [ ! -e "$directory/baseline" ] || return 0
+  list_etc >"$directory/baseline.new" && sync "$directory/baseline.new" &&
+    mv "$directory/baseline.new" "$directory/baseline" && sync "$directory"
+}
+
+# Records the files and links that /etc has gained since the baseline. No package manager knows the generated ones.
+record_generated() {
+  [ -e "$directory/baseline" ] || return 0
+  list_etc | LC_ALL=C comm -13 "$directory/baseline" - | while IFS= read -r path; do
+    if [ -L "$path" ]; then printf '%s\n' "-> $(readlink "$path")  $path"; else md5sum "$path"; fi
+  done >>"$directory/generated"
+  sync "$directory/generated" "$directory" && rm "$directory/baseline" && sync "$directory"
+}
+
+# list_owners PATH...: print the packages that have these files. A package may know a file by its path without /usr, or with it.
+list_owners() {
+  for path; do
+    set -- "${path#/usr}" "/usr${path#/usr}"
+    if [ "$manager" = apt ]; then
+      dpkg-query --search "$@" 2>/dev/null | sed -En '/diversion /d; s/: \/.*//p' | tr -d ,
+    else
+      rpm -qf --queryformat 'owner %{NAME}\n' "$@" 2>/dev/null | sed -n 's/^owner //p'
+    fi
+  done
+}
+
+# list_daemon_packages UNIT...: print the packages whose upgrade would restart one of these units, or a part of one.
+list_daemon_packages() {
+  for unit in $(select_active "$@" $(show ConsistsOf "$@")); do
+    owners=$(list_owners $(show FragmentPath "$unit"))
+    [ -n "$owners" ] || continue
+
+    # The program may be in another package than the unit, as with PostgreSQL. A deleted program has a second word.
+    program=$(readlink "/proc/$(show MainPID "$unit")/exe")
+    echo $owners $(list_owners ${program%% *})
+  done
+}
 
 # list_installed [NAME...]: print NAME and VERSION of each package that dpkg has configured.
 list_installed() {
@@ -52,6 +130,13 @@ list_installed() {
 has_unfinished_dpkg() {
   [ -n "$(ls /var/lib/dpkg/updates)" ] ||
     dpkg-query --show --showformat='${db:Status-Status}\n' | grep -Eq '^(half-|unpacked|triggers-)'
+}
+
+# Returns whether no configured package has or provides one of the missing names.
+lacks_wanted() {
+  dpkg-query --show --showformat='${db:Status-Status} ${Package}, ${Provides}\n' |
+    sed -En 's/^(installed|triggers-[a-z]+) //p' | tr -d ' ' | tr , '\n' | cut -d'(' -f1 >"$directory/provided"
+  printf '%s\n' $missing | grep -qvxFf "$directory/provided"
 }
 
 # Maintainer scripts find the systemctl in bin/ first.
@@ -84,11 +169,12 @@ begin_holding() {
   ln -sfn "$(command -v systemctl)" "$directory/systemctl"
   list_installed | cut -d' ' -f1 >"$directory/installed"
   systemctl list-units --state=active,activating,reloading --plain --no-legend --full 2>/dev/null | cut -d' ' -f1 >"$directory/running"
+  list_names $(select_active $own_units) >"$directory/deferred"
 }
 
 # Prints the arguments of `apt-get install`. An installed package gets its version, so that no dependency upgrades it.
 select_for_apt() {
-  list_installed $listed $missing >"$directory/versions"
+  list_installed $pinned $missing >"$directory/versions"
   tr ' ' = <"$directory/versions"
   for name in $missing; do
     cut -d' ' -f1 "$directory/versions" | grep -qxF "$name" || echo "$name"
@@ -119,7 +205,7 @@ install_with_apt() {
   refresh_index
   retry_if_locked download_with_apt || return
   retry_if_locked unpack_with_apt && return
-  has_unfinished_dpkg && [ -n "$(list_held_back)" ] || return
+  has_unfinished_dpkg && lacks_wanted && [ -n "$(list_held_back)" ] || return
 
   echo "warning: a package may need its daemon; starting" $(list_held_back) "until the installation has ended"
   retry_if_locked detach configure_with_daemons
@@ -134,22 +220,29 @@ install_with_dnf() {
   [ -n "$missing" ] || return 0
 
   set -- --assumeyes --setopt=best=False --setopt=obsoletes=False --setopt=install_weak_deps=False
-  for name in $listed; do set -- "$@" "--exclude=$name"; done
+  for name in $pinned; do set -- "$@" "--exclude=$name"; done
   retry_if_locked dnf "$@" --refresh install --downloadonly $missing && retry_if_locked detach dnf "$@" install $missing
 }
 
-# install apt|dnf unit|session HELD LISTED MISSING: install the MISSING packages, and leave the LISTED ones as they are.
+# install apt|dnf unit|session HELD LISTED MISSING OWN_UNITS ALL_UNITS: install the MISSING packages.
+# The LISTED packages stay as they are, and so do those of ALL_UNITS that run. The turn restarts OWN_UNITS, so no package does.
 # The file HELD collects the units that the new packages would have started.
 install() {
-  isolation=$2 held=$3 listed=$4 missing=$5
+  manager=$1 isolation=$2 held=$3 missing=$5 own_units=$6
   if ! flock --nonblock "$directory/lock" true; then
     echo "waiting for an earlier installation, whose output is in $directory/log"
     flock "$directory/lock" true
   fi
-  "install_with_$1"
+  pinned=$(printf '%s\n' $4 $(list_daemon_packages $7) | sort -u)
+
+  "install_with_$manager"
+  result=$?
+  # A power cut just after a transaction leaves its baseline, and nothing to do for another worker.
+  record_generated
+  return $result
 }
 
-# work COMMAND...: run a transaction, and record the files that it has added to /etc. No package manager knows the generated ones.
+# work COMMAND...: run a transaction, and record the files that it has added to /etc.
 work() {
   trap : TERM
   exec 9>>"$directory/lock" </dev/null >"$directory/log" 2>&1
@@ -158,24 +251,33 @@ work() {
   . "$directory/environment"
   rm "$directory/environment"
 
-  list_etc >"$directory/etc"
+  save_baseline
   ("$@") 9>&-
   result=$?
-  list_etc | LC_ALL=C comm -13 "$directory/etc" - | xargs --no-run-if-empty --delimiter='\n' md5sum >>"$directory/generated"
+  record_generated
   echo $result >"$directory/result"
 }
 
-# release HELD UNIT...: start the units in the file HELD, except for the given ones. As in a package's script, a failure only warns.
+# release HELD UNIT...: start the units in the file HELD, except for the given ones. A unit that would start one of those stays in the file.
+# As in a package's script, a failure only warns.
 release() {
   held=$1
   shift
   systemctl daemon-reload
+  awaited=$(list_names "$@")
+  : >"$held.new"
+
   for unit in $(sort -u "$held"); do
-    case " $* " in *" $unit "*) continue ;; esac
+    ! list_names "$unit" | grep -qxF -- "$awaited" || continue
+    if show Wants,Requires,BindsTo,Upholds,Triggers "$unit" | grep -qxF -- "$awaited"; then
+      printf '%s\n' "$unit" >>"$held.new"
+      continue
+    fi
+
     case $(systemctl is-enabled -- "$unit" 2>/dev/null) in disabled | masked*) continue ;; esac
     systemctl start -- "$unit" || echo "warning: cannot start $unit, which a new package has brought" >&2
   done
-  rm "$held"
+  mv "$held.new" "$held"
 }
 
 "$@"

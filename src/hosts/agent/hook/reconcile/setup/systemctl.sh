@@ -1,5 +1,6 @@
 #!/bin/sh
-# The systemctl of maintainer scripts. It records the units that a new package would start, and passes all else on.
+# The systemctl of maintainer scripts. It records the units that a new package would start, skips the restarts that
+# the turn makes later, and passes all else on.
 #
 # Only the installation has it in its PATH. Unlike a policy-rc.d, it thus affects no other run of dpkg, and needs no cleanup.
 set -uf
@@ -16,6 +17,22 @@ for word; do
     *) if [ -z "$verb" ]; then verb=$word; else units="$units $word"; fi ;;
   esac
 done
+
+# The host is still in its balancers, so remove the service's running units from any kind of restart.
+case $verb in
+  *restart)
+    units=''
+    for word; do
+      shift
+      if grep -qxF -e "$word" -e "$word.service" "$directory/deferred" && "$systemctl" is-active --quiet -- "$word"; then
+        continue
+      fi
+      set -- "$@" "$word"
+      case $word in -* | "$verb") ;; *) units="$units $word" ;; esac
+    done
+    [ -n "$units" ] || exit 0
+    ;;
+esac
 
 case $verb in
   start | restart | reload-or-restart) ;;

@@ -74,7 +74,8 @@ fn find_refusal(
 ) -> Result<Option<ApplyError>, WriteError> {
     let replaceable = ReplaceableFiles::load(&plan.state);
     let is_default = defaults::to_test(&plan.state);
-    let has_default = |dest: &Path| matches!(read_content(dest), Some(Content::File(bytes)) if is_default(dest, &bytes));
+    let has_default =
+        |dest: &Path| read_content(dest).is_some_and(|found| is_default(dest, &found));
     let (vacant, refused): (Vec<&Rendered>, Vec<&Rendered>) =
         OwnedPaths::select_foreign(&plan.state, paths)
             .into_iter()

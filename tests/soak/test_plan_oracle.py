@@ -13,7 +13,7 @@ RESTART = "web restart"
 def to_plan(action="change", diff="-old\n+new\n", unknown=None):
     change = {"service": "web", "hosts": ["w1"], "unknown": None}
     change["files"] = [{"path": CONF, "action": action, "diff": diff, "unknown": None}]
-    change["commands"] = [{"kind": "restart", "unknown": unknown}]
+    change["commands"] = [{"kind": "restart", "text": "web", "unknown": unknown}]
     return {"changes": [change]}
 
 

@@ -23,6 +23,10 @@ class Service:
     has_shared_file: bool = False
     # Whether the service comes after those that precede it in SERVICES.
     is_ordered: bool = False
+    # Whether the service has a second unit.
+    has_worker: bool = False
+    # The version of `before-start` and `after-start`, or 0 without them.
+    start_commands: int = 0
     heading: int = 0
     comment: int = 0
     mode: int = 0o644
@@ -74,19 +78,30 @@ def write_service(name, service, checkout, after):
         "secrets": [f"{name}_password"],
     }
     if service.verb:
-        settings[service.verb] = name
+        settings[service.verb] = list_units(name, service)
+    if service.start_commands:
+        for step in "before-start", "after-start":
+            settings[step] = f"{to_step(name, step)}; : {service.start_commands}"
     if after:
         settings["after"] = after
     if service.health:
         settings["health"] = f"test {service.health}"
 
     paths = {f"/srv/{name}/conf": {"mode": f"{service.mode:04o}"}}
+    if name == "proxy":
+        paths[f"/srv/{name}/conf"]["on-change"] = "reload"
     checkout.write_service(name, {f"/srv/{name}/{file}": data for file, data in files.items()}, files=paths, **settings)
     for file in service.copies:
         (checkout.path / f"services/{name}/files/srv/{name}/{file}").chmod(service.copy_mode)
     if service.has_shared_file:
         checkout.write(f"services/{name}/files{SHARED_FILE}", "shared\n")
     checkout.write(f"services/{name}/defaults.yml", {"line": f"value {{{{ {name}_value }}}}"})
+
+
+def list_units(name, service):
+    if not service.verb:
+        return []
+    return [name, f"{name}-worker"] if service.has_worker else [name]
 
 
 def list_files(site, host):
@@ -102,8 +117,8 @@ def list_files(site, host):
         files |= {f"/srv/{name}/{file}": (content, service.copy_mode) for file, content in service.copies.items()}
         if service.has_shared_file:
             files[SHARED_FILE] = (b"shared\n", 0o644)
-        if service.verb:
-            files[f"/etc/systemd/system/{name}.service"] = (UNIT.encode(), 0o644)
+        for unit in list_units(name, service):
+            files[f"/etc/systemd/system/{unit}.service"] = (UNIT.encode(), 0o644)
     return files
 
 
@@ -150,6 +165,14 @@ def switch_order(service, _dice):
     service.is_ordered = not service.is_ordered
 
 
+def switch_worker(service, _dice):
+    service.has_worker = not service.has_worker
+
+
+def edit_start_commands(service, _dice):
+    service.start_commands = (service.start_commands + 1) % 4
+
+
 def take_shared_file(service, _dice):
     service.has_shared_file = True
 
@@ -183,4 +206,5 @@ WEIGHTS = {
     edit_group_value: 2, edit_host_value: 2, edit_template: 1, edit_comment: 1, edit_prepare: 1, edit_mode: 1,
     rotate_secret: 1, edit_copies: 2, move: 2, remove: 1, fail_check: 2,
     edit_check: 1, edit_health: 1, switch_verb: 1, switch_executable: 1, take_shared_file: 1, switch_order: 2,
+    switch_worker: 2, edit_start_commands: 2,
 }

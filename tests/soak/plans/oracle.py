@@ -20,13 +20,19 @@ def list_changes(plan, host):
     return [change for change in plan["changes"] if host in change["hosts"]]
 
 
+def to_step(change, command):
+    """Return the line that a host logs for a planned command."""
+    subject = command["text"] if command["kind"] in ("restart", "reload", "stop") else change["service"]
+    return f"{subject} {command['kind']}"
+
+
 def list_predictions(plan, host):
     """Return the effects on a host that a plan names as certain, and those that it marks as unknown."""
     certain = Counter()
     unknown = Counter()
     for change in list_changes(plan, host):
         named = [(f"{file['action']} {file['path']}", file) for file in change["files"]]
-        named += [(f"{change['service']} {command['kind']}", command) for command in change["commands"]]
+        named += [(to_step(change, command), command) for command in change["commands"]]
 
         # The host is up and all secrets are readable, so few marks have an excuse.
         has_other_paths = any(file["action"] != "change" for file in change["files"])
@@ -68,7 +74,7 @@ def list_errors_of_silent_host(plan, host, verdict, is_affected):
 def list_errors_of_return(plans, host, steps):
     """Check that a host has caught up with each command at most once, and only with commands of the missed plans."""
     changes = [change for plan in plans for change in list_changes(plan, host)]
-    named = {f"{change['service']} {command['kind']}" for change in changes for command in change["commands"]}
+    named = {to_step(change, command) for change in changes for command in change["commands"]}
     return [f"done but not planned: {step}" for step in Counter(steps) - Counter(named)]
 
 

@@ -26,7 +26,7 @@ COMMAND_TIMEOUT = 420
 def read_files(host):
     files = read_tree(host.root, "srv/**/*")
     for name in model.SERVICES:
-        files |= read_tree(host.root, f"etc/systemd/system/{name}.service")
+        files |= read_tree(host.root, f"etc/systemd/system/{name}*.service")
     return files
 
 

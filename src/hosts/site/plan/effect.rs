@@ -343,11 +343,14 @@ fn list_commands(
         commands.push(to_command(CommandKind::Packages, &names, Some(IF_MISSING)));
     }
     for (kind, text, must_run, may_run) in steps {
-        let unknown = match kind {
-            _ if must_run => None,
-            _ if !may_run => continue,
-            _ if kind == CommandKind::Prepare => Some(IF_UNPREPARED),
-            _ => Some(IF_PATHS_CHANGE),
+        let unknown = if must_run {
+            None
+        } else if !may_run {
+            continue;
+        } else if kind == CommandKind::Prepare {
+            Some(IF_UNPREPARED)
+        } else {
+            Some(IF_PATHS_CHANGE)
         };
         commands.extend(text.map(|text| to_command(kind, text, unknown)));
     }

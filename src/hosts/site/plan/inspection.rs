@@ -32,7 +32,7 @@ pub(super) fn inspect(
         is_executable: mode & 0o111 != 0,
         is_utf8: matches!(text, Cow::Borrowed(_)),
     }));
-    let listed = list_units(&rendering.hook);
+    let listed = list_units(rendering.hook);
 
     let mut problems = content::check(&files, &listed, |problem| {
         let diagnostic = service.trace(problem).map(|fault| fault.locate(compiled));

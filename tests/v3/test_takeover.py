@@ -224,8 +224,10 @@ def test_v2_keys_keep_their_indexes_unless_their_protection_would_change(start_e
     assert_refused(cluster, member, "v2 keys", "beside v3 authentication", "etcdctl auth disable")
     cluster.go_back(member)
     member.gateway.call("auth/disable")
+    # On a busy host, hashing the password takes longer than this client waits by default.
+    flags = ["--endpoints", member.url, "--timeout", "60s", "--total-timeout", "60s"]
     for words in [["user", "add", "root:secret"], ["auth", "enable"]]:
-        run("env", "ETCDCTL_API=2", theirs / "etcdctl", "--endpoints", member.url, *words)
+        run("env", "ETCDCTL_API=2", theirs / "etcdctl", *flags, *words)
     member.stop()
     assert_refused(cluster, member, "the v2 API has authentication", "ETCDCTL_API=2 etcdctl auth disable")
 

@@ -131,7 +131,7 @@ case_shop() {
   for host in h1 h2 h3 h4 h6; do host_start "$host"; done
   for host in h1 h2 h3 h4 h6; do host_wait "$host"; done
 
-  [ "$(shop_count_commands site/init site/join site/start)" -le 10 ] || fail "the first page needs more than ten commands"
+  [ "$(shop_count_commands first-site/init first-site/join first-site/start)" -le 10 ] || fail "the first page needs more than ten commands"
   guide h6 first-site/init >/dev/null
   [ "$(shop_run 'cat site.yaml services/*/service.yaml' | grep -cv -e '^#' -e '^checks:')" -le 15 ] || fail "the example has more than 15 lines of YAML"
   shop_guide first-site/join

@@ -143,7 +143,7 @@ scenario_shop_balancers() {
 # The members lose their data, and the laptop all but the fleet's secret and the services' secrets.
 scenario_shop_rebuild() {
   local host before
-  [ "$(shop_count_commands site/rebuild)" -le 5 ] || fail "the rebuild needs more than five commands"
+  [ "$(shop_count_commands first-site/rebuild)" -le 5 ] || fail "the rebuild needs more than five commands"
   before=$(shop_print_starts shop h2 h3; shop_print_starts nginx h4)
   shop_start_load
 

@@ -25,7 +25,7 @@ pub(super) struct Edit<'a> {
     pub(super) possible: &'a [PathBuf],
 }
 
-/// How sure it is that a command runs.
+/// The certainty with which a planned command runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Chance {
     Never,

@@ -8,7 +8,7 @@ use oxetcd_hookfile::units::{UNIT_DIRECTORIES, UnitFile};
 
 use super::facts::{Activity, UnitFacts};
 
-/// What one turn of a site's service does in place of the hook's command.
+/// The activation that replaces the hook's command in one turn of a site's service.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitTurn {
     pub(crate) change: UnitChange,
@@ -30,7 +30,7 @@ impl UnitTurn {
     }
 }
 
-/// What a turn changes about a service.
+/// The planner's input: a service's units, its files, and the paths that have changed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitChange {
     /// The units of `restart` or `reload`, in their order.

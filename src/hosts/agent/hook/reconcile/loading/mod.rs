@@ -22,11 +22,10 @@ use oxetcd_system::host::stderr;
 use self::reload::ReloadWatch;
 pub(super) use self::units::UnitFiles;
 use super::plan::StatePlan;
-use super::setup;
+use super::setup::{self, Runner};
 use super::units::{UnitTurn, activate};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
-use crate::hook::unconfined;
 use crate::unit::run_systemctl;
 
 /// The directory that exists only if systemd has booted the host.
@@ -90,24 +89,14 @@ async fn run_step(
     input: &Input,
     stage: &watch::Receiver<Stage>,
 ) -> Result<(), Outcome> {
-    let spec = plan.to_spec(&["/bin/sh", "-c", script].map(String::from));
-    let input = Input {
-        unit: unconfined::choose_unit(&plan.name, &plan.state),
-        ..input.clone()
-    };
+    let words = ["/bin/sh", "-c", script].map(String::from);
     let tail = input.tail.clone().unwrap_or_default();
 
     // Keep the output of the other steps out of the report of a failure.
     tail.take();
-    let outcome = Box::pin(command::run(Arc::new(spec), input, stage.clone())).await;
-    if outcome.is_success() {
-        tail.take();
-        Ok(())
-    } else if outcome == Outcome::Stopped {
-        Err(outcome)
-    } else {
-        Err(Outcome::InStep(step, Box::new(outcome)))
-    }
+    Runner { plan, input, stage }.run(step, &words).await?;
+    tail.take();
+    Ok(())
 }
 
 /// Makes systemd read the new files, runs `spec` or activates a site's units, and confirms the result.

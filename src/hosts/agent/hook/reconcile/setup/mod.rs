@@ -81,16 +81,16 @@ fn is_rollback(record: &RenderRecord) -> bool {
     matches!(record.progress, Some(Progress::Failed { .. }))
 }
 
-/// The context in which [`finish`] runs its programs.
-struct Runner<'a> {
-    plan: &'a StatePlan,
-    input: &'a Input,
-    stage: &'a watch::Receiver<Stage>,
+/// The context in which a turn runs its steps before and after the units.
+pub(super) struct Runner<'a> {
+    pub(super) plan: &'a StatePlan,
+    pub(super) input: &'a Input,
+    pub(super) stage: &'a watch::Receiver<Stage>,
 }
 
 impl Runner<'_> {
     /// Runs the command `name` outside the sandbox of the hook service, which hides most of what it changes.
-    async fn run(&self, name: &'static str, words: &[String]) -> Result<(), Outcome> {
+    pub(super) async fn run(&self, name: &'static str, words: &[String]) -> Result<(), Outcome> {
         let spec = self.plan.to_spec(words);
         let mut input = self.input.clone();
         input.unit = unconfined::choose_unit(&self.plan.name, &self.plan.state);

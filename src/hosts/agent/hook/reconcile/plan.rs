@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use oxetcd_hookfile::copies::list_implied_directories;
+use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
@@ -190,6 +191,10 @@ impl StatePlan {
         self.hook.site.is_some() && words.any(|word| word == "--command")
     }
 
+    pub(crate) fn policy(&self) -> Policy {
+        Policy::of(&self.hook)
+    }
+
     pub(super) fn prunes(&self) -> bool {
         self.hook.prunes
     }
@@ -310,7 +315,7 @@ impl StatePlan {
     pub(super) fn to_spec(&self, words: &[String]) -> CommandSpec {
         let is_script = matches!(words, [shell, flag, _] if shell == "/bin/sh" && flag == "-c");
         let mut words = Vec::from_iter(words.iter().map(OsString::from));
-        if is_script && self.hook.site.is_some() {
+        if is_script && self.policy().has_strict_scripts {
             words.insert(1, OsString::from("-e"));
         }
 

@@ -99,7 +99,7 @@ pub(in crate::hook) async fn run(
     print: PrintLine,
 ) -> Result<u8, RunError> {
     // A site's templates cannot list keys, so a directory that appears without an event alters no file.
-    let relisting = if plan.hook.site.is_some() {
+    let relisting = if plan.policy().declares_inputs {
         Relisting::IfChanged
     } else {
         Relisting::Always
@@ -108,7 +108,7 @@ pub(in crate::hook) async fn run(
 
     notify.update(&plan.name, |status| {
         // An edited or renamed balancer stays a follower throughout, or a backend could stop unnoticed.
-        if plan.hook.site.is_none() || plan.list_instance_prefixes(true).is_empty() {
+        if !plan.policy().always_follows_backends || plan.list_instance_prefixes(true).is_empty() {
             status.follower = to_follower(&plan);
             status.following = None;
         } else if status.follower.is_none() && !plan.hook.backends().is_empty() {

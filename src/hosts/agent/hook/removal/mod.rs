@@ -27,6 +27,7 @@ use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::Client;
 use oxetcd_fleet::report::Leftover;
 use oxetcd_hookfile::leftovers::{LEFTOVER_INTERVAL, describe_paths};
+use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::stored::StoredHook;
@@ -202,15 +203,15 @@ impl Removals {
         let Ok(hook) = stored.parse() else {
             return;
         };
-        let is_of_site = hook.site.is_some();
-        if !(hook.has_files() || is_of_site) || self.is_pending(name) {
+        let is_listed = Policy::of(&hook).retires_when_unlisted;
+        if !(hook.has_files() || is_listed) || self.is_pending(name) {
             return;
         }
 
         let modified = stored.modified;
         let (state, index) = match departure {
             // A site's hook goes missing only from a deliberate list, so no history is needed.
-            Departure::KeyMissing(index) if is_of_site => (State::retiring(None), index),
+            Departure::KeyMissing(index) if is_listed => (State::retiring(None), index),
             Departure::KeyMissing(index) => (State::Missing { modified }, index),
             Departure::Moved if hook.prunes => (State::retiring(None), 0),
             Departure::Moved | Departure::OptedOut => return self.end(name),

@@ -367,7 +367,7 @@ impl Attempt {
     pub(crate) fn refresh_context(&mut self) {
         self.context = hook_variables(&self.plan.name, &self.client);
 
-        if self.plan.hook.site.is_some()
+        if self.plan.policy().is_host_specific
             && let Some(address) = self.plan.host.facts().address
         {
             self.record.site.address = Some(address);

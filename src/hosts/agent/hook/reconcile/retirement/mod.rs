@@ -298,7 +298,8 @@ impl Retirement {
             if self.reload.is_command_safe && !has_stopped_program {
                 return Ok(Some(Arc::clone(&self.plan.spec)));
             }
-            let has_program = self.plan.hook.site.is_none() || self.plan.hook.site_unit().is_some();
+            let has_program =
+                !self.plan.policy().manages_units || self.plan.hook.site_unit().is_some();
             if !has_stopped_program && has_program && !self.plan.hook.words.is_empty() {
                 self.missed_reload = Some(String::from("it had no `retire-command`"));
             }
@@ -326,7 +327,7 @@ impl Retirement {
 
             if has_property(unit, "CanReload=yes").await? {
                 reloaded.push(unit.as_str());
-                if self.plan.hook.site.is_some() && self.plan.withholds() {
+                if self.plan.policy().manages_units && self.plan.withholds() {
                     self.missed_reload = Some(format!("{unit} needs a restart"));
                 }
             } else {

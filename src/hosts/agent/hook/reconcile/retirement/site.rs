@@ -169,12 +169,12 @@ impl Retirement {
     }
 
     pub(super) fn is_undone_in_site(&self) -> bool {
-        self.plan.hook.site.is_some() && self.target.removals.undone_since.is_some()
+        self.plan.policy().retires_when_unlisted && self.target.removals.undone_since.is_some()
     }
 
     /// Returns whether a site's service keeps all of its own files, as after an adoption or a rename.
     pub(super) fn changes_only_announcers(&self) -> bool {
-        if self.plan.hook.site.is_none() {
+        if !self.plan.policy().owns_announcer {
             return false;
         }
         let mut changed = owned::list_prunable(&self.plan, &self.target);

@@ -69,7 +69,7 @@ impl Attempt {
                 disabled?;
                 // Ignore an error, because nothing starts a disabled announcer.
                 let _ = announcer_copy::remove(unit);
-                if self.plan.hook.site.is_some()
+                if self.plan.policy().owns_announcer
                     && let Some(service) = to_service(unit)
                 {
                     // Ignore an error, which only leaves a warning in the host's report for an hour.

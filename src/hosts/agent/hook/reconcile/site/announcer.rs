@@ -21,7 +21,7 @@ impl StatePlan {
     /// Returns whether a change of `dest` concerns only an announcer, and so needs no command.
     pub(crate) fn is_announcer_file(&self, record: &RenderRecord, dest: &Path) -> bool {
         // A hand-written hook that returns after an undo removes the site's announcer.
-        (self.hook.site.is_some() || record.site.announcer.is_some()) && is_announcer_path(dest)
+        (self.policy().owns_announcer || record.site.announcer.is_some()) && is_announcer_path(dest)
     }
 
     /// Returns whether the announcer has to be started, restarted or stopped.

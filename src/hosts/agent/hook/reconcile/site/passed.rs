@@ -10,7 +10,7 @@ use crate::hook::reconcile::storage::site::SiteRecord;
 impl Attempt {
     /// Updates the record for the keys at `index`. Call this before the rest of the record changes.
     pub(crate) async fn pass_in_site(&mut self, index: u64, inputs: Option<Arc<BalancerInputs>>) {
-        if self.plan.hook.site.is_none() && self.record.site.is_empty() {
+        if !self.plan.policy().follows_plans && self.record.site.is_empty() {
             return;
         }
 
@@ -32,7 +32,7 @@ impl Attempt {
             .retain(|file| self.plan.hook.wants_absent(file));
         site.new_packages
             .retain(|package| !self.plan.hook.packages().contains(package));
-        if self.plan.hook.site.is_none() {
+        if !self.plan.policy().follows_plans {
             *site = SiteRecord::default();
         }
         if let Some(balancer) = &mut self.balancer {

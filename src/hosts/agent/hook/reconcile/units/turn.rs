@@ -23,7 +23,7 @@ impl Attempt {
     /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
     /// also knows them. `is_plain_edit` says that nothing but these paths calls for the turn.
     pub(crate) fn note_changed_paths(&mut self, mut paths: BTreeSet<PathBuf>, is_plain_edit: bool) {
-        if self.plan.hook.site.is_none() {
+        if !self.plan.policy().manages_units {
             return;
         }
         paths.retain(|path| !is_announcer_path(path));

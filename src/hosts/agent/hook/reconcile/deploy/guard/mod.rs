@@ -247,7 +247,7 @@ impl Guard {
     ///   discarded.
     fn accept(&mut self, latest: Prepared) {
         // The rendering has looked up the host's address, which a site's probe needs.
-        if self.attempt.plan.hook.site.is_some() {
+        if self.attempt.plan.policy().is_host_specific {
             self.attempt.refresh_context();
         }
 
@@ -286,7 +286,7 @@ impl Guard {
 
         // A site's files contain the host's name. Identify them by their keys, so that only the
         // first host has to stay healthy for the default time.
-        let version = if self.attempt.plan.hook.site.is_some() && prepared.files.is_ok() {
+        let version = if self.attempt.plan.policy().is_host_specific && prepared.files.is_ok() {
             &prepared.state
         } else {
             &prepared.digest

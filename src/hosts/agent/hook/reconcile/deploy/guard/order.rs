@@ -220,7 +220,8 @@ impl Guard {
             }),
             has_removals: !list_prunable(plan, prepared).is_empty(),
             can_await_backends: self.can_await_backends(),
-            awaits_survey: plan.hook.site.is_some() && self.deployer.machine().can_reject(),
+            awaits_survey: plan.policy().guards_foreign_files
+                && self.deployer.machine().can_reject(),
             ..OrderQuery::default()
         };
 

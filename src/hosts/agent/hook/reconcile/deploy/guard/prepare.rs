@@ -130,7 +130,7 @@ impl Guard {
         } else if *self.attempt.stage.borrow() >= Stage::Stopping {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
-        } else if plan.hook.site.is_some()
+        } else if plan.policy().blames_broken_disk
             && let Some(path) = find_read_only(&plan, &self.attempt.record)
         {
             // Report the fault of the disk, which probably has failed the command too.

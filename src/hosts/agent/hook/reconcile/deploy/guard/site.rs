@@ -56,7 +56,7 @@ impl Guard {
         } else if step == Step::Withdraw {
             self.attempt.forget_ending_announcements(&[]);
         } else if matches!(step, Step::Prepare | Step::Stage)
-            && self.attempt.plan.hook.site.is_some()
+            && self.attempt.plan.policy().always_follows_backends
         {
             if self.find_following().is_some() {
                 self.attempt.follow_backends().await;
@@ -93,7 +93,7 @@ impl Guard {
     /// its turn, because the other hosts take that as a sign that it has found none.
     pub(super) async fn survey_paths(&mut self, feed: &watch::Receiver<FeedState>) {
         let index = self.prepared.as_ref().map(|prepared| prepared.index);
-        let is_due = self.attempt.plan.hook.site.is_some()
+        let is_due = self.attempt.plan.policy().guards_foreign_files
             && self.surveyed != index
             && self.turn.deferred.is_none()
             && self.deployer.machine().can_reject();
@@ -142,7 +142,7 @@ impl Guard {
     /// Forgets the last refusal if the hook has now passed with its path.
     pub(super) fn forget_refusal(&self) {
         let plan = &self.attempt.plan;
-        if plan.hook.site.is_some()
+        if plan.policy().guards_foreign_files
             && let Some(refusal) = Refusal::load(&plan.state)
             && plan.find_item(&refusal.path).is_some()
         {

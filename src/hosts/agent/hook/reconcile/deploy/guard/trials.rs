@@ -55,7 +55,7 @@ impl Guard {
                 self.keep_passed(Some(digest));
                 self.forget_refusal();
                 self.turn.has_only_checked =
-                    self.attempt.plan.hook.site.is_some() && trial.kind == TrialKind::Checks;
+                    self.attempt.plan.policy().follows_plans && trial.kind == TrialKind::Checks;
                 self.update(|status| {
                     if trial.has_acted || status.failing.is_some() {
                         status.succeed(status::now());
@@ -95,7 +95,7 @@ impl Guard {
             return fault;
         }
 
-        if self.attempt.plan.hook.site.is_some() && self.is_of_broken_disk(error) {
+        if self.attempt.plan.policy().blames_broken_disk && self.is_of_broken_disk(error) {
             fault.kind = FaultKind::Disk;
         }
 

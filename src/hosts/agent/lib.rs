@@ -19,3 +19,4 @@ pub mod lock;
 pub mod reboot;
 pub mod services;
 pub(crate) mod unit;
+pub mod unit_properties;

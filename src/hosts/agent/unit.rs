@@ -7,6 +7,8 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use crate::unit_properties::UnitProperties;
+
 /// The timeout for one run of `systemctl`.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -45,17 +47,8 @@ impl UnitState {
     }
 
     pub(super) fn parse(properties: &str) -> Option<Self> {
-        let get = |name: &str| {
-            properties
-                .lines()
-                .find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
-        };
-        let list = |name| {
-            get(name)
-                .unwrap_or_default()
-                .split_whitespace()
-                .map(unquote)
-        };
+        let properties = UnitProperties(properties);
+        let get = |name| properties.get(name);
 
         let active_state = get("ActiveState")?;
         if get("LoadState") == Some("not-found") && active_state == "inactive" {
@@ -77,8 +70,8 @@ impl UnitState {
                 .unwrap_or(0),
             has_restarted: get("NRestarts").is_some_and(|count| count != "0"),
             main_pid: get("MainPID").and_then(|pid| pid.parse().ok()).unwrap_or(0),
-            binds_to: list("BindsTo").collect(),
-            depends_on: list("Requires").chain(list("PartOf")).collect(),
+            binds_to: properties.list("BindsTo"),
+            depends_on: [properties.list("Requires"), properties.list("PartOf")].concat(),
         })
     }
 
@@ -163,9 +156,4 @@ pub(super) async fn run_systemctl_within(limit: Duration, arguments: &[&str]) ->
         return None;
     }
     String::from_utf8(output.stdout).ok()
-}
-
-/// Undoes the quoting that `systemctl show` applies to a unit name with a backslash.
-pub(super) fn unquote(name: &str) -> String {
-    name.trim_matches('"').replace(r"\\", r"\")
 }

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::header::{ACCEPT, CONNECTION, USER_AGENT};
 
+use oxetcd_agent::unit_properties::UnitProperties;
 use oxetcd_base::cluster::Address;
 use oxetcd_system::host::program::explain_exit;
 use oxetcd_system::net::http::Connection;
@@ -83,35 +84,31 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
 
 fn check_unit(unit: &str) -> Result<(), Exit> {
     let shown = show_units(&[unit])?;
-    let state = find_property(&shown, "ActiveState");
-    if !matches!(state, "active" | "reloading" | "refreshing") {
+    let properties = UnitProperties(&shown);
+    if !properties.is_active() {
+        let state = properties.text("ActiveState");
         return Err(fail(format!("{unit} is not active: {state}")));
     }
 
     // An umbrella unit, such as Debian's postgresql.service, stays active when its server fails.
-    let parts = find_property(&shown, "ConsistsOf").split_whitespace();
-    let parts = Vec::from_iter(parts.map(|name| name.trim_matches('"').replace(r"\\", r"\")));
+    let parts = properties.list("ConsistsOf");
     if parts.is_empty() {
         return Ok(());
     }
 
     let shown = show_units(&Vec::from_iter(parts.iter().map(String::as_str)))?;
-    match shown.split("\n\n").find(|part| is_failed_daemon(part)) {
+    match UnitProperties::split(&shown).find(|&part| is_failed_daemon(part)) {
         Some(part) => Err(fail(format!(
             "{} is not active: failed, and it is part of {unit}",
-            find_property(part, "Id")
+            part.text("Id")
         ))),
         None => Ok(()),
     }
 }
 
 /// Returns whether a unit has failed. A timer's job does not count, because it stays failed until its next run.
-fn is_failed_daemon(shown: &str) -> bool {
-    // A unit with `Restart=always` also waits for its restart after a clean exit.
-    let has_crashed = find_property(shown, "SubState").contains("auto-restart")
-        && find_property(shown, "Result") != "success";
-    let has_failed = has_crashed || find_property(shown, "ActiveState") == "failed";
-    has_failed && !find_property(shown, "TriggeredBy").contains(".timer")
+fn is_failed_daemon(unit: UnitProperties<'_>) -> bool {
+    unit.has_failed() && !unit.text("TriggeredBy").contains(".timer")
 }
 
 /// Returns the properties of `units`, with an empty line between two units.
@@ -131,12 +128,6 @@ fn show_units(units: &[&str]) -> Result<String, Exit> {
         return Err(fail(format!("systemctl show failed ({})", output.status)));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-fn find_property<'s>(shown: &'s str, name: &str) -> &'s str {
-    let mut lines = shown.lines();
-    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-    value.unwrap_or_default()
 }
 
 async fn check_port(address: &Address, path: Option<&str>) -> Result<(), Exit> {

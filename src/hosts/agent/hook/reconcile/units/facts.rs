@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::unit::{SLOW_TIMEOUT, run_systemctl_within, unquote};
+use crate::unit::{SLOW_TIMEOUT, run_systemctl_within};
+use crate::unit_properties::UnitProperties;
 
 const PROPERTIES: &str = "--property=Id,Names,ActiveState,SubState,Result,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
     Triggers,TriggeredBy,Wants,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec";
@@ -72,8 +73,8 @@ impl UnitFacts {
         let arguments = [&["show", PROPERTIES, "--"], names].concat();
         let shown = run_systemctl_within(SLOW_TIMEOUT, &arguments).await?;
 
-        let blocks = shown.split("\n\n").filter(|block| !block.trim().is_empty());
-        let mut units = Vec::from_iter(blocks.map(Self::parse));
+        let blocks = UnitProperties::split(&shown);
+        let mut units = Vec::from_iter(blocks.map(|block| Self::parse(block.0)));
         for unit in &mut units {
             if unit.fragment.is_symlink() {
                 unit.source = unit.fragment.canonicalize().unwrap_or_default();
@@ -84,24 +85,20 @@ impl UnitFacts {
 
     /// Parses the lines that `systemctl show` prints for one unit.
     pub(super) fn parse(properties: &str) -> Self {
-        let get = |name: &str| {
-            let mut lines = properties.lines();
-            lines.find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
-        };
-        let text = |name: &str| get(name).unwrap_or_default();
+        let properties = UnitProperties(properties);
+        let get = |name| properties.get(name);
+        let text = |name| properties.text(name);
         let list = |names: &[&str]| -> BTreeSet<String> {
-            let words = names.iter().flat_map(|name| text(name).split_whitespace());
-            words.map(unquote).collect()
+            names
+                .iter()
+                .flat_map(|name| properties.list(name))
+                .collect()
         };
 
         let activity = match text("ActiveState") {
-            // A unit with `Restart=always` also waits for its restart after a clean exit.
-            _ if text("SubState").contains("auto-restart") && text("Result") != "success" => {
-                Activity::Failed
-            }
-            "active" | "reloading" | "refreshing" => Activity::Active,
+            _ if properties.has_failed() => Activity::Failed,
+            _ if properties.is_active() => Activity::Active,
             "activating" | "deactivating" => Activity::Changing,
-            "failed" => Activity::Failed,
             _ => Activity::Stopped,
         };
 

@@ -57,6 +57,8 @@ pub struct SiteStatus {
     /// Whether hosts run services that no apply has confirmed in this cluster, as after a rebuild or
     /// a restore. The undo of the next apply could retire those services.
     pub has_held_services: bool,
+    /// Members before release 0.6.0 leave this at 0.
+    pub cluster_version: u32,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

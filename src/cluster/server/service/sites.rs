@@ -59,6 +59,7 @@ fn survey(store: &Store, reports: &Reports, site: &str) -> SiteStatus {
         members: members.collect(),
         hosts: list_known_hosts(store),
         has_held_services: false,
+        cluster_version: store.version().0,
     };
 
     for heard in reports.list_heard() {

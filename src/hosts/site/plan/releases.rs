@@ -1,7 +1,8 @@
-//! Names the hosts whose release is too old for a service, before anything is written.
+//! Refuses a service that its hosts or the cluster are too old for, before anything is written.
 
 use std::collections::BTreeSet;
 
+use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::site::SiteStatus;
 use oxetcd_hookfile::schema::file::Hook;
@@ -42,6 +43,10 @@ const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
     }),
 ];
 
+/// Each setting that the leader enforces. Below this cluster version, a member that would ignore it may lead.
+const CLUSTER_REQUIREMENTS: &[(&str, ClusterVersion, UsesSetting)] =
+    &[("`after`", ClusterVersion::V8, |hook| !hook.after.is_empty())];
+
 type UsesSetting = fn(&Hook) -> bool;
 
 #[derive(Clone, Copy)]
@@ -60,7 +65,7 @@ impl HostRelease {
     }
 }
 
-/// Returns an error for each setting that a host of its service does not know.
+/// Returns an error for each setting that the leader or a host of its service may not know.
 pub(super) fn check_hosts(input: &PlanInput<'_>, new: &SiteVersion) -> Vec<Diagnostic> {
     let mut errors = Vec::new();
     for service in new.services.values() {
@@ -80,6 +85,20 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, new: &SiteVersion) -> Vec<Diagn
             );
             let fault = Fault::new(&service.hook_key(), &message).with_check(Check::OldHost);
             errors.push(fault.locate(input.compiled));
+        }
+
+        // A plan without a cluster has no version. An older member has none either, and fails the check above.
+        let current = input.status.cluster_version;
+        for &(setting, version, is_used) in CLUSTER_REQUIREMENTS {
+            if (1..version.0).contains(&current) && !list_users(service, is_used).is_empty() {
+                let message = format!(
+                    "{} needs cluster version {} because of {setting}, and the cluster has {current}; upgrade the \
+                     members, and run `etcdctl cluster-version raise`",
+                    service.name, version.0
+                );
+                let fault = Fault::new(&service.hook_key(), &message).with_check(Check::OldHost);
+                errors.push(fault.locate(input.compiled));
+            }
         }
     }
     errors
@@ -127,8 +146,15 @@ mod tests {
 
     /// Returns the errors or the notes of the example's plan, while h3 runs release 0.5.0.
     fn plan_with_old_host(edits: &[(&str, &str)]) -> String {
-        let mut status = SiteStatus::default();
-        for (name, schema) in [("h2", 2), ("h3", 1), ("h4", 2)] {
+        plan_in(edits, 7, 1)
+    }
+
+    fn plan_in(edits: &[(&str, &str)], cluster_version: u32, schema_of_h3: u32) -> String {
+        let mut status = SiteStatus {
+            cluster_version,
+            ..SiteStatus::default()
+        };
+        for (name, schema) in [("h2", 2), ("h3", schema_of_h3), ("h4", 2)] {
             let host = SiteHost {
                 has_opted_in: true,
                 schema,
@@ -165,5 +191,19 @@ mod tests {
             ("services/shop/files/etc/sysusers.d/shop.conf", "u shop -\n"),
         ]);
         assert!(notes.contains("only at the next boot on h3;"), "{notes}");
+    }
+
+    #[test]
+    fn after_needs_a_cluster_whose_every_leader_enforces_it() {
+        let edits = [
+            ("services/shop/service.yaml", "restart: shop\nport: 8000"),
+            ("services/edge/service.yaml", "reload: nginx\nafter: [shop]"),
+        ];
+        let refusal = "edge needs cluster version 8 because of `after`, and the cluster has 7;";
+
+        let errors = plan_in(&edits, 7, 2);
+        assert!(errors.contains(refusal), "{errors}");
+        let notes = plan_in(&edits, 8, 2);
+        assert!(!notes.contains("needs"), "{notes}");
     }
 }

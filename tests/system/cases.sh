@@ -243,9 +243,9 @@ case_written_documents() {
   done
 }
 
-# reads_with_tls HOST: run the command with which docs/reference/tls-and-users.md reads keys over TLS, and check its output.
+# reads_with_tls HOST: run the command with which docs/reference/certificates.md reads keys over TLS, and check its output.
 reads_with_tls() {
-  host_run "$1" "cd /root; $(print_block docs/reference/tls-and-users.md "Certificates from files" 2)" | grep -qx /seen
+  host_run "$1" "cd /root; $(print_block docs/reference/certificates.md "Certificates from files" 2)" | grep -qx /seen
 }
 
 # has_no_leader HOST: whether the member of a host has lost the quorum.
@@ -260,10 +260,10 @@ case_credentials() {
     mkdir -p -m 0700 "$(host_disk "h$number")/root/.ssh"
     cp "$(host_disk h4)/root/.ssh/id_ed25519.pub" "$(host_disk "h$number")/root/.ssh/authorized_keys"
   done
-  host_run h4 "set -e; cd /root; $(print_block docs/reference/tls-and-users.md "Certificates from files" 1)"
+  host_run h4 "set -e; cd /root; $(print_block docs/reference/certificates.md "Certificates from files" 1)"
   within 20 reads_with_tls h4
   host_run h4 "curl -sk https://$(host_address h1):4001/version" && fail "a client without a certificate was served"
-  host_run h4 "set -e; cd /root; $(print_block docs/reference/tls-and-users.md "Renew certificates" 1)"
+  host_run h4 "set -e; cd /root; $(print_block docs/reference/certificates.md "Renew certificates" 1)"
   within 20 reads_with_tls h4
   for number in 1 2 3; do within 20 has_voters "h$number" 3; done
 
@@ -713,7 +713,7 @@ case_readme() {
   host_run h2 'etcdctl set /a 2'
   # The block on hooks: the hook's own service replaces the one for all hooks.
   printf 'key: /services\ncommand: touch /run/proxy\n' >"$(host_disk h2)/etc/etcd/hooks.d/proxy.yaml"
-  host_run h2 "export PAGER=cat; $(print_block docs/reference/hooks.md "Running hooks" 1)" >/dev/null
+  host_run h2 "export PAGER=cat; $(print_block docs/reference/hook-service.md "Running hooks" 1)" >/dev/null
   within 10 is_active h2 etcd-hook@proxy
   is inactive host_run h2 'systemctl is-active etcd-hooks || true'
   host_run h2 'etcdctl set /services 1'

@@ -188,16 +188,16 @@ case_lifecycle() {
   life_check formed open
   first=$(life_cluster_id n1)
 
-  life_run h4 "$(print_block docs/reference/tls-and-users.md "Certificates from files" 1)"
+  life_run h4 "$(print_block docs/reference/certificates.md "Certificates from files" 1)"
   life_check tls tls
 
-  life_run n1 "$(print_block docs/reference/tls-and-users.md "Access control" 1)"
+  life_run n1 "$(print_block docs/reference/access-control.md "Access control" 1)"
   life_check access-control users
 
-  life_run h4 "$(print_block docs/reference/tls-and-users.md "Renew certificates" 1)"
+  life_run h4 "$(print_block docs/reference/certificates.md "Renew certificates" 1)"
   life_check renewed users
 
-  life_run h4 "$(print_block docs/reference/tls-and-users.md "Replace the CA" 1)"
+  life_run h4 "$(print_block docs/reference/certificates.md "Replace the CA" 1)"
   life_check new-ca users
 
   later=$(DPKG_DEB_COMPRESSOR_TYPE=none build_later_version 99.0.0-1)

@@ -87,16 +87,16 @@ case_debian() {
   is "$options" print_files /etc/default/etcd
 
   succeeds 'ETCDCTL_DEFAULT_API=2 etcdctl set /of-v2 1'
-  guide h1 from-etcd/export >/dev/null
+  guide h1 back-to-etcd/export >/dev/null
   succeeds 'systemctl stop etcd'
-  guide h1 from-etcd/back >/dev/null
+  guide h1 back-to-etcd/back >/dev/null
   is "$options" print_files /etc/default/etcd
   is "" host_run h1 'dpkg-divert --list /etc/default/etcd; find /etc/systemd -name 00-replaces-etcd.conf'
   is enabled host_run h1 systemctl is-enabled etcd
   is value print_old_key "${ctl[@]}"
   is "" host_run h1 "${ctl[@]}" get new
   is_refused './oxetcdctl --endpoints 127.0.0.1:2379 import keys.json' "for import --api v3"
-  guide h1 from-etcd/import >/dev/null
+  guide h1 back-to-etcd/import >/dev/null
   is ours host_run h1 "${ctl[@]}" get --print-value-only new
   is_refused 'oxetcd/usr/bin/etcd -dry-run' "obstacle: etcd has written to $member"
   # The data that was taken over outlives the removal, and is protected.
@@ -289,7 +289,7 @@ case_rpm_switch() {
   boot_with_debian
   mkdir -p "$(host_disk h1)/var/lib/extensions"
   unsquashfs -quiet -no-progress -dest "$(host_disk h1)/var/lib/extensions/oxetcd" "${SYSTEM_DEB%/*}/oxetcd.raw"
-  succeeds "$(print_block docs/start/install.md "System extension" 1)"
+  succeeds "$(print_block docs/start/flatcar.md "System extension" 1)"
   succeeds "$(print_block docs/migrate/from-etcd.md "What the packages do" 1)"
   check_serves
   succeeds 'rm /etc/etcd/default-api; /usr/libexec/oxetcd/other-etcd merge; test ! -e /etc/etcd/default-api; systemctl stop etcd'

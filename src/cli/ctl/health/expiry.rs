@@ -25,7 +25,7 @@ const EXPIRED_CAS: &str = "oxetcd_expired_cas";
 const MEMBER_ADVICE: &str = "renew it, then on one member at a time: systemctl restart etcd";
 
 const CA_ADVICE: &str =
-    "replace the CA (see docs/reference/tls-and-users.md): most clients reject an expired one";
+    "replace the CA (see docs/reference/certificates.md): most clients reject an expired one";
 
 /// Checks the certificates that this host presents, which no member reports. It needs no cluster.
 pub(super) async fn check_own(session: &Session) -> Vec<Finding> {

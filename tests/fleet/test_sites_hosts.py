@@ -12,6 +12,8 @@ HOSTS = ["w1", "w2"]
 # The unit of a package, which takes the port of `shop` once it has a configuration.
 PACKAGED = """[Service]
 ExecStart=/bin/sh -c 'test -e /srv/packaged.conf || exec sleep infinity; exec nginx -e stderr -c /srv/shop.conf'
+[Install]
+WantedBy=multi-user.target
 """
 
 # A server to which other services can add routes.

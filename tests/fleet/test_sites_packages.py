@@ -1,63 +1,13 @@
 """A service's packages, users and defaults, with the real apt, dpkg and systemd-sysusers. Needs root."""
 
-import hashlib
 import shutil
 
 import pytest
-from fixture.processes import run, wait_for
-from fixture.sites import FAILED, UNIT, SiteFleet, to_step
+from fixture.packages import PackagedSite
+from fixture.processes import wait_for
+from fixture.sites import FAILED, UNIT, to_step
 
 pytestmark = pytest.mark.skipif(not (shutil.which("apt-get") and shutil.which("systemd-sysusers")), reason="needs Debian with systemd")
-
-# The hosts share /usr with the test, so the packages have files only in /etc.
-SET_UP_APT = """
-mount -t tmpfs none /var/cache
-mount -t tmpfs none /var/log
-rm -r /etc/apt /etc/dpkg/dpkg.cfg.d
-mkdir -p /etc/apt/apt.conf.d /etc/apt/preferences.d /var/log/apt /var/cache/apt/archives/partial /var/lib/apt/lists/partial
-mkdir -p /var/lib/dpkg/updates /var/lib/dpkg/info
-echo "deb [trusted=yes] file:$0 ./" >/etc/apt/sources.list
-echo 'APT::Sandbox::User "root";' >/etc/apt/apt.conf.d/sandbox
-touch /var/lib/dpkg/status
-dpkg --install "$0/base_1.deb"
-"""
-
-
-class PackagedSite(SiteFleet):
-    """Hosts that have only the package `base`, and no index of their repository."""
-
-    def __init__(self, programs, processes, names):
-        super().__init__(programs, processes)
-        self.repository = processes.folder / "repository"
-        self.repository.mkdir()
-        self.publish("base", files={"/etc/base.conf": "default\n", "/etc/edited.conf": "default\n"})
-
-        for host in self.start_site(names):
-            host.run("sh", "-ec", SET_UP_APT, self.repository)
-        self.write_groups({"web": {"hosts": names, "services": ["web"]}})
-
-    def publish(self, name, version=1, depends="", postinst="", files=None):
-        """Add a package to the repository. Its files are conffiles."""
-        control = f"Package: {name}\nVersion: {version}\nArchitecture: all\nMaintainer: T <t@example.com>\nDescription: test\n"
-        control += f"Depends: {depends}\n" if depends else ""
-        conffiles = "".join(f"{path}\n" for path in files or {})
-        content = {"/DEBIAN/control": control, "/DEBIAN/conffiles": conffiles, "/DEBIAN/postinst": f"#!/bin/sh -e\n{postinst}\n"}
-
-        tree = self.processes.folder / f"{name}_{version}"
-        for path, text in {**content, **(files or {})}.items():
-            (tree / path[1:]).parent.mkdir(parents=True, exist_ok=True)
-            (tree / path[1:]).write_text(text)
-        (tree / "DEBIAN/postinst").chmod(0o755)
-
-        deb = self.repository / f"{tree.name}.deb"
-        run("dpkg-deb", "-Znone", "--root-owner-group", "--build", tree, deb)
-        data = deb.read_bytes()
-        with (self.repository / "Packages").open("a") as index:
-            index.write(f"{control}Filename: ./{deb.name}\nSize: {len(data)}\nSHA256: {hashlib.sha256(data).hexdigest()}\n\n")
-
-    def publish_daemon(self, name, postinst="", **options):
-        files = {f"/etc/systemd/system/{name}.service": UNIT}
-        self.publish(name, postinst=f"systemctl start {name}\n{postinst}", files=files, **options)
 
 
 @pytest.fixture
@@ -123,7 +73,6 @@ def test_an_unrelated_broken_package_starts_no_daemon_early(site):
 
 def test_an_installation_neither_restarts_nor_upgrades_a_running_daemon(site):
     host = site.hosts["w1"]
-    (host.root / "run/web.service.properties").write_text("FragmentPath=/etc/systemd/system/web.service\n")
     site.publish_daemon("web")
     site.publish("module", depends="web", postinst="systemctl restart web; systemctl try-restart web.service")
     site.publish("stack", depends="web")
@@ -151,7 +100,7 @@ def test_no_alias_or_other_unit_starts_a_daemon_ahead_of_before_start(site):
     (host.root / "run/alias.service.properties").write_text("Id=web.service\n")
     (host.root / "run/umbrella.service.properties").write_text("Wants=other.service web.service\n")
     units = {f"/etc/systemd/system/{name}.service": UNIT for name in ("alias", "umbrella", "helper")}
-    site.publish("web", postinst="systemctl start alias umbrella helper", files=units)
+    site.publish("web", postinst="systemctl enable --now alias umbrella helper", files=units)
     steps = {step: to_step("web", step) for step in ("before-start", "after-start")}
     site.write_service("web", {}, packages="web", restart="web", **steps)
 

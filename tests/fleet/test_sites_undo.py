@@ -118,7 +118,8 @@ def test_a_health_command_that_is_too_slow_for_the_announcer_withdraws_nothing(s
 
 def install_unit(host, command):
     """Provide the unit `web` as a package would."""
-    (host.root / "etc/systemd/system/web.service").write_text(f"[Service]\nExecStart=/bin/sh -c '{command}; exec sleep infinity'\n")
+    text = UNIT.replace("/bin/sleep infinity", f"/bin/sh -c '{command}; exec sleep infinity'")
+    (host.root / "etc/systemd/system/web.service").write_text(text)
 
 
 def write_without_unit(site, sources, **settings):

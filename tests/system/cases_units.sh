@@ -175,3 +175,12 @@ scenario_units_crashes() { # optional
   units_apply 0 '' 1 >/dev/null
   is '' host_run h1 "systemctl list-units --no-legend --state=active 'etcd-announce@*'; find /etc/systemd -name 'etcd-announce@*'"
 }
+
+# The mocks of systemd must agree with these recordings. With UPDATE_RECORDING=1, this writes the one of the host's version.
+scenario_units_recording() { # optional
+  local recording shown
+  recording=tests/data/systemd/$(host_run h1 systemctl --version | awk 'NR == 1 { print $2 }').txt
+  shown=$(host_run h1 sh -s "$(cat tests/data/systemd/properties)" <tests/fixture/systemd/sample)
+  [ -z "${UPDATE_RECORDING-}" ] || echo "$shown" >"$recording"
+  diff "$recording" - <<<"$shown"
+}

@@ -14,6 +14,7 @@ class Anomaly(Enum):
     FAILED_REQUEST = "failed requests"
     WRONG_PREPARATION = "late or needless preparations"
     WRONG_ORDER = "restarts out of order"
+    WRONG_STEP = "steps of a turn without their packages, users or files"
     TOO_FEW_HEALTHY = "restarts below min-healthy"
     INEXACT_PLAN = "inexact plans"
     STUCK = "stuck jobs or fleets"

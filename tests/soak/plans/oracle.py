@@ -36,17 +36,23 @@ def list_predictions(plan, host):
 
         # The host is up and all secrets are readable, so few marks have an excuse.
         has_other_paths = any(file["action"] != "change" for file in change["files"])
+        # Only the host knows which packages it lacks. turns.py judges what follows from them.
+        has_packages = any(command["kind"] == "packages" for command in change["commands"])
         for effect, item in named:
             reason = item["unknown"] or ""
             may_repeat_prepare = "undone" in reason
-            is_unknown = reason and (has_other_paths or may_repeat_prepare)
+            is_unknown = reason and (has_other_paths or has_packages or may_repeat_prepare)
             (unknown if is_unknown else certain)[effect] += 1
     return certain, unknown
 
 
-def list_errors(plan, host, before, after, steps):
+def list_errors(plan, host, before, after, steps, has_crashed=False):
     effects = list_effects(before, after, steps)
     certain, unknown = list_predictions(plan, host)
+    if has_crashed:
+        # The host may repeat the interrupted turn once.
+        unknown += certain + unknown
+
     errors = [f"planned but not done: {effect}" for effect in certain - effects]
     errors += [f"done but not planned: {effect}" for effect in effects - certain - unknown]
 

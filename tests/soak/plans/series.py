@@ -10,29 +10,18 @@ from collections import Counter
 from pathlib import Path
 
 from fixture.processes import Processes, wait_for
-from fixture.sites import FAILED, SiteFleet, read_tree
+from fixture.sites import FAILED
 
 from ..findings import Anomaly, Finding
 from ..scenarios import deal
-from . import model, oracle
+from . import model, oracle, turns
+from .fleet import SoakedFleet
 
-# One in so many rounds has a host that is off.
-OUTAGE_ODDS = 10
+# The kinds of round, which are methods of `PlanSeries`, and their weights.
+ROUNDS = {"run_edits": 7, "run_crash": 2, "run_outage": 1}
 
-# Longer than the five minutes without progress after which `apply` gives up, and says what it has waited for.
-COMMAND_TIMEOUT = 420
-
-
-def read_files(host):
-    files = read_tree(host.root, "srv/**/*")
-    for name in model.SERVICES:
-        files |= read_tree(host.root, f"etc/systemd/system/{name}*.service")
-    return files
-
-
-def read_announcers(host):
-    """Return the generated units, which a plan names but the model does not describe."""
-    return read_tree(host.root, "etc/systemd/system/etcd-announce@production.*")
+# The commands during which a host can crash.
+CRASH_POINTS = {"packages": 1, "prepare": 1, "check": 1, "before-start": 2, "after-start": 2}
 
 
 class PlanSeries:
@@ -43,6 +32,8 @@ class PlanSeries:
         self.is_over = is_over
         self.dice = random.Random(seed)
         self.edits = deal(model.WEIGHTS, self.dice)
+        self.rounds = deal(ROUNDS, self.dice)
+        self.crash_points = deal(CRASH_POINTS, self.dice)
         self.number = 0
         self.fleet = None
         # The site that is in force.
@@ -67,15 +58,13 @@ class PlanSeries:
                 shutil.rmtree(folder)
 
     def run_fleet(self, processes):
-        self.fleet = SiteFleet(self.options.programs, processes)
-        self.fleet.timeout = COMMAND_TIMEOUT
-        self.fleet.start_site(model.HOSTS)
+        self.fleet = SoakedFleet(self.options.programs, processes)
+        self.site = {name: model.Service([], service.verb) for name, service in model.make_site().items()}
         self.absent = None
 
         has_passed = self.run_trial(model.make_site(), ["first apply"])
         while has_passed and not self.is_over():
-            has_outage = self.dice.randrange(OUTAGE_ODDS) == 0
-            has_passed = self.run_outage() if has_outage else self.run_edits()
+            has_passed = getattr(self, next(self.rounds))()
         return has_passed
 
     def run_edits(self):
@@ -86,8 +75,41 @@ class PlanSeries:
             return has_passed
 
         for service in site.values():
-            service.copies.pop("bad", None)
+            model.correct(service)
         return self.run_trial(site, [*labels, "corrected"])
+
+    def run_crash(self):
+        """Change all steps of a service's turn, and crash the first host that reaches one of its commands."""
+        site = copy.deepcopy(self.site)
+        name = self.dice.choice(list(site))
+        service = site[name]
+        if not service.hosts:
+            model.move(service, self.dice)
+        service.package, service.user = self.dice.sample(range(2, 10**6), 2)
+        service.start_commands = service.start_commands or 1
+        service.release += 1
+        service.heading += 1
+
+        kind = next(self.crash_points)
+        cuts_power = self.dice.randrange(2) == 0
+        labels = [f"{'power cut' if cuts_power else 'killed hook service'} in `{kind}` of {name}"]
+        if self.dice.randrange(4) == 0:
+            service.copies["bad-after-start"] = b""
+            labels.append("bad")
+
+        def apply_and_crash(change):
+            with self.fleet.closing_gates(name, kind):
+                job = self.fleet.start_apply(site)
+                host = self.fleet.wait_at_gate(job, name, kind)
+                change.crashed = host.name
+                if cuts_power:
+                    self.fleet.power_off(host.name)
+                    self.fleet.power_on(host.name)
+                else:
+                    host.crash_hook_service()
+            return job
+
+        return self.run_trial(site, labels, apply_and_crash)
 
     def run_outage(self):
         """Change one service while a host is off. Both other hosts run it, so that no rule holds back their turns."""
@@ -125,15 +147,17 @@ class PlanSeries:
         def has_caught_up():
             # A file can vanish while the host works.
             with contextlib.suppress(FileNotFoundError):
-                has_files = read_files(host) == model.list_files(self.site, name)
+                has_files = host.read_files() == model.list_files(self.site, name)
                 return has_files and self.fleet.read_hosts()[name]["inForce"] == services
 
         self.fleet.power_on(name)
         self.absent = None
         wait_for(has_caught_up, f"{name} catches up by itself", timeout=self.fleet.timeout, interval=0.5)
 
+        self.fleet.take_journal()
         errors = oracle.list_errors_of_return(self.missed, name, host.take_steps())
         findings = [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]
+        findings += self.check_hosts()
         title = f"seed {self.seed} plan {self.number} ({name} is back)"
         self.report.add(title, findings, {}, self.list_evidence(self.fleet.processes.folder))
         return not findings
@@ -149,27 +173,36 @@ class PlanSeries:
             edit = next(self.edits) if site[name].hosts else model.move
             model.make_edit(site, name, edit, self.dice)
             labels.append(f"{edit.__name__} {name}")
-            if edit is model.fail_check:
+            if model.is_bad(site[name]):
                 break
         return site, labels
 
-    def run_trial(self, site, labels):
+    def run_trial(self, site, labels, start_job=None):
+        """Plan and apply a site, and judge the result. `start_job` may start the apply, and disturb it."""
         self.number += 1
         self.fleet.transcript.clear()
-        totals = Counter(changes=1, sites=1)
-        if any("bad" in service.copies for service in site.values()):
-            totals["bad"] = 1
-            findings = self.apply_bad(site)
-        else:
-            findings = self.apply_good(site, totals)
+        is_bad = any(map(model.is_bad, site.values()))
+        totals = Counter(changes=1, sites=1, bad=is_bad)
 
-        for name, host in self.list_live_hosts():
-            if wrong := oracle.list_effects(model.list_files(self.site, name), read_files(host), []):
-                findings.append(Finding(Anomaly.FALSE_STATUS, f"{name} differs from the site: {list(wrong)}"))
-        for service, name in self.fleet.list_instances():
-            if name not in self.site[service].hosts and name != self.absent:
-                findings.append(Finding(Anomaly.FALSE_STATUS, f"{name} still announces {service}"))
-        if self.fleet.attempt("plan", ".", secrets=model.write_site(self.site, self.fleet)).returncode != 0:
+        change = turns.Change(self.site, site, {name: host.list_packages() for name, host in self.list_live_hosts()})
+        before = {name: host.read_files() | host.read_announcers() for name, host in self.list_live_hosts()}
+        # A plan does not describe a rollback.
+        plan = None if is_bad else self.fleet.plan(secrets=self.fleet.write_site(site))
+        job = start_job(change) if start_job else self.fleet.start_apply(site)
+        status = job.wait()
+        change.journal = self.fleet.take_journal()
+        change.steps = {name: host.take_steps() for name, host in self.list_live_hosts()}
+
+        if status != (FAILED if is_bad else 0):
+            findings = [Finding(Anomaly.FALSE_STATUS, f"a {'bad' if is_bad else 'good'} site exits with {status}")]
+        elif is_bad:
+            findings = list(turns.judge_failure(change))
+        else:
+            findings = [*turns.judge_success(change), *self.check_plan(plan, job.read_verdicts(), change, before, totals)]
+            self.site = site
+
+        findings += self.check_hosts()
+        if self.fleet.attempt("plan", ".", secrets=self.fleet.write_site(self.site)).returncode != 0:
             findings.append(Finding(Anomaly.INEXACT_PLAN, "the second plan is not empty"))
         assert not any("s3cr3t" in output for output in self.fleet.transcript), "etcdctl has printed a secret"
 
@@ -177,31 +210,39 @@ class PlanSeries:
         self.report.add(title, findings, totals, self.list_evidence(self.fleet.processes.folder))
         return not findings
 
-    def apply_bad(self, site):
-        status = self.fleet.attempt("apply", ".", secrets=model.write_site(site, self.fleet)).returncode
-        # A plan does not describe a rollback.
-        for host in self.fleet.hosts.values():
-            host.take_steps()
-        return [] if status == FAILED else [Finding(Anomaly.FALSE_STATUS, f"a bad site exits with {status}")]
+    def check_hosts(self):
+        """Compare the files, packages, owners and announcements of the hosts with the site that is in force."""
+        problems = []
+        for name, host in self.list_live_hosts():
+            if wrong := oracle.list_effects(model.list_files(self.site, name), host.read_files(), []):
+                problems.append(f"{name} differs from the site: {list(wrong)}")
 
-    def apply_good(self, site, totals):
-        before = {name: read_files(host) | read_announcers(host) for name, host in self.fleet.hosts.items()}
-        secrets = model.write_site(site, self.fleet)
-        plan = self.fleet.plan(secrets=secrets)
-        verdicts = self.fleet.apply(secrets=secrets)
+            installed = host.list_packages()
+            for title, service in self.site.items():
+                if name not in service.hosts:
+                    continue
+                if missing := set(model.list_packages(title, service)) - installed:
+                    problems.append(f"{name} lacks the packages {missing}")
+                if service.user and host.read_owner(f"/srv/{title}/owned") != model.to_user(title, service):
+                    problems.append(f"a file of {title} has the wrong owner on {name}")
 
+        for service, name in self.fleet.list_instances():
+            if name not in self.site[service].hosts and name != self.absent:
+                problems.append(f"{name} still announces {service}")
+        return [Finding(Anomaly.FALSE_STATUS, problem) for problem in problems]
+
+    def check_plan(self, plan, verdicts, change, before, totals):
         findings = []
         if name := self.absent:
             self.missed.append(plan)
-            is_affected = model.list_files(self.site, name) != model.list_files(site, name)
+            is_affected = model.list_files(change.old, name) != model.list_files(change.new, name)
             errors = oracle.list_errors_of_silent_host(plan, name, verdicts.get(name), is_affected)
             findings += [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]
-        self.site = site
 
         for name, host in self.list_live_hosts():
-            after = read_files(host) | read_announcers(host)
-            steps = host.take_steps()
-            errors = oracle.list_errors(plan, name, before[name], after, steps)
+            after = host.read_files() | host.read_announcers()
+            steps = change.steps[name]
+            errors = oracle.list_errors(plan, name, before[name], after, steps, has_crashed=name == change.crashed)
 
             effects = oracle.list_effects(before[name], after, steps)
             has_changed = any(not effect.endswith(" check") and "etcd-announce@" not in effect for effect in effects)

@@ -1,6 +1,6 @@
 #cloud-config
 #
-# The load balancer of the fleet in cloud-config/fleet.md, which also fills in the token. Its service is in site/balancer.yaml.
+# The load balancer of the fleet in cloud-config/fleet.md, which also fills in the token. Its service is in fleet-keys/balancer.yaml.
 
 # The hook retries until nginx is installed.
 packages: [nginx-light]

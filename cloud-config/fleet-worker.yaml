@@ -1,6 +1,6 @@
 #cloud-config
 #
-# A worker of the fleet in cloud-config/fleet.md, which also fills in the token. Its services are in site/workers.yaml.
+# A worker of the fleet in cloud-config/fleet.md, which also fills in the token. Its services are in fleet-keys/workers.yaml.
 
 write_files:
   - path: /etc/credstore/etcd.cloud-config

@@ -32,7 +32,7 @@ SUPERVISE = 'while :; do "$@" & read -r _ <stop; kill $!; wait; echo >stopped; r
 RESTART = "echo >stop; read -r _ <stopped; rm running; sleep 0.2; touch running; echo >start"
 CHECK = "test -e running"
 
-# The settings of cloud-config/site/web/ and of the unit.
+# The settings of cloud-config/fleet-keys/web/ and of the unit.
 ANNOUNCER = ["--ttl", "10", "--check", CHECK, "--check-failures", "2", "--stop-delay", "3"]
 
 

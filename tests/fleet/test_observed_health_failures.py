@@ -3,7 +3,7 @@
 from fixture.backends import Site
 from fixture.processes import TIMEOUT, wait_for
 
-# The settings of cloud-config/site/web, and the stop delay of the announcer's unit.
+# The settings of cloud-config/fleet-keys/web, and the stop delay of the announcer's unit.
 EXAMPLE_ANNOUNCER = ("--ttl", "10", "--check-failures", "2", "--stop-delay", "3")
 EXAMPLE_HOOK = {"services": ["web"], "timeout": 15, "healthy_for": None, "wait": None}
 

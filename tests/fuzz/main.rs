@@ -119,8 +119,8 @@ fn texts() -> Vec<Vec<u8>> {
     }
     for folder in [
         "cloud-config",
-        "cloud-config/site",
-        "cloud-config/site/web",
+        "cloud-config/fleet-keys",
+        "cloud-config/fleet-keys/web",
         "tests/fuzz/seeds",
     ] {
         let read = |path| std::fs::read(path).expect("a file");

@@ -25,7 +25,7 @@ fleet_make_disks() {
   work=$(host_disk h1)/root/fleet
   HOME=/root chroot "$(host_disk h1)" sh -ec "$(guide_text example/copy)"
   sed -i "s/10\.0\.0\./$HOSTS_NET.1/g
-    s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$work"/{fleet-*.yaml,site/job/job.sh.j2}
+    s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$work"/{fleet-*.yaml,fleet-keys/job/job.sh.j2}
   chroot "$(host_disk h1)" sh -ec "cd /root/fleet; $1" >/dev/null
   mkdir "$(fleet_shared)"
   for role in "${@:2}"; do

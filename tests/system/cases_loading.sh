@@ -3,8 +3,8 @@
 #
 # shellcheck shell=bash
 
-loading_admin() { host_run h1 bash -ec "cd /root/fleet/site; $1"; }
-loading_edit() { sed -i "$2" "$(host_disk h1)/root/fleet/site/$1"; }
+loading_admin() { host_run h1 bash -ec "cd /root/fleet/fleet-keys; $1"; }
+loading_edit() { sed -i "$2" "$(host_disk h1)/root/fleet/fleet-keys/$1"; }
 
 # loading_apply STATUS NAME: apply a keys file, check the exit status, and print the output.
 loading_apply() { print_failure "$1" loading_admin "etcdctl apply $2.yaml --wait --undo-on-failure --timeout 180s"; }
@@ -123,7 +123,7 @@ scenario_loading_refused_announcement() {
   local addition='/hook.yaml/a\    api: !file api/hook.yaml
     /vars.yml/a\    api/vars.yml: !file api/vars.yml'
   loading_admin 'mkdir -p api; echo "port: 8081" >api/vars.yml'
-  GUIDE_SETUP='cd /root/fleet/site' guide h1 hooks/api-hook
+  GUIDE_SETUP='cd /root/fleet/fleet-keys' guide h1 hooks/api-hook
   loading_edit api/hook.yaml /^verify:/d
 
   # Each undo leaves the files on one host, so a later attempt has no command to run there.

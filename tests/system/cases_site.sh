@@ -84,7 +84,7 @@ site_make_laptop() {
   for host; do
     command install -D -m 600 "$home/.ssh/id_ed25519.pub" "$(host_disk "$host")/root/.ssh/authorized_keys"
   done
-  { guide_text example/variables; echo 'cd ~/fleet/site'; } >"$home/alice.env"
+  { guide_text example/variables; echo 'cd ~/fleet/fleet-keys'; } >"$home/alice.env"
   sed s/alice/ci/g "$home/alice.env" >"$home/ci.env"
 }
 
@@ -94,7 +94,7 @@ site_guide() { GUIDE_SETUP=". ~/$1.env" guide h6 "${@:2}"; }
 # site_as CLIENT COMMANDS: the same for other commands.
 site_as() { host_run h6 bash -ec ". ~/$1.env; $2"; }
 site_ci() { site_as ci "$1"; }
-site_edit() { sed -i "$2" "$(host_disk h6)/root/fleet/site/$1"; }
+site_edit() { sed -i "$2" "$(host_disk h6)/root/fleet/fleet-keys/$1"; }
 site_greet() { site_edit values.yaml "s/greeting: .*/greeting: $1/"; }
 site_apply() { site_ci "etcdctl apply values.yaml --wait --timeout 240s $*"; }
 
@@ -108,7 +108,7 @@ site_edit_hook() {
 }
 
 site_restore_hook() {
-  cp cloud-config/site/web/hook.yaml "$(host_disk h6)/root/fleet/site/web"
+  cp cloud-config/fleet-keys/web/hook.yaml "$(host_disk h6)/root/fleet/fleet-keys/web"
   site_apply_hooks workers
 }
 

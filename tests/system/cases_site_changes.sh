@@ -28,8 +28,8 @@ scenario_site_apply() {
 # A greeting for one host changes the files of no other.
 scenario_site_canary() {
   site_guide alice hooks/canary >/dev/null
-  cp -r "$(host_disk h4)/root/site" "$(host_disk h5)/root"
-  says "$(print_failure 6 host_run h5 etcdctl diff /root/site/values.yaml --render)" 'web.env would not change'
+  cp -r "$(host_disk h4)/root/fleet-keys" "$(host_disk h5)/root"
+  says "$(print_failure 6 host_run h5 etcdctl diff /root/fleet-keys/values.yaml --render)" 'web.env would not change'
   site_edit values.yaml /howdy/d
 }
 

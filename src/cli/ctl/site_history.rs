@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
 
 /// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 10] = [
+const SETTINGS: [(&str, &str); 13] = [
     ("packages", "/site/packages"),
     ("prepare", "/prepare"),
     ("check", "/check"),
@@ -24,6 +24,9 @@ const SETTINGS: [(&str, &str); 10] = [
     ("port", "/site/port"),
     ("health-timeout", "/verify-timeout"),
     ("healthy-for", "/healthy-for"),
+    ("canary-healthy-for", "/site/canary-healthy-for"),
+    ("at-once", "/site/at-once"),
+    ("min-healthy", "/min-healthy"),
     ("timeout", "/timeout"),
     ("overwrite", "/site/overwrite"),
 ];

@@ -107,7 +107,23 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
     if let Some(seconds) = values.get("healthy-for") {
         hook["healthy-for"] = to_number(seconds);
     }
+    add_pace(&mut hook, values);
     hook
+}
+
+/// Adds the settings of the order of turns. `rollout` stays at one host, which is safe for every leader.
+fn add_pace(hook: &mut Value, values: &Values<'_>) {
+    if let Some(limit) = values.get("at-once") {
+        hook["site"]["at-once"] = json!(limit);
+    }
+    if let Some(seconds) = values.get("canary-healthy-for") {
+        hook["site"]["canary-healthy-for"] = to_number(seconds);
+    }
+    match values.get("min-healthy") {
+        Some("majority") => hook["min-healthy"] = json!("majority"),
+        Some(count) => hook["min-healthy"] = to_number(count),
+        None => {}
+    }
 }
 
 fn add_units(hook: &mut Value, resolved: &Resolved<'_>, values: &Values<'_>) {

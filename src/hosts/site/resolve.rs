@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_hookfile::schema::site::find_main_unit;
 use oxetcd_template::engine::RenderError;
 use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan};
@@ -292,7 +293,43 @@ fn evaluate_settings<'a>(
         check_paths(service, &values, findings);
         targets.insert(target, values);
     }
+
+    check_pace(service, &targets, findings);
     Some(targets)
+}
+
+/// Refuses a limit that differs between hosts, and a `min-healthy` that allows no turn.
+fn check_pace(
+    service: &Service<'_>,
+    targets: &BTreeMap<String, Values<'_>>,
+    findings: &mut Findings,
+) {
+    let Some((first, values)) = targets.first_key_value() else {
+        return;
+    };
+    for name in ["at-once", "min-healthy"] {
+        let mut others = targets.iter();
+        if let Some((other, _)) = others.find(|(_, other)| other.get(name) != values.get(name)) {
+            let message =
+                format!("`{name}` differs between {first} and {other}; give all hosts one value");
+            service.refuse(name, message, findings);
+        }
+    }
+
+    // A role stands for any number of hosts.
+    let hosts = targets.len();
+    let required = match values.get("min-healthy") {
+        _ if targets.keys().any(|target| target.starts_with('@')) => return,
+        Some("majority") => MinHealthy::Majority.to_count(hosts),
+        Some(count) => count.parse().unwrap_or(1),
+        None => return,
+    };
+    if required > 1 && required >= hosts {
+        let message = format!(
+            "`min-healthy` keeps {required} instances healthy, and the service has only {hosts}, so no host could restart; lower it, or add hosts"
+        );
+        service.refuse("min-healthy", message, findings);
+    }
 }
 
 /// Refuses a directory that nobody could enter, and a link to itself.

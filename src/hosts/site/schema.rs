@@ -82,6 +82,8 @@ fn describe_scalar(kind: Kind) -> Value {
         Kind::Mode => or_template(&["string"], "^[0-7]{3,4}$"),
         Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),
         Kind::Timeout | Kind::Time => or_template(&["number", "string"], "^[0-9.]"),
+        Kind::AtOnce => or_template(&["integer", "string"], "^[0-9]+%?$"),
+        Kind::Minimum => or_template(&["integer", "string"], r"^(\+?[0-9]+|majority)$"),
         Kind::Boolean | Kind::True => json!({"type": ["boolean", "string"]}),
         Kind::Release => {
             json!({"type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+){1,2}$"})

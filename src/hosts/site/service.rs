@@ -183,7 +183,12 @@ impl<'s> Service<'s> {
             "`port` needs the unit that listens there; add `restart` or `reload`",
             findings,
         );
-        for name in ["health-timeout", "healthy-for"] {
+        self.refuse(
+            "min-healthy",
+            "`min-healthy` counts the instances of a unit; add `restart` or `reload`",
+            findings,
+        );
+        for name in ["health-timeout", "healthy-for", "canary-healthy-for"] {
             if self.get("health").is_none() && self.get(name).is_some_and(|field| field.text != "0")
             {
                 self.refuse(

@@ -1,6 +1,7 @@
 //! The settings of `site.yaml` and `service.yaml`. The parser and the JSON Schemas follow from these tables, and a
 //! test compares the reference with them.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use oxetcd_base::access::hosts::check_name;
@@ -8,6 +9,7 @@ use oxetcd_base::access::site_layout::is_valid_name;
 use oxetcd_base::util::duration;
 use oxetcd_base::yaml::report::quoted;
 use oxetcd_base::yaml::scalar::parse_bool;
+use oxetcd_fleet::rollout::AtOnce;
 use oxetcd_hookfile::schema::site::is_package_name;
 use oxetcd_template::quote::is_name;
 use oxetcd_template::site::is_reserved;
@@ -67,6 +69,8 @@ pub(super) enum Kind {
     Health,
     Timeout,
     Time,
+    AtOnce,
+    Minimum,
     Boolean,
     True,
     Reload,
@@ -181,6 +185,21 @@ pub(super) const SERVICE: &[Setting] = &[
         "The time for which each host must stay healthy (default: 10 s on the first host).",
     ),
     scalar(
+        "canary-healthy-for",
+        Kind::Time,
+        "The time for which the first host must stay healthy, in place of healthy-for.",
+    ),
+    scalar(
+        "at-once",
+        Kind::AtOnce,
+        "The number or the percentage of hosts that change together after the first (default: 1).",
+    ),
+    scalar(
+        "min-healthy",
+        Kind::Minimum,
+        "The number of instances that must stay healthy, or majority (default: 1).",
+    ),
+    scalar(
         "timeout",
         Kind::Timeout,
         "The time that the installation of packages and each command may take (default: 300 s).",
@@ -269,6 +288,8 @@ impl Kind {
             }
             Self::Timeout => "seconds or a duration such as 2m, above 0 and at most 24h",
             Self::Time => "seconds or a duration such as 2m, at most 24h",
+            Self::AtOnce => "a number of hosts, 1 or more, or a percentage from 1% to 100%",
+            Self::Minimum => "majority, or a number of instances, 1 or more",
             Self::Boolean => "true or false",
             Self::True => "true",
             Self::Reload => "reload",
@@ -326,6 +347,12 @@ impl Kind {
                 .filter(|time| !time.is_zero())
                 .map(to_seconds),
             Self::Time => parse_time(text).map(to_seconds),
+            Self::AtOnce => AtOnce::parse(text).map(|limit| limit.to_string()),
+            Self::Minimum if text == "majority" => Some(text.to_owned()),
+            Self::Minimum => text
+                .parse::<NonZeroU32>()
+                .ok()
+                .map(|count| count.to_string()),
             Self::Boolean => parse_bool(text).map(|flag| flag.to_string()),
             Self::True => parse_bool(text)
                 .filter(|flag| *flag)

@@ -40,6 +40,7 @@ pub mod legacy;
 pub mod order;
 mod outcome;
 pub mod overview;
+mod pace;
 pub mod placement;
 pub mod presence;
 pub mod progress;
@@ -64,6 +65,7 @@ pub use outcome::{
 pub use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,
 };
+pub use pace::{AtOnce, Pace, TurnStage};
 pub use progress::HookProgress;
 pub use queue_status::{
     HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, QueueStatus, RebootQueueing,

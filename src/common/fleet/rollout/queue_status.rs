@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
-use super::{Group, MinHealthy, View};
+use super::{Group, MinHealthy, Pace, TurnStage, View};
 
 /// The maximum size of a failed command's reported output, in bytes.
 pub const OUTPUT_BYTES_MAX: usize = 2048;
@@ -71,6 +71,14 @@ pub struct HookFacts {
     /// The value of `HookProgress::is_edited` at this step. Releases before 0.5.0 do not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_edited: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pace: Option<Pace>,
+    /// The stage that a running turn asks to enter, or has reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stage: Option<TurnStage>,
+    /// Whether a fault of the host, such as a full disk, keeps it from beginning the change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_own_fault: bool,
 }
 
 /// The last output lines of a hook's failed command or check. They may contain secrets, so members
@@ -148,9 +156,8 @@ pub struct QueueStatus {
     /// Whether the host has returned from a drain, and the hook has yet to apply the current keys.
     pub is_behind: bool,
     pub place: QueuePlace,
-    /// Whether the host may skip the default `healthy-for` period, because some host has already
-    /// stayed healthy with identical files and hook settings. An explicit `healthy-for` still
-    /// applies.
+    /// Whether the host may skip the canary's hold, because another host has already stayed healthy
+    /// with the change. An explicit `healthy-for` still applies.
     pub skips_hold: bool,
     /// The last good version of the keys, for a new host to use while the rollout is halted.
     ///
@@ -194,6 +201,15 @@ pub struct TurnTerms {
     /// Whether root has forced this change with `etcdctl rollout override`. The change then
     /// proceeds even if it causes an outage, or a load balancer's hook is failing.
     pub is_overridden: bool,
+    /// Whether the host has a [`Pace`], and its service was down before the turn.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_repair: bool,
+    /// Whether the host must ask for [`TurnStage::Starting`] before it runs `before-start`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_lock: bool,
+    /// Whether other hosts may be waiting for the report of [`TurnStage::Started`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reports_start: bool,
 }
 
 /// The reason why a turn, a reboot or a drain must wait. Sent from cluster version 6 on. It uses
@@ -217,6 +233,7 @@ pub struct ListedBlocker {
 
 impl ListedBlocker {
     /// The values of [`Self::kind`] that clients handle specially.
+    pub const BEFORE_START: &str = "before-start";
     pub const NEW_LEADER: &str = "new-leader";
     pub const PAUSED: &str = "paused";
     pub const SET_ASIDE: &str = "set-aside";

@@ -4,7 +4,7 @@
 use oxetcd_fleet::rollout::instances::ServicePattern;
 use oxetcd_fleet::rollout::state::{
     Availability, Failure, FleetState, Halt, HaltKind, Participant, Priority, RecoveryFailure,
-    Redundancy, Rollout, SetAside, Watch,
+    Redundancy, Rollout, SetAside, Setback, Watch,
 };
 use oxetcd_fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
@@ -21,6 +21,9 @@ const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
 const RETURN_STEP: &str = "return";
+
+/// The name of the hook step that installs packages, creates users and runs `prepare`.
+const PREPARE_STEP: &str = "prepare";
 
 pub(super) struct FailureReport<'a> {
     pub(super) group: &'a Group,
@@ -107,6 +110,10 @@ pub(super) fn record_failure(
     if !is_repeated {
         participant.request = None;
         participant.overridden = None;
+        participant.setback = has_failed_to_prepare(report).then(|| Setback {
+            reason: report.reason.to_owned(),
+            seconds: evidence.observed.unix_time.saturating_sub(old.began_at),
+        });
     }
     if goes_first && old.priority != Priority::Released {
         participant.priority = Priority::Canary;
@@ -290,6 +297,20 @@ fn assign_blame(
         };
     }
 
+    // A host that was already broken cannot refute the steps that have succeeded on another host.
+    if phase == Phase::Rejected
+        && participant.hook.pace.is_some()
+        && rollout.has_started(participant, view)
+    {
+        let turn = participant.state.turn();
+        if turn.is_some_and(|turn| turn.availability == Availability::Down) {
+            return Blame::Host(SetAside::WasDown);
+        }
+        if participant.setback.is_some() && has_failed_to_prepare(report) {
+            return Blame::Host(SetAside::KnownGood);
+        }
+    }
+
     // Check whether the failure is due to an outage that is unrelated to the change. Skip this if
     // rendering or a `check` failed, because an outage cannot cause those failures.
     if let Some(turn) = participant.state.turn()
@@ -346,6 +367,12 @@ fn assign_blame(
     } else {
         Blame::Change(HaltKind::FailedTurn)
     }
+}
+
+fn has_failed_to_prepare(report: &FailureReport<'_>) -> bool {
+    report.facts.pace.is_some()
+        && report.phase == Phase::Rejected
+        && report.facts.failed_step == PREPARE_STEP
 }
 
 /// Returns whether other hooks on the same host are the sole cause of this turn's failure. Two

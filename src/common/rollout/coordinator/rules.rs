@@ -11,9 +11,13 @@ pub(crate) enum Rule {
     /// Rule 2: hosts whose services are already down take their turns first. A failure on such a
     /// host is not blamed on the change.
     DownHostsFirst,
+    /// Rule 2 in a site: a host whose service is down holds no turn of the healthy hosts.
+    RepairsRunBeside,
     /// Rule 3: a new change goes to at most one healthy host, the canary, until it has succeeded
     /// there.
     SingleCanary,
+    /// Rule 3 in a site: only one host at a time runs `before-start`.
+    OneBeforeStart,
     /// Rule 4: the services of hosts that have applied the change are monitored until the rollout
     /// ends.
     ObserveUpdated,

@@ -5,15 +5,16 @@ use oxetcd_fleet::rollout::change::{
 };
 use oxetcd_fleet::rollout::state::{
     Availability, FleetState, HookSettings, Participant, ParticipantState, Priority, Rollout,
-    Ticket, Turn, TurnRequest, Watch,
+    Setback, Ticket, Turn, TurnRequest, Watch,
 };
 use oxetcd_fleet::rollout::{
-    Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, Verdict, View,
+    Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, TurnStage,
+    Verdict, View,
 };
 
 use super::failures::{FailureReport, record_failure};
 use super::observations::Evidence;
-use super::queue::{Answer, admit};
+use super::queue::{Answer, admit, is_down};
 use super::redundancy::note_peers;
 use super::rules::Rule;
 
@@ -54,6 +55,9 @@ pub(super) fn take_step(
         return Ok(Answer::accepted());
     };
     let facts = request.hook.clone().unwrap_or_default();
+    if let Some(answer) = follow_stage(state, step, facts.stage) {
+        return Ok(answer);
+    }
     register(state, step, &facts, view);
     record(state, evidence, step, &facts);
     if let Some(rollout) = state.rollouts.get_mut(group) {
@@ -65,6 +69,7 @@ pub(super) fn take_step(
         answer = admit(state, evidence, (host, Some(group)), is_overdue);
         if answer.verdict == Verdict::Accepted {
             grant(state, evidence, step, view);
+            set_first_stage(state, step, &facts);
         }
     }
 
@@ -78,6 +83,61 @@ pub(super) fn take_step(
         }
     }
     Ok(answer)
+}
+
+/// Answers the requests of a running turn that need no place in the queue: the report that its units
+/// have started, and a request for the lock of `before-start` while another host is using that lock.
+fn follow_stage(
+    state: &mut FleetState,
+    step: &Step<'_>,
+    stage: Option<TurnStage>,
+) -> Option<Answer> {
+    let &Step { group, host, .. } = step;
+    match stage? {
+        TurnStage::Preparing => None,
+        TurnStage::Starting => {
+            let (name, holder) = find_lock_holder(state, step)?;
+            // Let the queue refuse the request if the wait may not end, so that the host returns to service.
+            let is_stalled = holder.is_stopped || state.is_silent(name);
+            let is_running = state.participant(host, group)?.is_running();
+            (is_running && !is_stalled).then(|| Answer::locked_by(name))
+        }
+        TurnStage::Started => {
+            set_stage(state, step, TurnStage::Started);
+            Some(Answer::accepted())
+        }
+    }
+}
+
+/// Sets the stage of a turn that was just granted or confirmed.
+fn set_first_stage(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts) {
+    if facts.pace.is_none() {
+        return;
+    }
+
+    let gets_lock =
+        facts.stage == Some(TurnStage::Starting) && find_lock_holder(state, step).is_none();
+    let stage = if gets_lock {
+        TurnStage::Starting
+    } else {
+        TurnStage::Preparing
+    };
+    set_stage(state, step, stage);
+}
+
+fn set_stage(state: &mut FleetState, step: &Step<'_>, stage: TurnStage) {
+    let participant = state.participant_mut(step.host, step.group);
+    if let Some(turn) = participant.and_then(|participant| participant.state.turn_mut()) {
+        turn.stage = stage;
+    }
+}
+
+fn find_lock_holder<'a>(
+    state: &'a FleetState,
+    step: &Step<'a>,
+) -> Option<(&'a String, &'a Participant)> {
+    let mut others = state.rollouts.get(step.group)?.others(step.host);
+    others.find(|(_, other)| other.has_start_lock() && Rule::OneBeforeStart.applies())
 }
 
 /// Removes a host from a rollout, and removes the rollout if no host is left.
@@ -166,6 +226,7 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         has_command: facts.has_command,
         must_prepare: facts.must_prepare,
         is_edited: facts.is_edited,
+        pace: facts.pace,
     };
     rollout.note_version(step.host, &hook, view);
 
@@ -248,7 +309,12 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
 
         RolloutStep::Unable { view, reason } => {
             state.update_hooks(host, Some(group), |participant| {
-                participant.give_up(view, reason)
+                participant.give_up(view, reason);
+                let is_setback = facts.has_own_fault && facts.pace.is_some();
+                participant.setback = is_setback.then(|| Setback {
+                    reason: reason.clone(),
+                    seconds: 0,
+                });
             });
         }
         RolloutStep::Leave => {}
@@ -337,6 +403,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
                 .filter(|(_, instance)| instance.health.may_be_working())
                 .map(|(key, _)| key.clone())
                 .collect(),
+            stage: TurnStage::default(),
         })
     };
 
@@ -377,7 +444,7 @@ fn rate_before_turn(
 
     // Without an announced service, the hook's last attempt is the only sign of health. Count the
     // host as down if it has not recovered from a failure for which no change was blamed.
-    if has_own_fault && !has_instance {
+    if has_own_fault && !has_instance || is_down(state, host, participant) {
         return Availability::Down;
     }
 
@@ -395,7 +462,8 @@ fn rate_before_turn(
     // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
     // not blamed on the change.
     let availability = state.availability(host, &participant.hook);
-    if availability == Availability::Up && participant.is_losing_service() {
+    let has_just_recovered = participant.is_losing_service() || participant.has_failed_repair();
+    if availability == Availability::Up && has_just_recovered {
         return Availability::Degraded;
     }
     availability
@@ -424,6 +492,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
+        participant.setback = None;
 
         // `participant.pass` has just marked the current hook file as successfully applied. Undo
         // that if the file was edited during the turn, because the edit is still untested.
@@ -462,7 +531,10 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     // A change is first tried on one host at a time. Allow up to `at-once` hosts only after this
     // host has applied the change and all of its services are up, which shows that the change
     // works.
-    if has_changed && availability == Availability::Up && !owes_restart {
+    //
+    // A site's host that has only run its checks shows nothing about the restarts of the others.
+    let is_evidence = has_changed && (facts.has_held || facts.pace.is_none());
+    if is_evidence && availability == Availability::Up && !owes_restart {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {
             rollout.remember_proven_files(view);

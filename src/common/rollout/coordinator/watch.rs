@@ -35,6 +35,14 @@ const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 /// that host instead of halting.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The time for which a service must pass its check before its host retries a failed repair, so that
+/// a crash loop causes no retry.
+const RECOVERY_MIN: Duration = Duration::from_secs(3);
+
+/// The ratio of the pause after a failed `prepare` to its duration. A `prepare` that hangs thus holds
+/// a turn for at most a tenth of the time.
+const SETBACK_FACTOR: u32 = 9;
+
 /// The data needed to track the health of a host's services after the host has applied a rollout's
 /// change.
 struct Watched<'a> {
@@ -292,6 +300,10 @@ impl Watched<'_> {
             return false;
         };
 
+        if !self.participant.retries_unasked() {
+            return self.is_repair_due(timers);
+        }
+
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
             // The service is healthy again, so retry the change at once.
@@ -302,6 +314,28 @@ impl Watched<'_> {
         }
         !self.participant.has_turn()
             && timers.elapsed(self.timer(Timer::SetAside)) >= RETRY_INTERVAL
+    }
+
+    /// Returns whether a host that was already broken may try again. During a change, that takes
+    /// a sign of recovery, so that the host cannot delay the outcome.
+    fn is_repair_due(&self, timers: &mut Timers) -> bool {
+        let mut instances = self
+            .state
+            .affected_instances(self.host, &self.participant.hook);
+        let has_recovered = instances.any(|(_, instance)| {
+            instance.health.is_passing() || instance.health == Health::Withdrawn
+        });
+        if has_recovered && self.participant.setback.is_none() {
+            return timers.elapsed(self.timer(Timer::Recovered)) >= RECOVERY_MIN;
+        }
+
+        let setback = self.participant.setback.as_ref();
+        let held = Duration::from_secs(setback.map_or(0, |setback| setback.seconds));
+        let pause = RETRY_INTERVAL.max(held.saturating_mul(SETBACK_FACTOR));
+
+        let mut changes = self.state.list_changes_in_progress();
+        !changes.any(|(_, change)| change.covers(self.group))
+            && timers.elapsed(self.timer(Timer::SetAside)) >= pause
     }
 
     /// Returns whether the host is rebooting, or one of its hooks is running a command in a turn.

@@ -9,6 +9,7 @@ pub(crate) mod key_log;
 mod minimum;
 mod order;
 mod outcomes;
+mod pace;
 mod queue;
 mod repetition;
 mod restarts;

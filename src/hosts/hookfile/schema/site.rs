@@ -3,9 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use oxetcd_base::access::site_layout::UNIT_DIRECTORY;
 use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_fleet::rollout::{AtOnce, Pace};
 use oxetcd_template::quote::is_name;
 
 use super::field::{self, Expected, as_integer, as_name, expected, require};
@@ -22,6 +24,8 @@ pub struct SiteSettings {
     pub before_start: Option<String>,
     pub after_start: Option<String>,
     pub port: Option<u16>,
+    pub at_once: Option<AtOnce>,
+    pub canary_healthy_for: Option<Duration>,
     /// The services whose instances the templates list.
     pub backends: Vec<String>,
     /// Whether the hook may replace a differing file that no hook has written.
@@ -35,6 +39,13 @@ pub struct SiteSettings {
 impl SiteSettings {
     pub fn unit(&self) -> Option<&str> {
         find_main_unit(&self.units)
+    }
+
+    pub fn to_pace(&self) -> Pace {
+        Pace {
+            at_once: self.at_once.unwrap_or(AtOnce::ONE),
+            has_before_start: self.before_start.is_some(),
+        }
     }
 
     /// Returns `before-start` and `after-start`.
@@ -152,6 +163,8 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         "before-start",
         "after-start",
         "port",
+        "at-once",
+        "canary-healthy-for",
         "backends",
         "packages",
         "overwrite",
@@ -175,6 +188,8 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         before_start: optional(node, "before-start", script)?,
         after_start: optional(node, "after-start", script)?,
         port: optional(node, "port", port)?,
+        at_once: optional(node, "at-once", at_once)?,
+        canary_healthy_for: optional(node, "canary-healthy-for", field::duration)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),
         overwrites: optional(node, "overwrite", field::boolean)?.unwrap_or(false),
         packages: optional(node, "packages", packages)?.unwrap_or_default(),
@@ -197,6 +212,11 @@ fn unit(node: &Node) -> Result<String, Expected> {
 fn port(node: &Node) -> Result<u16, Expected> {
     let port = as_integer::<u16>(node).filter(|port| *port > 0);
     require(port, "a port from 1 to 65535", node)
+}
+
+fn at_once(node: &Node) -> Result<AtOnce, Expected> {
+    let limit = node.scalar().and_then(AtOnce::parse);
+    require(limit, "a number or a percentage of hosts", node)
 }
 
 fn backends(node: &Node) -> Result<Vec<String>, Expected> {

@@ -9,7 +9,7 @@ use super::model::{Action, ServiceChange};
 use super::order::Transition;
 
 impl Transition<'_> {
-    /// Describes each service that changes on a host, and must first wait for other services.
+    /// Describes each service that changes on a host, and must first wait for other services or for its canary.
     pub(super) fn list_order_waits(&self) -> Vec<String> {
         let mut graph = OrderGraph::default();
         for (name, service) in &self.new.services {
@@ -19,7 +19,7 @@ impl Transition<'_> {
         }
 
         let mut waits = Vec::new();
-        for name in self.new.services.keys() {
+        for (name, service) in &self.new.services {
             let mut changes = Vec::from_iter(self.changes);
             changes
                 .retain(|change| change.service == *name && change.effect.action != Action::Remove);
@@ -31,6 +31,7 @@ impl Transition<'_> {
             }
             if !changes.is_empty() {
                 waits.extend(self.list_departure_waits(name, &graph));
+                waits.extend(self.describe_batches(service));
             }
         }
         waits

@@ -13,12 +13,14 @@
 //! - `survey` renders services whether or not they change.
 //! - `effect` compares two renderings.
 //! - `order` and `after` find the waits, and the balancers that follow.
+//! - `batches` describes the hosts that change side by side.
 //! - `addresses` compares the addresses of the site file with the cluster.
 //! - `takeover` refuses the renames and adoptions that need an apply of their own.
 //! - `offline` renders without a cluster.
 
 mod addresses;
 mod after;
+mod batches;
 mod binding;
 mod delivery;
 mod effect;

@@ -31,21 +31,23 @@ const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
             .as_ref()
             .is_some_and(|site| !site.reloading_paths.is_empty())
     }),
-    ("`before-start`", RELEASE_0_6, |hook| {
-        hook.site
-            .as_ref()
-            .is_some_and(|site| site.before_start.is_some())
-    }),
+    ("`before-start`", RELEASE_0_6, has_before_start),
     ("`after-start`", RELEASE_0_6, |hook| {
         hook.site
             .as_ref()
             .is_some_and(|site| site.after_start.is_some())
     }),
+    ("`at-once`", RELEASE_0_6, has_at_once),
+    ("`canary-healthy-for`", RELEASE_0_6, has_canary_hold),
 ];
 
 /// Each setting that the leader enforces. Below this cluster version, a member that would ignore it may lead.
-const CLUSTER_REQUIREMENTS: &[(&str, ClusterVersion, UsesSetting)] =
-    &[("`after`", ClusterVersion::V8, |hook| !hook.after.is_empty())];
+const CLUSTER_REQUIREMENTS: &[(&str, ClusterVersion, UsesSetting)] = &[
+    ("`after`", ClusterVersion::V8, |hook| !hook.after.is_empty()),
+    ("`before-start`", ClusterVersion::V8, has_before_start),
+    ("`at-once`", ClusterVersion::V8, has_at_once),
+    ("`canary-healthy-for`", ClusterVersion::V8, has_canary_hold),
+];
 
 type UsesSetting = fn(&Hook) -> bool;
 
@@ -127,6 +129,26 @@ pub(super) fn note_system_files(status: &SiteStatus, changes: &[ServiceChange]) 
         join_names(hosts),
         RELEASE_0_6.name
     ))
+}
+
+/// Returns whether `host` may take its turns beside other hosts.
+pub(super) fn has_pace(host: &str, status: &SiteStatus) -> bool {
+    !RELEASE_0_6.is_lacking_on(host, status)
+}
+
+fn has_before_start(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.before_start.is_some())
+}
+
+fn has_at_once(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.at_once.is_some())
+}
+
+fn has_canary_hold(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.canary_healthy_for.is_some())
 }
 
 fn list_users(service: &ServiceVersion, is_used: UsesSetting) -> Vec<&str> {

@@ -27,8 +27,8 @@ pub use self::host::{
     Absence, Health, HostRecord, QueuedReboot, Redundancy, ServiceInstance, Ticket,
 };
 pub use self::participant::{
-    Availability, Failure, HookSettings, Participant, ParticipantState, Priority, SetAside, Turn,
-    TurnRequest, Watch,
+    Availability, Failure, HookSettings, Participant, ParticipantState, Priority, SetAside,
+    Setback, Turn, TurnRequest, Watch,
 };
 pub use self::rollout::{Pause, PausedUndo, RecoveryFailure, Rollout, RolloutState};
 pub use self::table::{RecordName, RecordTable, RecordUpdate};

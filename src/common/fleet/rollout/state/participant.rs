@@ -20,7 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use super::host::{ServiceInstance, Ticket};
 use crate::rollout::{
-    Group, HostRestart, KeyScope, MinHealthy, Phase, StepTrust, View, matches_service_name,
+    Group, HostRestart, KeyScope, MinHealthy, Pace, Phase, StepTrust, TurnStage, View,
+    matches_service_name,
 };
 
 /// The number of times that a failing host may retry before the other hosts stop waiting for it.
@@ -90,6 +91,18 @@ pub struct Participant {
     pub restart: Option<HostRestart>,
     /// Whether the host reports that the hook's process is not running.
     pub is_stopped: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub setback: Option<Setback>,
+}
+
+/// The last attempt of a host with a [`Pace`], if its disk or its `prepare` has ended that attempt
+/// before any file was replaced. Such a fault tends to last, so the host goes after the others.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Setback {
+    pub reason: String,
+    /// The time for which a failed `prepare` has held its turn.
+    pub seconds: u64,
 }
 
 /// A hook's settings, as sent in its host's latest rollout request.
@@ -121,6 +134,8 @@ pub struct HookSettings {
     /// Whether the hook has an untried local edit, or `None` if the step does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_edited: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pace: Option<Pace>,
 }
 
 /// The state of a host in a rollout.
@@ -181,6 +196,8 @@ pub struct Turn {
     /// Whether the turn was granted to apply an edited hook file or template. Editing a file during
     /// the turn does not by itself set this flag.
     pub is_edit: bool,
+    #[serde(skip_serializing_if = "TurnStage::is_default")]
+    pub stage: TurnStage,
 }
 
 /// The combined health of the instances that a hook affects on one host.
@@ -293,6 +310,10 @@ impl HookSettings {
         }
     }
 
+    pub fn has_before_start(&self) -> bool {
+        self.pace.is_some_and(|pace| pace.has_before_start)
+    }
+
     /// Returns whether the hook's command may take `instance` down, according to the hook's
     /// `services` setting.
     pub fn affects(&self, key: &str, instance: &ServiceInstance) -> bool {
@@ -399,6 +420,22 @@ impl Participant {
 
     pub fn has_turn(&self) -> bool {
         self.state.turn().is_some()
+    }
+
+    /// Returns the stage of the host's turn while it applies a change.
+    pub fn stage(&self) -> Option<TurnStage> {
+        let turn = self.state.turn()?;
+        (self.state.phase() == Phase::Changing).then_some(turn.stage)
+    }
+
+    /// Returns whether the host may be running `before-start`, so that no other host may.
+    pub fn has_start_lock(&self) -> bool {
+        self.is_running() && self.stage() == Some(TurnStage::Starting)
+    }
+
+    /// Returns whether the host has a [`Pace`], and its service has stayed down in its last try.
+    pub fn has_failed_repair(&self) -> bool {
+        self.hook.pace.is_some() && self.set_aside() == Some(SetAside::WasDown)
     }
 
     /// Returns whether a change has failed, and has not been rolled back.
@@ -510,7 +547,8 @@ impl Participant {
             self.priority = Priority::Normal;
         }
 
-        if self.has_failed_with(view) {
+        let follows_setback = self.setback.is_some() && !self.has_turn();
+        if self.has_failed_with(view) || follows_setback {
             self.retries = self.retries.saturating_add(1);
         }
 
@@ -612,11 +650,20 @@ impl Participant {
     /// Lets a failed host retry if its failure was set aside, which means that the failure was not
     /// blamed on the change being rolled out.
     pub fn allow_retry(&mut self) {
+        let awaits_permission = !self.retries_unasked();
         if let ParticipantState::Broken { failure, .. } | ParticipantState::RolledBack { failure } =
             &mut self.state
         {
             failure.may_retry = failure.set_aside.is_some();
+        } else if let ParticipantState::Rejected { failure } = &mut self.state {
+            failure.may_retry = awaits_permission && failure.set_aside.is_some();
         }
+    }
+
+    /// Returns whether a host that was set aside may repeat a harmless or necessary attempt without
+    /// [`Self::allow_retry`]. A host that was already broken may not, because it tries a change once.
+    pub fn retries_unasked(&self) -> bool {
+        !self.has_failed_repair() && self.setback.is_none()
     }
 
     /// Suspends the turn request of a host that has stopped responding. The host keeps its place in

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::halt::Halt;
 use super::participant::{Participant, Watch};
-use crate::rollout::{Restart, View};
+use crate::rollout::{Restart, TurnStage, View};
 
 /// The maximum number of entries in each of a rollout's lists `known_good` and `proven_files`.
 const REMEMBERED_MAX: usize = 16;
@@ -113,8 +113,23 @@ pub struct RecoveryFailure {
 }
 
 impl Rollout {
-    /// Returns how many hosts may change concurrently: the smallest `at-once` setting among the participants.
+    /// Returns how many hosts may change concurrently, according to the host with the newest keys.
     pub fn at_once(&self) -> u32 {
+        let participants = self.participants.values();
+        let newest = participants.max_by_key(|participant| participant.view.index);
+        let own = newest.and_then(|newest| self.find_own_limit(newest));
+        own.unwrap_or_else(|| self.find_shared_limit())
+    }
+
+    /// Returns the `at-once` of a host with a pace. Its setting arrives with the change, so the older
+    /// setting of a dead host does not count.
+    pub fn find_own_limit(&self, participant: &Participant) -> Option<u32> {
+        let pace = participant.hook.pace?;
+        Some(pace.at_once.to_count(self.participants.len()))
+    }
+
+    /// Returns the `at-once` of the hosts without a pace: the smallest setting among the participants.
+    pub fn find_shared_limit(&self) -> u32 {
         self.participants
             .values()
             .map(|participant| participant.hook.at_once)
@@ -183,15 +198,38 @@ impl Rollout {
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
+    /// Returns whether the steps up to the start of the units have succeeded on some host, with the
+    /// key values in `view`.
+    pub fn has_started(&self, participant: &Participant, view: &View) -> bool {
+        let is_starter = |other: &Participant| {
+            other.stage() == Some(TurnStage::Started) && other.view.has_values_of(view)
+        };
+        self.has_tried(participant, view) || self.participants.values().any(is_starter)
+    }
+
+    /// Returns whether `host` is the first to try its change, or the first of several hosts that get
+    /// the same files.
+    pub fn is_canary(&self, host: &str, participant: &Participant) -> bool {
+        let view = &participant.view;
+        let mut others = self.others(host);
+        !self.has_tried(participant, view)
+            || self.may_be_second_edit(participant, view)
+                && others.any(|(_, other)| other.view.is_like(view))
+    }
+
     /// Returns whether an edit has passed, but on no host with the files in `view`. Those files
-    /// either are specific to their host, or contain a further edit.
-    pub fn may_be_second_edit(&self, view: &View) -> bool {
+    /// either are specific to their host, or contain a further edit. Each change of a site counts as
+    /// an edit, because its groups may get different values.
+    pub fn may_be_second_edit(&self, participant: &Participant, view: &View) -> bool {
+        let RolloutState::Rolling { is_edit, .. } = self.state else {
+            return false;
+        };
+
         let mut passed = self
             .participants
             .values()
             .filter_map(|participant| participant.passed.as_ref());
-        matches!(self.state, RolloutState::Rolling { is_edit: true, .. })
-            && !passed.any(|passed| passed.is_like(view))
+        (is_edit || participant.hook.pace.is_some()) && !passed.any(|passed| passed.is_like(view))
     }
 
     /// Moves an idle rollout to `Canary`, in which only one healthy host at a time may try the

@@ -514,6 +514,13 @@ impl<'a> KnownHook<'a> {
             && participant.view.index > since
         {
             Some(reason)
+        } else if let Some(setback) = &participant.setback
+            && participant.keeps_failing()
+            && participant.began_index > since
+            && participant.state.failure().is_none()
+        {
+            // A further try is no news, so it must not restart the wait for the outcome.
+            Some(&setback.reason)
         } else if participant.view.state == View::NONE {
             Some("it is held, because this cluster lacks its keys")
         } else if participant.is_stopped {

@@ -37,6 +37,22 @@ impl Answer {
             ..Self::accepted()
         }
     }
+
+    /// Returns the answer to a host that must wait in its turn, while `holder` runs `before-start`.
+    pub(crate) fn locked_by(holder: &str) -> Self {
+        let blocker = Blocker::BeforeStart {
+            host: holder.to_owned(),
+        };
+        Self {
+            verdict: Verdict::Wait(blocker.to_obstacle(holder)),
+            blocker: Some(ListedBlocker {
+                kind: blocker.kind().to_owned(),
+                reason: blocker.to_string(),
+                ..ListedBlocker::default()
+            }),
+            substitutes: Vec::new(),
+        }
+    }
 }
 
 /// Decides whether the queued turn or reboot `id` may begin.

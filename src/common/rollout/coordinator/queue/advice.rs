@@ -188,6 +188,7 @@ impl Queue<'_> {
 
             Blocker::Obstacle(_)
             | Blocker::AbsentFollower { .. }
+            | Blocker::BeforeStart { .. }
             | Blocker::ChosenFirst { .. }
             | Blocker::UnknownRedundancy { .. }
             | Blocker::SetAside(_)
@@ -290,6 +291,7 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         | Blocker::UnknownRedundancy { .. }
         | Blocker::ChosenFirst { .. }
         | Blocker::Canary { .. }
+        | Blocker::BeforeStart { .. }
         | Blocker::SetAside(_)
         | Blocker::NewLeader
         | Blocker::Paused => None,

@@ -38,6 +38,10 @@ pub(super) enum Blocker {
     Canary {
         host: String,
     },
+    /// The waiting host is in its turn, and `host` is running `before-start`.
+    BeforeStart {
+        host: String,
+    },
     /// The author of the change has chosen `host` to try it first.
     ChosenFirst {
         host: String,
@@ -90,6 +94,7 @@ impl Blocker {
             Self::Obstacle(obstacle) => obstacle.host(),
             Self::LastInstance { host, .. }
             | Self::Canary { host }
+            | Self::BeforeStart { host }
             | Self::ChosenFirst { host }
             | Self::LastListed {
                 returning: Some(host),
@@ -127,6 +132,7 @@ impl Blocker {
             }
             Self::UnknownRedundancy { .. } => "unknown-redundancy",
             Self::Canary { .. } => "canary",
+            Self::BeforeStart { .. } => ListedBlocker::BEFORE_START,
             Self::ChosenFirst { .. } => "chosen-first",
             Self::LostService { .. } => "lost-service",
             Self::FailingFollower { .. } => "failing-follower",
@@ -215,6 +221,7 @@ impl fmt::Display for Blocker {
             ),
 
             Self::ChosenFirst { host } => write!(f, "{host} was chosen to try this change first"),
+            Self::BeforeStart { host } => write!(f, "{host} is running before-start"),
             Self::Canary { host } => write!(
                 f,
                 "{host} has the turn, and no host has passed this change yet"

@@ -1,7 +1,7 @@
 //! The ongoing service disruptions (turns, failures, drains and reboots), and the queued requests for new disruptions.
 
 use oxetcd_fleet::rollout::state::{
-    Availability, FleetState, HostRecord, Participant, Priority, Rollout, ServiceInstance,
+    Availability, FleetState, Health, HostRecord, Participant, Priority, Rollout, ServiceInstance,
     SetAside, Ticket, Watch,
 };
 use oxetcd_fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase};
@@ -67,6 +67,9 @@ pub(super) enum Rank {
     /// The host has rolled back a failed change, or is catching up on changes after a drain.
     First,
     Normal,
+    /// The host has a pace, and was already broken: its service is down, or it has a setback. It
+    /// lets a healthy host be the canary.
+    Faulty,
     /// The lowest priority. It applies if an operator has told the rollout to continue without the
     /// host, or if the host is retrying after a failure that was not blamed on the change.
     Last,
@@ -89,6 +92,23 @@ impl<'a> Disruption<'a> {
 
     pub(super) fn is_in_rollout_of(&self, other: &Self) -> bool {
         self.hook.is_some() && self.group() == other.group()
+    }
+
+    /// Returns whether this is the turn of a host with a pace, whose service was already down.
+    pub(super) fn is_repair(&self) -> bool {
+        self.was_down && self.has_pace()
+    }
+
+    /// Returns whether this turn and `other` do not count towards each other's `at-once`, because one
+    /// of them takes nothing out of service.
+    pub(super) fn runs_beside(&self, other: &Self) -> bool {
+        let share_turns = self.is_in_rollout_of(other) && self.has_pace() && other.has_pace();
+        share_turns && (self.was_down || other.was_down) && Rule::RepairsRunBeside.applies()
+    }
+
+    fn has_pace(&self) -> bool {
+        self.hook
+            .is_some_and(|hook| hook.participant.hook.pace.is_some())
     }
 
     /// Returns whether the disruption is a running command or a reboot, and so will end by itself.
@@ -129,6 +149,17 @@ impl<'a> Disruption<'a> {
             && self
                 .hook
                 .is_some_and(|hook| hook.participant.set_aside() == Some(SetAside::WasDown))
+    }
+
+    /// Returns whether this is a failed repair that runs no rollback, and so restarts nothing without a turn.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.kind == DisruptionKind::Broken
+            && self.hook.is_some_and(|Hook { participant, .. }| {
+                let request = participant.request.as_ref();
+                participant.has_failed_repair()
+                    && !participant.hook.is_new
+                    && request.is_some_and(|request| request.is_retry)
+            })
     }
 
     pub(super) fn is_return(&self) -> bool {
@@ -223,8 +254,10 @@ pub(super) fn list_disruptions(state: &FleetState) -> Vec<Disruption<'_>> {
 pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     let mut waiters = Vec::new();
     for (group, rollout) in &state.rollouts {
-        let at_once = usize::try_from(rollout.at_once()).unwrap_or(usize::MAX);
+        let shared_limit = rollout.find_shared_limit();
         for (host, participant) in &rollout.participants {
+            let limit = rollout.find_own_limit(participant).unwrap_or(shared_limit);
+            let at_once = usize::try_from(limit).unwrap_or(usize::MAX);
             waiters.extend(find_hook_waiter(
                 state,
                 host,
@@ -257,7 +290,39 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     waiters
 }
 
-/// Returns whether `host` should take its turn before healthy hosts. It should in these cases:
+/// Returns whether a turn on `host` would take nothing out of service, because the services that the
+/// hook affects are down.
+pub(in crate::coordinator) fn is_down(
+    state: &FleetState,
+    host: &str,
+    participant: &Participant,
+) -> bool {
+    if participant.hook.pace.is_none() {
+        return state.availability(host, &participant.hook) == Availability::Down;
+    }
+
+    let instances = state.affected_instances(host, &participant.hook);
+    let mut healths = instances.map(|(_, instance)| instance.health);
+
+    // After a failed try, the instance stays withheld, or has never been announced. The victim of a
+    // first run is left out, because it must be the canary of the next change.
+    let has_never_worked = participant.hook.is_new
+        && participant.has_lost_passed_files
+        && participant.priority != Priority::Canary;
+    if has_never_worked || participant.is_broken() && participant.has_failed_repair() {
+        return !healths.any(Health::is_announced);
+    }
+    healths.clone().next().is_some() && !healths.any(Health::may_be_working)
+}
+
+/// Returns whether `host` has a pace, and is known to be broken before its turn.
+pub(super) fn is_faulty(state: &FleetState, host: &str, participant: &Participant) -> bool {
+    participant.hook.pace.is_some()
+        && (participant.setback.is_some() || is_down(state, host, participant))
+}
+
+/// Returns whether `host` should take its turn before healthy hosts. Unless it [`is_faulty`], it
+/// should in these cases:
 ///
 /// - The services that the hook affects on `host` are down.
 /// - The hook names a site's service that is stopped on `host`.
@@ -271,7 +336,9 @@ pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Partici
     let is_stopped = state
         .affected_instances(host, &participant.hook)
         .any(|(key, _)| participant.hook.services.is_some() && state.is_stopped_in_site(host, key));
-    Rule::DownHostsFirst.applies() && (is_down || is_stopped || has_lost_service)
+    Rule::DownHostsFirst.applies()
+        && (is_down || is_stopped || has_lost_service)
+        && !is_faulty(state, host, participant)
 }
 
 fn find_hook_disruption<'a>(
@@ -339,6 +406,7 @@ fn find_hook_waiter<'a>(
     let rank = match participant.priority {
         Priority::Released => Rank::Last,
         _ if is_retry => Rank::Last,
+        _ if is_faulty(state, host, participant) => Rank::Faulty,
         _ if needs_repair(state, host, participant) => Rank::Down,
         Priority::CatchingUp | Priority::Canary => Rank::First,
         Priority::Normal | Priority::Skipped => Rank::Normal,
@@ -348,7 +416,7 @@ fn find_hook_waiter<'a>(
         host,
         kind: DisruptionKind::RunningTurn,
         hook: Some(hook),
-        was_down: state.availability(host, &participant.hook) == Availability::Down,
+        was_down: is_down(state, host, participant),
         is_trusted: participant.hook.trust.is_trusted(),
     };
     Some(Waiter {

@@ -5,6 +5,7 @@
 //!
 //! - `disruption` lists what may be keeping services down.
 //! - `safety` decides whether a request may begin despite those disruptions.
+//! - `turns` decides which turns of one rollout may run side by side.
 //! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `first` holds a change back until the host that its author has chosen has passed.
@@ -29,6 +30,7 @@ mod minimum;
 mod retirement;
 mod safety;
 mod shortage;
+mod turns;
 
 use std::collections::BTreeMap;
 
@@ -37,15 +39,16 @@ use oxetcd_fleet::rollout::state::{
     Availability, FleetState, FollowerName, Participant, Priority, Rollout,
 };
 use oxetcd_fleet::rollout::{
-    Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
+    Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnStage, TurnTerms,
 };
 
 pub(super) use self::admission::{Answer, admit};
 use self::blocker::Blocker;
 pub(super) use self::blocker::{describe_health, describe_set_aside};
+pub(super) use self::disruption::is_down;
 use self::disruption::{
-    Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId, list_disruptions, list_waiters,
-    needs_repair,
+    Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId, is_faulty, list_disruptions,
+    list_waiters, needs_repair,
 };
 use self::safety::Safety;
 
@@ -133,6 +136,7 @@ impl<'a> Queue<'a> {
             },
             skips_hold: hook.is_some_and(|(rollout, participant)| {
                 rollout.proven_files.contains(&participant.view.content)
+                    || participant.hook.pace.is_some() && !rollout.is_canary(host, participant)
             }),
             last_good: None,
             proven: None,
@@ -170,7 +174,12 @@ impl<'a> Queue<'a> {
             .disruptions
             .iter()
             .find(|disruption| disruption.host == host && disruption.group() == group)?;
-        let participant = turn.hook?.participant;
+        let Hook {
+            rollout,
+            participant,
+            ..
+        } = turn.hook?;
+        let settings = &participant.hook;
 
         // The host asks again after its withdrawal, and so learns of a peer that has died meanwhile.
         let is_overridden = participant.is_overridden(&participant.view);
@@ -193,9 +202,14 @@ impl<'a> Queue<'a> {
             is_degraded: match participant.state.turn()?.availability {
                 Availability::Up => false,
                 Availability::Degraded => true,
-                Availability::Down => participant.hook.services.is_none(),
+                Availability::Down => settings.services.is_none() || settings.pace.is_some(),
             },
             is_overridden,
+            is_repair: turn.is_repair(),
+            needs_lock: settings.has_before_start()
+                && participant.stage() != Some(TurnStage::Starting),
+            reports_start: settings.has_before_start()
+                || settings.pace.is_some() && !rollout.has_tried(participant, &participant.view),
         })
     }
 
@@ -302,6 +316,9 @@ impl<'a> Queue<'a> {
             return None;
         }
 
+        let awaits_canary = waiter.rank == Rank::Faulty
+            && !rollout.is_known_good(wanted)
+            && !rollout.has_started(participant, wanted);
         let goes_first = |host: &str, other: &Participant| {
             let latest = other.wanted().unwrap_or(&other.view);
             let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
@@ -309,6 +326,10 @@ impl<'a> Queue<'a> {
                 && other.request.is_none()
                 && other.state.failure().is_none();
             match other.priority {
+                Priority::Skipped | Priority::Released => false,
+                _ if waiter.rank == Rank::Faulty => {
+                    awaits_canary && lacks_change && !is_faulty(self.state, host, other)
+                }
                 Priority::Canary if waiter.rank != Rank::First => {
                     let is_halted = rollout
                         .find_prohibition(host, other, Availability::Up)
@@ -318,7 +339,6 @@ impl<'a> Queue<'a> {
                 Priority::CatchingUp | Priority::Canary | Priority::Normal => {
                     (lacks_change || will_ask_to_restart) && needs_repair(self.state, host, other)
                 }
-                Priority::Skipped | Priority::Released => false,
             }
         };
         let can_ask = |host: &str, other: &Participant| {

@@ -14,7 +14,6 @@ use oxetcd_fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 use super::blocker::Blocker;
 use super::disruption::{Disruption, DisruptionKind, Hook, Waiter};
 use crate::coordinator::redundancy::{Member, Services, group_by_service};
-use crate::coordinator::rules::Rule;
 
 /// The context for checking whether a turn or a reboot may safely begin. It holds the rollout and
 /// drain records, the service announcements, and caches that the checks share.
@@ -98,14 +97,19 @@ impl<'a> Safety<'a> {
         // the host.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
-        // Allow the retry if:
-        //
-        // - The coordinator has permitted it.
-        // - The host has nothing to roll back to (`is_retry`), and needs a retry to recover.
-        // - The failed attempt replaced no files (`Rejected`), and so did no harm.
-        let may_retry =
-            failure.may_retry || request.is_retry || participant.state.phase() == Phase::Rejected;
-        if may_retry || !participant.view.is_like(request.wanted.as_ref()?) {
+        let wanted = request.wanted.as_ref()?;
+        if participant.has_failed_repair()
+            && request.is_retry
+            && let Some(halt) = rollout.find_halt(host, wanted)
+        {
+            return Some(Blocker::Obstacle(halt));
+        }
+
+        // Most hosts need no permission if they have nothing to roll back to (`is_retry`), or if the
+        // failed attempt replaced no files (`Rejected`), and so did no harm.
+        let is_exempt = request.is_retry || participant.state.phase() == Phase::Rejected;
+        let may_retry = failure.may_retry || is_exempt && participant.retries_unasked();
+        if may_retry || !participant.view.is_like(wanted) {
             return None;
         }
         failure.set_aside.map(Blocker::SetAside)
@@ -143,8 +147,9 @@ impl<'a> Safety<'a> {
             .filter(|other| !self.awaits_repair(other, planned))
             .copied()
             .collect();
-        let blocker =
-            check_turns(waiter, &counted).or_else(|| self.check_capacity(waiter, &own, &counted));
+        let blocker = self
+            .check_turns(waiter, &counted)
+            .or_else(|| self.check_capacity(waiter, &own, &counted));
         if blocker.is_some() || waiter.is_overridden {
             return blocker;
         }
@@ -270,7 +275,7 @@ impl<'a> Safety<'a> {
             DisruptionKind::PausedTurn | DisruptionKind::Returning(_) => waiter.is_overridden,
             DisruptionKind::Rebooting => false,
         };
-        if is_exempt {
+        if is_exempt || disruption.runs_beside(&waiter.planned) {
             return false;
         }
 
@@ -485,7 +490,7 @@ impl<'a> Safety<'a> {
         peer: &Member<'a>,
         planned: &Disruption<'a>,
     ) -> bool {
-        if disruption.host != peer.host || disruption.is_return() {
+        if disruption.host != peer.host || disruption.is_return() || disruption.is_at_rest() {
             return false;
         }
 
@@ -585,59 +590,6 @@ fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     // Ignore an instance that was reported without authentication, unless its host takes part in
     // this rollout. Otherwise, a forged report could delay any rollout.
     member.host != planned.host && (!member.instance.is_unproven || is_in_rollout())
-}
-
-/// Returns a blocker if `waiter` must wait for another host's turn in the same rollout. There are
-/// two cases:
-///
-/// - As many hosts hold a turn as `at-once` allows.
-/// - The first host to try the change (the canary) is still in its turn.
-fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blocker> {
-    let planned = &waiter.planned;
-    let Hook {
-        rollout,
-        participant,
-        ..
-    } = planned.hook?;
-    if waiter.has_turn() {
-        return None;
-    }
-
-    // Count the hosts that hold a turn, and compare with `at-once`.
-    //
-    // If the requester's services are already down, count only hosts that are running a command or
-    // a rollback. The others could be waiting for those services to recover, so waiting for them
-    // could deadlock.
-    let mut holders = others
-        .iter()
-        .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())
-        .filter(|other| other.is_running() || !planned.was_down);
-    if let Some(last) = holders.clone().nth(waiter.at_once.saturating_sub(1)) {
-        return Some(Blocker::Obstacle(Obstacle::Busy {
-            host: last.host.to_owned(),
-            namesake: false,
-        }));
-    }
-
-    // A down host has no service to lose, but its `prepare` can still damage shared data.
-    let is_harmless = |turn: &Disruption<'_>| turn.was_down && !participant.hook.must_prepare;
-    if is_harmless(planned) || !Rule::SingleCanary.applies() {
-        return None;
-    }
-
-    let wanted = participant.wanted()?;
-    let is_untried = !rollout.has_tried(participant, wanted);
-    let tries_same_edit = |other: &Disruption<'_>| {
-        let has_same_files = other
-            .hook
-            .is_some_and(|hook| hook.participant.view.is_like(wanted));
-        has_same_files && rollout.may_be_second_edit(wanted)
-    };
-    let canary =
-        holders.find(|other| !is_harmless(other) && (is_untried || tries_same_edit(other)))?;
-    Some(Blocker::Canary {
-        host: canary.host.to_owned(),
-    })
 }
 
 fn to_blocker(disruption: &Disruption<'_>) -> Blocker {

@@ -19,6 +19,8 @@ pub struct Settings {
     /// Whether the hook takes turns, and lists at least one service in `services`.
     pub names_services: bool,
     pub healthy_for: Option<Duration>,
+    /// The hold of the first host, in place of `healthy_for`.
+    pub canary_healthy_for: Option<Duration>,
     /// Whether even a first run needs a turn, because the hook has run with another key, is
     /// starting on all hosts together, or has a `prepare`.
     pub needs_first_turn: bool,

@@ -12,8 +12,7 @@ use super::{Deployer, Fault, FaultKind, HostFacts, Task};
 use crate::host::Outcome;
 use crate::host::turn::Turn;
 
-/// The `healthy-for` period of a hook that does not set one. A host skips this default period if
-/// any host has already stayed healthy with identical files.
+/// The hold of the canary, unless the hook sets `healthy-for` or `canary-healthy-for`.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -263,6 +262,9 @@ impl Deployer {
                     Ok(()) => Outcome::Passed,
                     Err(fault) => self.judge_fault(fault, facts),
                 };
+                if outcome.is_failure() && self.had_failing_files(trial) {
+                    self.machine.forgo_rollback();
+                }
                 self.machine.applied(outcome.clone(), now);
                 return Some(outcome);
             }
@@ -308,6 +310,18 @@ impl Deployer {
             remaining: kind.list_steps(),
             ..Trial::default()
         }))
+    }
+
+    /// Returns whether a site's service was failing before the change, so that a rollback would repair nothing.
+    fn had_failing_files(&self, trial: &Trial) -> bool {
+        let TurnTerms {
+            is_repair,
+            is_degraded,
+            ..
+        } = trial.terms.granted;
+
+        // Trust the host's own test over the cluster's view, which may be some seconds old.
+        self.machine.has_pace() && is_degraded && self.history.was_failing.unwrap_or(is_repair)
     }
 
     fn needs_step(&self, step: Step, trial: &Trial, facts: &HostFacts) -> bool {
@@ -414,7 +428,8 @@ impl Deployer {
             .machine
             .queue_status()
             .is_some_and(|status| !status.skips_hold);
-        trial.terms.hold = match self.settings.healthy_for {
+        let canary_hold = self.settings.canary_healthy_for.filter(|_| is_first_host);
+        trial.terms.hold = match canary_hold.or(self.settings.healthy_for) {
             Some(hold) => hold,
             None if can_relapse && is_first_host => DEFAULT_HOLD,
             None => Duration::ZERO,

@@ -143,6 +143,8 @@ pub struct Machine {
     is_deferred: bool,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
+    /// Whether that reason is a fault of this host, and not a wait for others.
+    has_own_fault: bool,
     facts: HookFacts,
     /// The last `QueueStatus::probe` that this hook has acknowledged. `etcdctl rollout wait` raises
     /// that number to make hosts reread their hook files and keys.
@@ -166,6 +168,12 @@ pub struct Machine {
     asking: Timer,
     applying: Timer,
     rolling_back: Timer,
+}
+
+impl Outcome {
+    pub(crate) fn is_failure(&self) -> bool {
+        matches!(self, Self::Untouched(_) | Self::Unable(_) | Self::Failed(_))
+    }
 }
 
 impl Attempt {
@@ -232,6 +240,7 @@ impl Machine {
             is_retry_ordered: false,
             is_deferred: false,
             inability: None,
+            has_own_fault: false,
             facts: HookFacts::default(),
             confirmed: 0,
             queue_status: None,
@@ -544,6 +553,7 @@ impl Machine {
         };
 
         let attempt = attempt.clone();
+        self.has_own_fault = matches!(outcome, Outcome::Unable(_));
         match outcome {
             Outcome::Passed => {
                 self.progress = Progress::Settled;
@@ -583,6 +593,13 @@ impl Machine {
         }
 
         self.applying.back_off(now);
+    }
+
+    /// Keeps the files of the running change in place even if it fails.
+    pub(crate) fn forgo_rollback(&mut self) {
+        if let Progress::Changing(attempt) = &mut self.progress {
+            attempt.can_roll_back = false;
+        }
     }
 
     /// Fails the change without a turn. Call this only if [`Machine::can_reject`] allows it.

@@ -241,6 +241,7 @@ impl Machine {
             confirmed: self.confirmed,
             is_broken: matches!(self.progress, Progress::Failed { .. }),
             has_held: is_applied && self.passed.as_ref().map(|view| &view.content) == content,
+            has_own_fault: self.has_own_fault && matches!(step, RolloutStep::Unable { .. }),
             ..self.facts.clone()
         }
     }

@@ -28,6 +28,10 @@ pub struct TurnPlan {
     pub withholds: bool,
     /// Whether root has forced the change. A forced change proceeds even if it takes services down.
     pub is_overridden: bool,
+    /// Whether the command includes `before-start`, for which the turn must get the rollout's lock.
+    pub needs_lock: bool,
+    /// Whether the cluster is told as soon as the command has succeeded.
+    pub reports_start: bool,
     /// The affected services that were announced before the turn.
     pub services: Vec<AffectedService>,
 }

@@ -15,7 +15,7 @@ mod tests;
 
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::rollout::{ListedBlocker, Response, Verdict, to_service_keys};
+use oxetcd_fleet::rollout::{ListedBlocker, Response, TurnStage, Verdict, to_service_keys};
 
 pub use self::inputs::{
     AffectedService, Announcement, Arrival, AwaitedFollower, Delay, Observation, ServiceStatus,
@@ -31,6 +31,9 @@ const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between runs of `verify` while the services' announcements are withdrawn. It is
 /// shorter than `REPEAT_PAUSE`, because the services get no traffic until `verify` passes.
 const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
+
+/// The pause between requests for the lock of `before-start`. A refused request writes nothing.
+const LOCK_PAUSE: Duration = Duration::from_millis(200);
 
 /// The interval at which a host asks the cluster whether it still holds its turn, while it waits
 /// for its services to be withdrawn.
@@ -73,6 +76,8 @@ pub enum TurnAction {
     Wait,
     /// Ask the cluster whether the turn is still granted, then call [`Turn::confirmed`].
     Confirm,
+    /// Do the same, and name this stage in the request.
+    Report(TurnStage),
     /// Install the new files, or restore the old files in a rollback. Then call `Turn::next` again.
     Replace,
     /// Start the command, and call [`Turn::finished`] when it ends. Report success if the hook has no command.
@@ -162,6 +167,8 @@ pub struct Turn {
     /// The `now` argument of the last call to [`Turn::next`].
     now: Instant,
     confirmed_at: Instant,
+    /// Whether the last confirmation has given this turn the lock of `before-start`.
+    has_lock: bool,
     /// The reason to postpone the turn, if any. Set when the cluster tells this host to wait, or
     /// when no other instance can take over a withdrawn service's traffic.
     refusal: Option<String>,
@@ -194,6 +201,7 @@ impl Turn {
             clock: PhaseClock::default(),
             now,
             confirmed_at: now,
+            has_lock: false,
             refusal: None,
             delay: None,
             last_outage: None,
@@ -259,7 +267,13 @@ impl Turn {
     /// Records the cluster's answer to whether this host still holds its turn
     /// ([`TurnAction::Confirm`]). `response` is `None` if the cluster did not respond.
     pub fn confirmed(&mut self, response: Option<&Response>, now: Instant) {
+        // Once the files are replaced, no answer can stop the turn.
+        if self.phase != TurnPhase::Withdrawing {
+            return;
+        }
+
         self.task = Task::Due(now + REPEAT_PAUSE);
+        self.has_lock = false;
         let Some(response) = response else {
             return;
         };
@@ -267,6 +281,9 @@ impl Turn {
         match (&response.verdict, &response.blocker) {
             (Verdict::Outdated, _) => {}
             (Verdict::Wait(_), Some(blocker)) if blocker.kind == ListedBlocker::NEW_LEADER => {}
+            (Verdict::Wait(_), Some(blocker)) if blocker.kind == ListedBlocker::BEFORE_START => {
+                self.task = Task::Due(now + LOCK_PAUSE);
+            }
             (Verdict::Wait(_), Some(blocker)) => self.refusal = Some(blocker.reason.clone()),
             (Verdict::Wait(obstacle), None) => self.refusal = Some(obstacle.to_string()),
             (Verdict::Accepted, _) => {
@@ -276,6 +293,7 @@ impl Turn {
                     .and_then(|queue_status| queue_status.terms.clone())
                     .unwrap_or_default();
                 self.confirmed_at = now;
+                self.has_lock = !terms.needs_lock;
                 self.plan.is_overridden = terms.is_overridden;
 
                 let withdrawn = to_service_keys(&[&self.list_withdrawn()]);
@@ -437,6 +455,10 @@ impl Turn {
             return TurnAction::Wait;
         }
 
+        if self.plan.needs_lock && !self.has_lock {
+            return self.start(TurnAction::Report(TurnStage::Starting));
+        }
+
         self.enter(TurnPhase::Replacing);
         TurnAction::Replace
     }
@@ -481,6 +503,10 @@ impl Turn {
                 TurnAction::Terminate
             }
             Task::Running(_) => TurnAction::Wait,
+            Task::Succeeded if self.plan.reports_start => {
+                self.enter(TurnPhase::Verifying);
+                TurnAction::Report(TurnStage::Started)
+            }
             Task::Succeeded => self.continue_with(TurnPhase::Verifying, observed),
             Task::Failed => TurnAction::End(TurnEnd::CommandFailed),
         }

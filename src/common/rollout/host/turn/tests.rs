@@ -100,7 +100,7 @@ impl Host {
                 TurnAction::RunCommand => self.command,
                 TurnAction::Verify => self.verify,
                 TurnAction::Terminate => Some(false),
-                TurnAction::Confirm => {
+                TurnAction::Confirm | TurnAction::Report(_) => {
                     let response = (!self.observed.is_cluster_down).then(|| self.respond());
                     self.turn.confirmed(response.as_ref(), self.now);
                     None

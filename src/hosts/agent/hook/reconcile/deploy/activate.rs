@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::report::Item;
-use oxetcd_fleet::rollout::{Group, Request, Response, TurnTerms};
+use oxetcd_fleet::rollout::{Group, Request, Response, TurnStage, TurnTerms};
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::evidence::Durations;
 use oxetcd_rollout::host::turn::{
@@ -277,6 +277,8 @@ impl Attempt {
             Some(_) => Duration::MAX,
             None => self.plan.spec.timeout.unwrap_or_default(),
         };
+        let unit_turn = self.plan.unit_turn.as_ref();
+        let runs_before_start = unit_turn.is_some_and(|turn| turn.runs_before_start);
         TurnPlan {
             is_rollback: terms.is_rollback,
             is_resumed,
@@ -287,6 +289,8 @@ impl Attempt {
             verifies_once: hook.site.is_some() && hook.healthy_for == Some(Duration::ZERO),
             withholds: self.plan.withholds(),
             is_overridden: terms.granted.is_overridden,
+            needs_lock: terms.granted.needs_lock && runs_before_start,
+            reports_start: terms.granted.reports_start && !terms.is_rollback,
             services: services.collect(),
         }
     }
@@ -350,7 +354,11 @@ impl Attempt {
                     return self.conclude(end, activation.failure.take());
                 }
                 TurnAction::Confirm => {
-                    let response = self.confirm(&mut activation.terms).await;
+                    let response = self.confirm(&mut activation.terms, None).await;
+                    activation.turn.confirmed(response.as_ref(), Instant::now());
+                }
+                TurnAction::Report(stage) => {
+                    let response = self.confirm(&mut activation.terms, Some(stage)).await;
                     activation.turn.confirmed(response.as_ref(), Instant::now());
                 }
                 TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
@@ -420,8 +428,9 @@ impl Attempt {
         }
     }
 
-    async fn confirm(&self, terms: &mut TrialTerms) -> Option<Response> {
+    async fn confirm(&self, terms: &mut TrialTerms, stage: Option<TurnStage>) -> Option<Response> {
         let (group, request) = terms.confirmation.as_mut()?;
+        request.hook.get_or_insert_default().stage = stage;
         let Ok(Ok(response)) =
             timeout(REQUEST_TIMEOUT, self.client.send_step(group, request)).await
         else {

@@ -15,12 +15,15 @@ mod turn;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use self::facts::UnitFacts;
+use oxetcd_hookfile::schema::file::Hook;
+
+use self::facts::{Activity, UnitFacts};
 pub(super) use self::plan::UnitTurn;
 use self::plan::{Call, UnitChange, Verb};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
@@ -69,6 +72,29 @@ pub(super) async fn activate(
         }
     }
     Outcome::Exited(0)
+}
+
+/// Returns whether the first turn of `hook` may restart or reload a unit that is running.
+pub(super) async fn has_running_unit(hook: &Hook) -> bool {
+    if hook.site_units().is_empty() {
+        return false;
+    }
+
+    let paths: BTreeSet<PathBuf> = hook.list_dests().map(PathBuf::from).collect();
+    let change = UnitChange {
+        listed: hook.site_units().to_vec(),
+        shipped: paths.clone(),
+        changed: paths,
+        ..UnitChange::default()
+    };
+    let Some(units) = find_units(&change).await else {
+        return true;
+    };
+
+    units.iter().any(|unit| {
+        let is_running = matches!(unit.activity, Activity::Active | Activity::Changing);
+        is_running && (unit.is_listed || change.changes(unit))
+    })
 }
 
 /// Returns a call of `systemctl`. It runs as the user that writes the files, not as the hook's `user`.

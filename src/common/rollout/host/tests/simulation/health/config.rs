@@ -1,7 +1,7 @@
 //! The hooks of the simulated fleet, and the true effect of each value and hook file.
 
 use oxetcd_base::api::Api;
-use oxetcd_fleet::rollout::{Group, MinHealthy, View};
+use oxetcd_fleet::rollout::{Group, MinHealthy, Pace, View};
 use oxetcd_testing::random::Random;
 
 use super::keys::KEYS_PER_HOOK;
@@ -66,6 +66,8 @@ pub(super) struct Deployment {
     /// The version of a local hook's command. All versions work alike.
     pub(super) command: usize,
     pub(super) at_once: u32,
+    /// The settings of a site's service. Its hosts do not send `at_once`, which only the checks use.
+    pub(super) pace: Option<Pace>,
     pub(super) min_healthy: Option<MinHealthy>,
     pub(super) has_verify: bool,
     pub(super) rolls_back: bool,
@@ -143,6 +145,7 @@ impl Deployment {
             is_from_key: false,
             command: 0,
             min_healthy: None,
+            pace: None,
             at_once: *random.pick(&[1, 1, 2, 3]),
             // No announcer shows the failure of a replica, or of a hook without a service.
             has_verify: random.permille(700) || matches!(service, None | Some(Service::Database)),

@@ -206,8 +206,30 @@ impl World {
                 self.power_off(host, NEVER);
             }
             self.write_new(0, Quality::default());
+            if self.deployments[0].pace.is_some() && self.hosts[host].is_on() {
+                self.await_single_try(instance)?;
+            }
         }
         self.await_completion(Some(host))
+    }
+
+    /// Requires the outcome of the open change after at most one start of an instance that stays down.
+    fn await_single_try(&mut self, instance: usize) -> Result<(), Violation> {
+        let before = self.instances[instance].starts;
+        self.await_outcomes()?;
+
+        self.count("judged: single try of a down host");
+        let starts = self.instances[instance].starts - before;
+        if starts > 1 {
+            return Err(Violation {
+                promise: Promise::TriesOnce,
+                detail: format!(
+                    "{} has started {starts} times",
+                    self.instances[instance].key
+                ),
+            });
+        }
+        Ok(())
     }
 
     fn await_completion(&mut self, faulty: Option<usize>) -> Result<(), Violation> {

@@ -269,6 +269,7 @@ impl World {
             keys: self.deployments[hook.deployment].list_watched_keys(),
             file: hook.wanted.file.number.to_string() + &self.digest_local_command(id),
             min_healthy: self.deployments[hook.deployment].min_healthy,
+            pace: self.deployments[hook.deployment].pace,
             has_never_passed: hook.good.is_none(),
             affected: self.names_services(id).then(|| Vec::from_iter(names)),
             ..HookFacts::default()
@@ -285,7 +286,7 @@ impl World {
         let deployment = &self.deployments[self.hooks[id].deployment];
         let settings = Settings {
             options: Options {
-                at_once: Some(deployment.at_once),
+                at_once: Some(deployment.pace.map_or(deployment.at_once, |_| 1)),
                 recursive: true,
             },
             definition: Definition {
@@ -297,8 +298,10 @@ impl World {
             withholds: self.names_services(id),
             names_services: self.names_services(id),
             healthy_for: deployment.healthy_for.map(Duration::from_millis),
+            canary_healthy_for: None,
             is_from_key: deployment.is_from_key,
-            needs_first_turn: deployment.is_from_key && is_edit,
+            needs_first_turn: deployment.is_from_key && is_edit
+                || deployment.pace.is_some_and(|pace| pace.has_before_start),
         };
 
         let hook = &mut self.hooks[id];

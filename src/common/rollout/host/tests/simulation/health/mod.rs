@@ -16,6 +16,7 @@ mod events;
 mod hooks;
 mod hosts;
 mod keys;
+mod pace;
 mod plain_hooks;
 mod progress;
 mod quorum;
@@ -52,6 +53,9 @@ const SECOND: Millis = 1000;
 
 /// The time by which the clock advances at once.
 const STEP: Millis = 500;
+
+/// The time between two searches for hosts that wait for each other. Such waits would last.
+const CYCLE_CHECK_INTERVAL: Millis = 10 * SECOND;
 
 const NEVER: Millis = Millis::MAX;
 
@@ -211,6 +215,7 @@ impl World {
                     broken_until: 0,
                     cannot_restart_until: 0,
                     is_working: false,
+                    starts: 0,
                     announcer: announcer.clone(),
                     deadline: None,
                 }));
@@ -258,6 +263,9 @@ impl World {
             self.advance_cluster();
             self.advance_pipeline();
             self.advance_balancer();
+            if self.now.is_multiple_of(CYCLE_CHECK_INTERVAL) {
+                self.check_cycles();
+            }
 
             if let Some(violation) = self.judge.violation.take() {
                 return Err(violation);

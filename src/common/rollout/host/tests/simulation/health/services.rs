@@ -18,6 +18,8 @@ pub(super) struct Instance {
     /// The end of a fault of its host that shows only when the service starts.
     pub(super) cannot_restart_until: Millis,
     pub(super) is_working: bool,
+    /// The number of starts of its process.
+    pub(super) starts: u32,
     pub(super) announcer: Announcer,
     /// The deadline of its key, while the cluster has that key.
     pub(super) deadline: Option<Millis>,
@@ -112,6 +114,7 @@ impl World {
 
         let instance = &mut self.instances[id];
         instance.config = config;
+        instance.starts += 1;
         instance.is_working = false;
         instance.process = Process::Running {
             ready_at: self.now + SECOND + self.random.below(SECOND),

@@ -54,8 +54,14 @@ impl World {
                 TurnAction::Confirm => {
                     self.send_step(id, running.confirmation.clone().expect("a change"))
                 }
+                TurnAction::Report(stage) => {
+                    let mut request = running.confirmation.clone().expect("a change");
+                    request.hook.get_or_insert_default().stage = Some(stage);
+                    self.send_step(id, request);
+                }
                 TurnAction::Replace => self.continue_trial(id, Ok(())),
                 TurnAction::RunCommand => {
+                    self.check_before_start(id);
                     self.hooks[id].is_restart_queued = self.hooks[id].instance.is_some()
                 }
                 TurnAction::Verify => running.turn.finished(self.passes_verify(id)),
@@ -128,6 +134,8 @@ impl World {
             verify_timeout: VERIFY_TIMEOUT,
             withholds: self.names_services(id),
             is_overridden: terms.is_overridden,
+            needs_lock: terms.needs_lock && !trial.kind.is_return(),
+            reports_start: terms.reports_start && !trial.kind.is_return(),
             services: services.collect(),
         }
     }

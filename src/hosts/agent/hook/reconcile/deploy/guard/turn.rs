@@ -10,7 +10,10 @@ use tokio::time::{sleep_until, timeout};
 
 use oxetcd_client::Fault;
 use oxetcd_fleet::report::StepFailure;
-use oxetcd_fleet::rollout::{HookFacts, Obstacle, QueuePlace, QueueStatus, Request, RolloutStep};
+use oxetcd_fleet::rollout::{
+    AtOnce, HookFacts, Obstacle, QueuePlace, QueueStatus, Request, RolloutStep,
+};
+use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::Status;
 use oxetcd_rollout::host::deployer::ServiceProbe;
 
@@ -22,6 +25,7 @@ use crate::hook::reconcile::rendering::prepare::{Prepared, SourceCheck, look_up_
 use crate::hook::reconcile::rendering::secrecy::hide_secrets;
 use crate::hook::reconcile::service_names::ServiceNames;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
+use crate::hook::reconcile::units::has_running_unit;
 use crate::services::{list_announced, list_reported, read_complete_report};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
@@ -92,6 +96,7 @@ impl Guard {
     }
 
     fn to_facts(&self) -> HookFacts {
+        let site = self.attempt.plan.hook.site.as_ref();
         HookFacts {
             keys: self
                 .attempt
@@ -108,6 +113,7 @@ impl Guard {
                 self.turn.sources.confirmed
             },
             min_healthy: self.attempt.plan.hook.min_healthy,
+            pace: site.map(SiteSettings::to_pace),
             has_command: Some(!self.attempt.plan.spec.words.is_empty()),
             must_prepare: self.attempt.plan.must_prepare(&self.attempt.record),
             has_never_passed: self.attempt.record.has_never_passed(),
@@ -230,6 +236,11 @@ impl Guard {
             RolloutStep::Ask { .. } => {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();
+                if let Some(pace) = &mut facts.pace
+                    && Box::pin(self.may_join_all_hosts()).await
+                {
+                    pace.at_once = AtOnce::ALL;
+                }
             }
             RolloutStep::Failed { .. } => {
                 let failure = self.turn.failure.as_ref();
@@ -257,6 +268,13 @@ impl Guard {
         {
             Box::pin(self.fall_back()).await;
         }
+    }
+
+    /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
+    async fn may_join_all_hosts(&self) -> bool {
+        let hook = &self.attempt.plan.hook;
+        let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
+        !has_limit && self.attempt.record.has_never_passed() && !has_running_unit(hook).await
     }
 
     /// Warns of names in `services` that match nothing, and then declares all services as affected.

@@ -9,6 +9,7 @@ mod history;
 mod outcomes;
 mod refusals;
 mod spread;
+mod waits;
 
 use std::collections::BTreeSet;
 
@@ -42,6 +43,14 @@ pub(super) enum Promise {
     TriesOnOneHost,
     /// No more than `at-once` hosts change at a time.
     RespectsAtOnce,
+    /// Only one host at a time runs `before-start`.
+    RunsOneBeforeStart,
+    /// With a pace, the turn of a host that was down makes no other host wait.
+    WaitsForNoRepair,
+    /// With a pace, a host that stays down restarts its service once for a change.
+    TriesOnce,
+    /// If hosts wait for each other, the status names a way out.
+    ReportsDeadlock,
     /// While a change has killed the service of an updated host, no healthy host begins it.
     StopsAfterLateFailure,
     /// All changes and reboots finish once the faults stop, and one faulty host blocks no other.
@@ -91,6 +100,8 @@ pub(super) struct Judge {
     /// The time of the last restore, or of the raise of the cluster version.
     records_lost_at: Millis,
     has_lost_first_values: bool,
+    /// The last time at which no hosts waited for each other.
+    acyclic_at: Millis,
 }
 
 #[derive(Clone, Default)]
@@ -137,6 +148,9 @@ impl World {
     pub(super) fn check_response(&mut self, message: &Message, response: &Response) {
         if response.verdict != Verdict::Accepted {
             self.count_wait(response);
+            if let Sender::Hook { hook, .. } = message.sender {
+                self.check_wait(hook, response);
+            }
             return;
         }
 
@@ -156,9 +170,13 @@ impl World {
     fn check_change(&mut self, change: &Change, sender: Sender, response: &Response) {
         match (change, sender) {
             (Change::Step { request, .. }, Sender::Hook { hook, wanted, .. }) => {
+                let has_stage = request
+                    .hook
+                    .as_ref()
+                    .is_some_and(|facts| facts.stage.is_some());
                 match &request.step {
                     // A running turn only confirms its grant.
-                    RolloutStep::Ask { .. } if self.hooks[hook].turn.is_some() => {}
+                    RolloutStep::Ask { .. } if has_stage || self.hooks[hook].turn.is_some() => {}
                     RolloutStep::Ask { .. } => {
                         self.note_turn_grant(hook, wanted);
                         self.check_grant(hook);
@@ -206,6 +224,7 @@ impl World {
                 Some("last-instance") => "wait: last instance",
                 Some("min-healthy") => "wait: minimum",
                 Some("paused") => "wait: pause",
+                Some("before-start") => "wait: before-start",
                 Some("canary") => "wait: canary",
                 Some("lost-service") => "wait: lost service",
                 Some("failing-follower") => "wait: failing follower",

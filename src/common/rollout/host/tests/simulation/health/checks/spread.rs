@@ -11,6 +11,12 @@ impl World {
     pub(super) fn check_grant(&mut self, hook: usize) {
         self.check_halted_value(hook);
         if self.judge.grants[hook].was_healthy {
+            if self
+                .list_other_hooks(hook)
+                .any(|other| self.is_in_repair(other))
+            {
+                self.count("judged: turn beside a repair");
+            }
             self.check_concurrency(hook);
             self.check_updated_hosts(hook);
         }
@@ -134,7 +140,7 @@ impl World {
     }
 
     /// Lists the same hook on the other hosts.
-    fn list_other_hooks(&self, id: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn list_other_hooks(&self, id: usize) -> impl Iterator<Item = usize> {
         (0..self.hooks.len()).filter(move |other| {
             *other != id && self.hooks[*other].deployment == self.hooks[id].deployment
         })

@@ -1,0 +1,173 @@
+//! The turns of a site's service: batches, the lock of `before-start`, and hosts that were already broken.
+
+use oxetcd_fleet::rollout::presence::AnnouncerState::{Announced, Down, Withdrawn};
+use oxetcd_fleet::rollout::{AtOnce, Pace, TurnStage};
+
+use super::health::backends;
+use super::site::*;
+
+const A_IS_CANARY: &str = "a has the turn, and no host has passed this change yet";
+const WAS_DOWN: &str = "this host is set aside, because its service was down before the change";
+
+fn paced(hosts: &'static str, at_once: AtOnce, has_before_start: bool) -> Site {
+    let mut site = backends(hosts);
+    site.facts.has_held = true;
+    site.facts.pace = Some(Pace {
+        at_once,
+        has_before_start,
+    });
+    for host in hosts.split(' ') {
+        site.pass(host, 1);
+    }
+    site
+}
+
+/// Sends the request with which a turn for the values 2 asks for a stage, or reports it.
+fn reach(site: &mut Site, host: &str, stage: TurnStage) -> String {
+    site.facts.stage = Some(stage);
+    let verdict = site.send(host, ask(2.to_view(), Condition::Unfinished));
+    site.facts.stage = None;
+    verdict
+}
+
+fn retry(site: &mut Site, host: &str) -> String {
+    let step = RolloutStep::Ask {
+        view: 2.to_view(),
+        condition: Condition::Unfinished,
+        is_retry: true,
+        is_overdue: false,
+    };
+    site.send(host, step)
+}
+
+#[test]
+fn a_percentage_applies_after_the_canary_whatever_a_dead_host_has_set() {
+    let mut site = paced("a b c d e dead", AtOnce::ONE, false);
+    site.switch_off("dead");
+    site.facts.pace = Some(Pace {
+        at_once: AtOnce::Percent(40),
+        has_before_start: false,
+    });
+
+    assert_eq!([site.ask("a", 2), site.ask("b", 2)], ["ok", A_IS_CANARY]);
+    site.pass("a", 2);
+    assert_eq!(
+        ["b", "c", "d"].map(|host| site.ask(host, 2)),
+        ["ok", "ok", "c has the turn"]
+    );
+    assert_eq!(site.overview().rollouts[0].at_once, 2);
+}
+
+#[test]
+fn a_host_that_has_only_run_checks_is_no_canary() {
+    let mut site = paced("a b c", AtOnce::ALL, false);
+    site.facts.has_held = false;
+    site.update("c", 2);
+    assert_eq!([site.ask("a", 2), site.ask("b", 2)], ["ok", A_IS_CANARY]);
+}
+
+#[test]
+fn one_turn_at_a_time_runs_before_start_and_none_waits_for_a_dead_holder() {
+    let mut site = paced("a b c d e", AtOnce::ALL, true);
+    site.update("a", 2);
+    assert_eq!(["b", "c", "d"].map(|host| site.ask(host, 2)), ["ok"; 3]);
+
+    assert_eq!(reach(&mut site, "b", TurnStage::Starting), "ok");
+    let revision = site.revision();
+    assert_eq!(
+        reach(&mut site, "c", TurnStage::Starting),
+        "b is running before-start"
+    );
+    assert_eq!(site.revision(), revision, "waiting writes nothing");
+
+    assert_eq!(reach(&mut site, "b", TurnStage::Started), "ok");
+    assert_eq!(reach(&mut site, "c", TurnStage::Starting), "ok");
+
+    site.switch_off("c");
+    assert_eq!(reach(&mut site, "d", TurnStage::Starting), "c has the turn");
+    assert_eq!(site.ask("e", 2), "c has the turn");
+    assert!(site.blocker.is_stuck && site.blocker.command.is_some());
+}
+
+#[test]
+fn down_hosts_try_once_beside_the_others_when_the_canary_has_started() {
+    let mut site = paced("a b x y", AtOnce::ONE, false);
+    for host in ["x", "y"] {
+        site.report(host, Down);
+    }
+
+    assert_eq!(site.ask("x", 2), "a goes first");
+    assert_eq!([site.ask("a", 2), site.ask("x", 2)], ["ok", A_IS_CANARY]);
+    reach(&mut site, "a", TurnStage::Started);
+    assert_eq!([site.ask("x", 2), site.ask("y", 2)], ["ok"; 2]);
+    site.pass("a", 2);
+    site.update("b", 2);
+
+    site.report_failure("x", 2, Phase::Failed);
+    assert!(!site.is_halted());
+    assert_eq!(retry(&mut site, "x"), WAS_DOWN);
+
+    // A service that passes its check again gets a turn, in which it returns.
+    site.report("x", Withdrawn);
+    site.wait(5);
+    assert_eq!(retry(&mut site, "x"), "ok");
+}
+
+#[test]
+fn the_last_healthy_host_waits_for_a_down_one_which_is_then_the_canary() {
+    let mut site = paced("a x", AtOnce::ALL, false);
+    site.report("x", Down);
+    assert_ne!(site.ask("a", 2), "ok");
+    site.fail("x", 2, Phase::Failed);
+    assert_ne!(site.ask("a", 2), "ok");
+    assert!(site.blocker.is_stuck);
+
+    site.report("x", Announced);
+    site.wait(5);
+    assert_eq!(retry(&mut site, "x"), "ok");
+    site.pass("x", 2);
+    site.wait(10);
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_check_that_fails_on_a_down_host_halts_only_a_change_that_has_started_nowhere() {
+    for has_canary in [false, true] {
+        let mut site = paced("a b x", AtOnce::ONE, false);
+        site.report("x", Down);
+        if has_canary {
+            site.update("a", 2);
+        } else {
+            site.pass("a", 2);
+            site.pass("b", 2);
+        }
+
+        site.fail("x", 2, Phase::Rejected);
+        assert_eq!(site.is_halted(), !has_canary);
+    }
+}
+
+#[test]
+fn a_host_whose_prepare_has_failed_goes_last_and_halts_no_further_change() {
+    let mut site = paced("x a b", AtOnce::ONE, false);
+    site.facts.failed_step = String::from("prepare");
+    site.fail("x", 2, Phase::Rejected);
+    assert!(site.is_halted());
+
+    assert_eq!(site.ask("x", 3), "a goes first");
+    assert_eq!(site.ask("a", 3), "ok");
+    assert_ne!(site.ask("b", 3), "ok");
+    site.pass("a", 3);
+    assert_eq!(site.ask("x", 3), "b goes first");
+    site.update("b", 3);
+
+    // Its next try waits nine times as long as this one takes.
+    assert_eq!(site.ask("x", 3), "ok");
+    site.wait(20);
+    site.report_failure("x", 3, Phase::Rejected);
+    assert!(!site.is_halted());
+    site.wait(170);
+    assert!(site.ask("x", 3).starts_with("this host is set aside"));
+    site.wait(20);
+    assert_eq!(site.ask("x", 3), "ok");
+}

@@ -19,6 +19,7 @@ pub(super) fn check(header: &Header, services: &Services<'_>, findings: &mut Fin
     check_ports(header, services, findings);
     for balancer in services.values() {
         check_backends(balancer, services, findings);
+        check_routes(balancer, findings);
     }
 }
 
@@ -151,6 +152,19 @@ fn check_backends(balancer: &Resolved<'_>, services: &Services<'_>, findings: &m
             format!("backends('{name}'): {problem}"),
         );
     }
+}
+
+/// Warns of a balancer whose health check sends no request to a backend.
+fn check_routes(balancer: &Resolved<'_>, findings: &mut Findings) {
+    let service = balancer.service;
+    if balancer.usage.backends.is_empty() || service.get("health").is_some() {
+        return;
+    }
+
+    let line = service.get("reload").map_or(1, |field| field.position.line);
+    let message = "this balancer has no `health`, so it counts as healthy even if a wrong route fails every request; \
+                   add `health` with a request that reaches a backend, such as `health: /` beside `port`";
+    findings.report(Check::UncheckedBalancer, &service.file, line, message);
 }
 
 /// Returns whether `to` is the service `from`, or a direct or indirect backend of it.

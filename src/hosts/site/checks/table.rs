@@ -208,6 +208,8 @@ checks! {
         "Two units on a host have the same port, or etcd uses the port.";
     InvalidBackends "invalid-backends" Error V0_5 No
         "`backends()` names a service without instances or the caller itself, or the caller has `restart`.";
+    UncheckedBalancer "unchecked-balancer" Warning V0_6 Yes
+        "A service calls `backends()` and has no `health`, so an edit with a wrong route would pass.";
     InvalidOrder "invalid-order" Error V0_6 No
         "`after` names an unknown service, or services would wait for each other through `after` and `backends()`.";
     DoubtfulAddress "doubtful-address" Warning V0_6 Yes

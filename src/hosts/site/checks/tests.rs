@@ -496,7 +496,7 @@ fn a_rendered_crontab_needs_its_last_line_end() {
     assert_eq!(
         list(&[
             copied,
-            (EDGE, "reload: nginx\nfiles: {/etc/cron.d/edge: {}}")
+            (EDGE, "health: exec a\nfiles: {/etc/cron.d/edge: {}}")
         ]),
         NONE
     );
@@ -611,7 +611,21 @@ fn a_unit_without_a_process_is_no_evidence_of_health() {
         ("reload: stack\nport: 80", None),
         ("reload: [stack, nginx]", None),
     ] {
-        let found = list(&[(EDGE, settings), (file, unit)]);
+        let settings = format!("{settings}\nallow: [unchecked-balancer]");
+        let found = list(&[(EDGE, &settings), (file, unit)]);
         assert_eq!(found, expect(file, line, "missing-health"), "{settings}");
+    }
+}
+
+#[test]
+fn a_balancer_needs_a_health_check() {
+    for (settings, line) in [
+        ("port: 80\nreload: nginx", Some(2)),
+        ("check: nginx -t", Some(1)),
+        ("port: 80\nreload: nginx\nhealth: /", None),
+        ("reload: nginx\nallow: [unchecked-balancer]", None),
+    ] {
+        let expected = expect(EDGE, line, "unchecked-balancer");
+        assert_eq!(list(&[(EDGE, settings)]), expected, "{settings}");
     }
 }

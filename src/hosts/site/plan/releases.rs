@@ -219,7 +219,10 @@ mod tests {
     fn after_needs_a_cluster_whose_every_leader_enforces_it() {
         let edits = [
             ("services/shop/service.yaml", "restart: shop\nport: 8000"),
-            ("services/edge/service.yaml", "reload: nginx\nafter: [shop]"),
+            (
+                "services/edge/service.yaml",
+                "reload: nginx\nhealth: exec a\nafter: [shop]",
+            ),
         ];
         let refusal = "edge needs cluster version 8 because of `after`, and the cluster has 7;";
 

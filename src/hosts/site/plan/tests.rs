@@ -57,7 +57,10 @@ impl Fleet {
             "services/shop/files/etc/login.j2",
             "{{ user }}:{{ password }}\n",
         );
-        fleet.write("services/edge/service.yaml", "reload: nginx\nport: 80\n");
+        fleet.write(
+            "services/edge/service.yaml",
+            "reload: nginx\nport: 80\nallow: [unchecked-balancer]\n",
+        );
         fleet.write(
             "services/edge/files/etc/list.j2",
             "{{ backends('shop') | length }}\n",

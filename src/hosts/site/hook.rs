@@ -8,13 +8,11 @@ use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::strict::needs_escape;
+use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 
 use super::announcer::format_announcer;
 use super::paths::Content;
 use super::resolve::{Resolved, Values};
-
-/// The default of `health-timeout`, in seconds.
-const HEALTH_TIMEOUT: &str = "30";
 
 /// Returns the text of a service's hook, or `None` if no host runs the service.
 ///
@@ -101,7 +99,10 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
 
     if values.unit().is_some() || values.get("health").is_some() {
         hook["verify"] = json!(build_probe(values));
-        hook["verify-timeout"] = to_number(values.get("health-timeout").unwrap_or(HEALTH_TIMEOUT));
+        hook["verify-timeout"] = match values.get("health-timeout") {
+            Some(seconds) => to_number(seconds),
+            None => json!(DEFAULT_HEALTH_TIMEOUT.as_secs()),
+        };
         hook["on-failure"] = json!("rollback");
     }
     if let Some(seconds) = values.get("healthy-for") {

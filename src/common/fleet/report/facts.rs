@@ -115,6 +115,29 @@ pub struct FollowerProgress {
     pub pending: Vec<PendingFollower>,
     /// Whether the responding member may be missing host reports, so that `pending` may be incomplete.
     pub lacks_reports: bool,
+    /// The hooks that have confirmed the change of a site's instance.
+    #[serde(default, skip_serializing_if = "Audience::is_other")]
+    pub audience: Audience,
+}
+
+/// The kind of the hooks that follow an announced key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Audience {
+    /// No hook follows the key. A program may still read it by itself.
+    Nobody,
+    /// At least one balancer of a site follows the key, and no hand-written hook does.
+    SiteBalancers,
+    /// A hand-written hook follows the key, or the member does not say.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+impl Audience {
+    fn is_other(&self) -> bool {
+        *self == Self::Other
+    }
 }
 
 impl AnnouncerFacts {

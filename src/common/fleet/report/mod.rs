@@ -28,7 +28,8 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::api::Api;
 
 pub use self::facts::{
-    AnnouncerFacts, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, StopCause,
+    AnnouncerFacts, Audience, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower,
+    StopCause,
 };
 pub use self::failure::{
     JOURNAL_BYTES_MAX, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure, bound_output,

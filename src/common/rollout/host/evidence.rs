@@ -5,6 +5,10 @@ use std::time::Duration;
 use oxetcd_fleet::rollout::UntriedSteps;
 use serde::{Deserialize, Serialize};
 
+/// The least time that a healthy service gets to pass `verify` after a reload. Two health checks of
+/// a site can time out within it.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(7);
+
 /// The settings that have passed. They are part of the hook's state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -159,6 +163,13 @@ impl Evidence {
         }
     }
 
+    /// Returns the time that a healthy service gets to pass `verify` after a reload. A service that
+    /// was slow to pass in its last change gets twice that time, up to `verify_timeout`.
+    pub fn to_reload_timeout(&self, verify_timeout: Duration) -> Duration {
+        let startup = self.durations.unwrap_or_default().startup;
+        RELOAD_TIMEOUT.max(2 * startup).min(verify_timeout)
+    }
+
     /// Returns the time limits of a rollback, which are at least those that have passed. A longer
     /// limit applies at once, so that an operator can give a failing rollback more time.
     pub fn to_rollback_limits(&self, configured: Limits) -> Limits {
@@ -227,6 +238,19 @@ mod tests {
 
         evidence.note_change(&edited, Some(Durations::default()));
         assert_eq!(evidence.to_rollback_limits(edited.limits), edited.limits);
+    }
+
+    #[test]
+    fn a_reload_gets_more_time_only_if_the_last_change_was_slow() {
+        let seconds = Duration::from_secs;
+        for (evidence, configured, expected) in [
+            (Evidence::default(), 30, 7),
+            (pass(), 30, 16),
+            (pass(), 12, 12),
+        ] {
+            let timeout = evidence.to_reload_timeout(seconds(configured));
+            assert_eq!(timeout, seconds(expected));
+        }
     }
 
     #[test]

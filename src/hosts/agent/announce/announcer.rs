@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use oxetcd_client::{Client, v3};
@@ -43,6 +43,8 @@ pub(super) struct AnnouncerParts<'a> {
     pub(super) entry: Entry<'a>,
     pub(super) drain: &'a DrainWatch,
     pub(super) leases: &'a LeaseWatch<'a>,
+    /// The signal that a hook has stopped withholding the service, although its check has not passed.
+    pub(super) release: &'a Notify,
     pub(super) settling: &'a Settling<'a>,
     pub(super) status: &'a AnnouncerStatus<'a>,
 }
@@ -142,10 +144,12 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             entry,
             drain,
             leases,
+            release,
             status,
             ..
         } = self.parts;
         let mut drains = drain.subscribe();
+        let mut was_withheld = false;
 
         loop {
             let input = inputs.borrow_and_update().clone();
@@ -153,6 +157,11 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let hook = leases.find_hook(self.may_be_listed);
             let goal = Goal::of(&input, &host, hook.as_deref());
             let mut next = Instant::now() + entry.ttl / 3;
+
+            if was_withheld && matches!(goal, Goal::Starting | Goal::Failing(_)) && hook.is_none() {
+                release.notify_one();
+            }
+            was_withheld = hook.is_some();
 
             let result = match goal {
                 Goal::Starting => Ok(None),

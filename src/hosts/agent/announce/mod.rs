@@ -18,11 +18,13 @@
 //! - `output` keeps the last line that a check printed.
 //! - [`health`] turns check results into the service's health.
 //! - `claim` decides whether to write, renew or remove the key.
+//! - `delays` chooses the fixed waits after a change of the key.
 
 mod announcer;
 mod assignment;
 mod check;
 mod claim;
+mod delays;
 pub mod health;
 mod keyspace;
 mod lease_watch;
@@ -54,6 +56,7 @@ use oxetcd_system::host::{stderr, systemd};
 
 use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
 pub use self::check::Check;
+use self::delays::AnnouncerKind;
 use self::health::{CheckIntervals, Health, Thresholds, Tracker};
 pub use self::keyspace::Entry;
 use self::lease_watch::LeaseWatch;
@@ -107,14 +110,23 @@ impl<'a> Service<'a> {
         signals: &mut Signals,
     ) -> Result<(), oxetcd_client::v3::Error> {
         let entry = self.entry;
-        let status = &AnnouncerStatus::new(publisher, entry, self.to_facts());
-        let settling = &Settling::new(client, entry, status);
+        let kind = AnnouncerKind::of(entry, self.check.as_ref().map(|check| check.command));
+
+        // Report no delay that may be skipped, because `host drain` would wait for it by itself.
+        let mut reported = entry;
+        if kind == AnnouncerKind::Portless {
+            reported.stop_delay = Duration::ZERO;
+        }
+        let status = &AnnouncerStatus::new(publisher, reported, self.to_facts());
+
+        let settling = &Settling::new(client, entry, kind, status);
         let leases = &LeaseWatch::new(withhold::find_directory(client), entry, self.unit);
         let parts = AnnouncerParts {
             client,
             entry,
             drain,
             leases,
+            release: &Notify::new(),
             settling,
             status,
         };
@@ -178,7 +190,7 @@ impl<'a> Service<'a> {
         let controlling = async {
             tokio::select! {
                 _ = signals.next() => {}
-                () = self.monitor(&input, parts.status) => {}
+                () = self.monitor(&input, parts) => {}
             }
 
             // Publish the reason for the stop before the key is removed, so that the leader does
@@ -224,7 +236,7 @@ impl<'a> Service<'a> {
     }
 
     /// Runs the health check periodically, and sends the service's health to the announcer loop. Never returns.
-    async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, status: &AnnouncerStatus<'_>) {
+    async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, parts: AnnouncerParts<'_>) {
         let Some(check) = &self.check else {
             input.send_replace(AnnouncerInput::Running(Health::Passing));
             return pending().await;
@@ -235,7 +247,7 @@ impl<'a> Service<'a> {
             tokio::join!(check.run(), Box::pin(self.find_recovery_end()));
 
         loop {
-            status.update_facts(|facts| {
+            parts.status.update_facts(|facts| {
                 facts.has_failed_check = result.is_err();
                 facts.is_recovering = recovery_end.is_some_and(|end| Instant::now() < end);
             });
@@ -247,7 +259,13 @@ impl<'a> Service<'a> {
             if *input.borrow() != current {
                 input.send_replace(current);
             }
-            sleep(tracker.pause(self.intervals)).await;
+
+            // A hook releases the service once its `verify` has passed, so a failure is outdated then.
+            let has_failed = matches!(tracker.health(), Health::Failing(_));
+            tokio::select! {
+                () = sleep(tracker.pause(self.intervals)) => {}
+                () = parts.release.notified(), if has_failed => {}
+            }
             result = check.run().await;
         }
     }

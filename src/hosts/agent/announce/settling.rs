@@ -1,7 +1,8 @@
 //! Waits for load balancers to catch up after the announced key is written or removed.
 //!
 //! The wait lasts until `--stop-delay` has passed and all *followers* have applied the change. A
-//! follower is a hook that reads the key, typically to configure a load balancer.
+//! follower is a hook that reads the key, typically to configure a load balancer. [`super::delays`]
+//! has the cases in which the stop delay is skipped.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -12,9 +13,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use oxetcd_client::Client;
 use oxetcd_client::fleet::FleetError;
-use oxetcd_fleet::report::{FollowerProgress, PendingFollower};
+use oxetcd_fleet::report::{Audience, FollowerProgress, PendingFollower};
 use oxetcd_system::host::stderr;
 
+use super::delays::AnnouncerKind;
 use super::keyspace::Entry;
 use super::status::{AnnouncerStatus, describe_follower};
 
@@ -26,10 +28,6 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// the key's removal. Without a limit this could deadlock: a hook may run `systemctl reload`, and
 /// systemd may queue that job behind the announcer's stop job.
 pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// The extra wait after the load balancers' hooks have applied a change, because a reload command
-/// may return before the backends are switched. The wait never exceeds the `stop-delay` setting.
-const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
 /// The timeout for asking a member which hooks have not yet applied a change of the announced key.
 /// A healthy member responds within a second.
@@ -58,6 +56,7 @@ struct UnsettledChange {
 pub(super) struct Settling<'a> {
     client: &'a Client,
     entry: Entry<'a>,
+    kind: AnnouncerKind,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
     /// The start of the wait for load balancers, from which [`FOLLOWER_STOP_TIMEOUT`] is measured.
@@ -77,11 +76,13 @@ impl<'a> Settling<'a> {
     pub(super) fn new(
         client: &'a Client,
         entry: Entry<'a>,
+        kind: AnnouncerKind,
         status: &'a AnnouncerStatus<'a>,
     ) -> Self {
         Self {
             client,
             entry,
+            kind,
             status,
             change: watch::Sender::new(None),
             follower_wait_started: Cell::new(Instant::now()),
@@ -147,7 +148,8 @@ impl<'a> Settling<'a> {
             _ = is_stuck.wait_for(|is_stuck| *is_stuck) => {}
             _ = timeout(limit, self.wait_for_stop_timeout()) => {}
         }
-        sleep_until(change.made_at + self.entry.stop_delay).await;
+        let delay_end = change.made_at + self.entry.stop_delay;
+        let _ = timeout_at(delay_end, changes.wait_for(Option::is_none)).await;
 
         if !self.is_confirmed.get() && !limit.is_zero() {
             self.warn_of_follower("removal");
@@ -166,29 +168,34 @@ impl<'a> Settling<'a> {
         };
 
         let confirming = self.wait_for_followers(change);
-        if change.transition == Transition::Withdrawal {
-            confirming.await;
-        } else if timeout_at(change.made_at + RETURN_TIMEOUT, confirming)
-            .await
-            .is_err()
-        {
+        let audience = if change.transition == Transition::Withdrawal {
+            confirming.await
+        } else if let Ok(audience) = timeout_at(change.made_at + RETURN_TIMEOUT, confirming).await {
+            audience
+        } else {
             self.warn_of_follower("announcement");
-        }
+            Audience::Other
+        };
 
         self.is_confirmed.set(true);
         self.status.set_awaited(None);
-        sleep(RELOAD_MARGIN.min(self.entry.stop_delay)).await;
-        sleep_until(change.made_at + self.entry.stop_delay).await;
+
+        let delays = self
+            .kind
+            .choose_delays(change.transition, audience, self.entry.stop_delay);
+        sleep(delays.after_confirmation).await;
+        sleep_until(change.made_at + delays.after_change).await;
     }
 
-    async fn wait_for_followers(&self, change: UnsettledChange) {
+    /// Waits until the followers have applied `change`, and returns their kind.
+    async fn wait_for_followers(&self, change: UnsettledChange) -> Audience {
         while let Some(progress) = self.fetch_progress(change.index).await {
             let is_complete = match change.transition {
                 Transition::Return => progress.is_confirmed_or_failing(),
                 Transition::Withdrawal => progress.is_confirmed(),
             };
             if is_complete {
-                return;
+                return progress.audience;
             }
 
             let has_delay_passed = change.made_at.elapsed() >= self.entry.stop_delay;
@@ -197,6 +204,7 @@ impl<'a> Settling<'a> {
                 .send_replace(awaited.is_some_and(|follower| follower.is_failing));
             self.status.set_awaited(awaited.cloned());
         }
+        Audience::Other
     }
 
     /// Asks a member whether the hooks that watch the announced key have applied its change at
@@ -283,6 +291,7 @@ mod tests {
             let progress = FollowerProgress {
                 pending: pending.collect(),
                 lacks_reports,
+                audience: Audience::Other,
             };
 
             let awaited = select_awaited(&progress, has_delay_passed);

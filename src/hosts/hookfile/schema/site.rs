@@ -13,6 +13,9 @@ use oxetcd_template::quote::is_name;
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::template::{self, optional};
 
+/// The `verify-timeout` of a service that does not set `health-timeout`.
+pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The settings of a hook that implements one service of a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteSettings {

@@ -313,11 +313,11 @@ impl<'a> Transition<'a> {
         });
         if gains_host || backend_host_loses_service || old_balancer.list_followed().is_empty() {
             return Some(format!(
-                "{name} might not wait for the restart of {followed}, which has only one host; apply their changes separately, or that restart can fail the health check of {name}"
+                "{name} might not wait for the restart of {followed}, which has only one host; apply their changes separately if that restart takes longer than the `health-timeout` of {name}"
             ));
         }
         Some(format!(
-            "{name} waits for the restart of {followed}, which has only one host; if other turns delay that restart, it can fail the health check of {name}"
+            "{name} waits for the restart of {followed}, which has only one host"
         ))
     }
 

@@ -9,10 +9,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
+use oxetcd_base::access::site_layout::parse_instance_key;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::report::table::{HeardReport, SILENCE};
 use oxetcd_fleet::report::{
-    FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, Report, UP_TO_DATE,
+    Audience, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, Report, UP_TO_DATE,
 };
 use oxetcd_fleet::rollout::progress::UNREPORTED;
 use oxetcd_fleet::rollout::state::{FollowerName, FollowerPresence};
@@ -44,6 +45,7 @@ pub(super) struct Follower {
     /// Whether the hook reports that it is up to date with the keys that it may read.
     is_idle: bool,
     is_running: bool,
+    is_site_balancer: bool,
     /// The identity of the host that reported the hook.
     sender: Principal,
 }
@@ -159,10 +161,34 @@ fn find_progress(
         pending.drain(PENDING_MAX / 2..pending.len() - PENDING_MAX / 2);
     }
 
-    FollowerProgress {
+    let mut progress = FollowerProgress {
         pending,
         lacks_reports,
+        audience: Audience::Other,
+    };
+    if progress.is_confirmed() && parse_instance_key(&query.key).is_some() {
+        progress.audience = find_audience(store, &heard_reports, query);
     }
+    progress
+}
+
+/// Returns the kind of the hooks that follow `query.key` on the hosts that are reporting.
+fn find_audience(store: &Store, heard_reports: &[HeardReport], query: &FollowerQuery) -> Audience {
+    let watches_key = |facts: &FollowerFacts| facts.watches(query.api, &query.key);
+    let mut audience = Audience::Nobody;
+
+    for heard in heard_reports.iter().filter(|heard| !heard.is_silent()) {
+        let Some(sender) = identify_sender(store, heard) else {
+            continue;
+        };
+        for follower in list_followers(store, &sender, &heard.report, watches_key) {
+            if !follower.is_site_balancer {
+                return Audience::Other;
+            }
+            audience = Audience::SiteBalancers;
+        }
+    }
+    audience
 }
 
 /// Lists the remembered followers of `query.key` that are stopped or silent, and still hold up its
@@ -251,6 +277,10 @@ pub(super) fn list_followers(
             facts: facts.clone(),
             is_idle: hook.state.ends_with(UP_TO_DATE),
             is_running: is_running(hook),
+            is_site_balancer: hook
+                .progress
+                .as_ref()
+                .is_some_and(|progress| !progress.order.backends.is_empty()),
             sender: sender.clone(),
         });
     }
@@ -279,6 +309,7 @@ pub(super) fn find_unreported(
         },
         is_idle: false,
         is_running: false,
+        is_site_balancer: false,
         sender: sender.clone(),
     })
 }

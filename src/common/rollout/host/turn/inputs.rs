@@ -1,7 +1,7 @@
 //! The inputs of the state machine for one change or rollback: its settings, and periodic
 //! observations of the host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -18,6 +18,9 @@ pub struct TurnPlan {
     /// After the `healthy-for` period, the turn also waits up to this long for the services to be
     /// announced again.
     pub verify_timeout: Duration,
+    /// A shorter timeout for `verify` to pass, if the turn only reloads a healthy service. Such a
+    /// service has no start to wait for, and gets requests while it fails.
+    pub reload_timeout: Option<Duration>,
     /// The time for which `verify` must keep passing.
     pub hold: Duration,
     /// Whether one passing run of `verify` is enough if the services have stayed announced. True
@@ -59,6 +62,8 @@ pub struct Observation {
     /// The statuses of the affected services, by key. Services without an announcer are absent.
     pub services: BTreeMap<String, ServiceStatus>,
     pub arrival: Option<Arrival>,
+    /// The backends of a site's balancer that have no instance, as while their only host restarts.
+    pub empty_backends: BTreeSet<String>,
 }
 
 /// An obstacle to announcing a service that the hook names, even if the service was not announced

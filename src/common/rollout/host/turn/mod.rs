@@ -13,6 +13,7 @@ mod service;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use oxetcd_fleet::rollout::{ListedBlocker, Response, TurnStage, Verdict, to_service_keys};
@@ -28,9 +29,10 @@ use crate::coordinator::rules::Rule;
 /// whether this host still holds its turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause between runs of `verify` while the services' announcements are withdrawn. It is
-/// shorter than `REPEAT_PAUSE`, because the services get no traffic until `verify` passes.
-const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
+/// The bounds of the pause between runs of `verify` while the services' announcements are withdrawn.
+/// They are below `REPEAT_PAUSE`, because the services get no traffic until `verify` passes.
+const WITHHELD_PAUSE_MIN: Duration = Duration::from_millis(40);
+const WITHHELD_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The pause between requests for the lock of `before-start`. A refused request writes nothing.
 const LOCK_PAUSE: Duration = Duration::from_millis(200);
@@ -174,6 +176,10 @@ pub struct Turn {
     refusal: Option<String>,
     delay: Option<Delay>,
     last_outage: Option<Instant>,
+    /// The backends that have had no instance at some time in this turn.
+    emptied_backends: BTreeSet<String>,
+    /// The number of failures in the hold that were put down to `emptied_backends`.
+    excused_relapses: usize,
     has_verified: bool,
     /// Whether the latest run of `verify` is the final one. The final run starts after the
     /// `healthy-for` period has ended and the services are announced again.
@@ -205,6 +211,8 @@ impl Turn {
             refusal: None,
             delay: None,
             last_outage: None,
+            emptied_backends: BTreeSet::new(),
+            excused_relapses: 0,
             has_verified: false,
             is_last_verify: false,
         }
@@ -234,6 +242,15 @@ impl Turn {
     /// gets no traffic.
     pub fn is_withholding(&self) -> bool {
         self.plan.withholds && !self.has_verified
+    }
+
+    /// Returns the time within which `verify` must pass.
+    pub fn verify_limit(&self) -> Duration {
+        // A balancer's `verify` may pass through a backend, and then has to wait for its start.
+        match self.plan.reload_timeout {
+            Some(timeout) if self.emptied_backends.is_empty() => timeout,
+            Some(_) | None => self.plan.verify_timeout,
+        }
     }
 
     /// Lists the service keys that are withdrawn before the hook's command runs.
@@ -321,6 +338,8 @@ impl Turn {
     fn observe(&mut self, observed: &Observation, now: Instant) {
         let elapsed = now.saturating_duration_since(self.now);
         self.now = now;
+        self.emptied_backends
+            .extend(observed.empty_backends.iter().cloned());
 
         // Record an outage of the cluster or the local daemon, so that the phase's timeout can be
         // paused. Ignore the outage if the change affects no announced service, because the turn
@@ -526,13 +545,14 @@ impl Turn {
             return TurnAction::End(death);
         }
 
-        let is_late = self.clock.spent >= self.plan.verify_timeout;
+        let is_late = self.clock.spent >= self.verify_limit();
         match self.task {
             Task::Running(_) if is_late => TurnAction::Terminate,
             _ if is_late => TurnAction::End(TurnEnd::VerifyFailed),
             Task::Failed => {
+                // Let the pause grow, so that it adds only a fraction to the service's start.
                 let pause = if self.is_withholding() {
-                    WITHHELD_PAUSE
+                    (self.clock.spent / 20).clamp(WITHHELD_PAUSE_MIN, WITHHELD_PAUSE_MAX)
                 } else {
                     REPEAT_PAUSE
                 };
@@ -565,6 +585,13 @@ impl Turn {
             // recently unreachable, restart verification instead of failing the turn. `verify`
             // might have failed only because the service could not be announced.
             if self.has_recent_outage() {
+                return self.continue_with(TurnPhase::Verifying, observed);
+            }
+
+            // Do the same if a backend's restart explains the failure. Excuse one failure for each
+            // backend, so that a dead backend cannot make the turn endless.
+            if self.excused_relapses < self.emptied_backends.len() {
+                self.excused_relapses += 1;
                 return self.continue_with(TurnPhase::Verifying, observed);
             }
             return TurnAction::End(TurnEnd::Relapsed(self.clock.spent + self.clock.waited));

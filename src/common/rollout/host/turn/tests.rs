@@ -378,3 +378,49 @@ fn one_verify_is_enough_only_for_a_service_that_stays_announced() {
         assert_eq!(host.turn.next(&host.observed, host.now), expected);
     }
 }
+
+/// Returns a balancer that was healthy before its reload.
+fn reload_balancer() -> Host {
+    Host::new(TurnPlan {
+        reload_timeout: Some(Duration::from_secs(7)),
+        ..plain()
+    })
+}
+
+#[test]
+fn a_reload_fails_early_unless_a_backend_has_been_down() {
+    for (has_lost_backend, limit) in [(false, 7), (true, 20)] {
+        let mut host = reload_balancer();
+        host.verify = Some(false);
+        if has_lost_backend {
+            host.observed.empty_backends.insert("shop".into());
+        }
+        assert_eq!(host.run(1), None);
+
+        host.observed.empty_backends.clear();
+        assert_eq!(host.run(limit - 1), None);
+        assert_eq!(host.run(1), Some(TurnEnd::VerifyFailed));
+        assert_eq!(host.turn.verify_limit().as_secs(), u64::from(limit));
+    }
+}
+
+#[test]
+fn each_backend_that_was_down_excuses_one_failure_in_the_hold() {
+    for fails_again in [false, true] {
+        let mut host = reload_balancer();
+        for backend in ["shop", "blog"] {
+            host.assert_phase_after(5, TurnPhase::Returning);
+            host.observed.empty_backends = [backend.into()].into();
+            host.verify = Some(false);
+            host.assert_phase_after(15, TurnPhase::Verifying);
+            host.verify = Some(true);
+        }
+
+        // The hold has begun anew.
+        host.assert_phase_after(9, TurnPhase::Returning);
+        host.verify = Some(!fails_again);
+        let end = host.run(3).expect("an end");
+        assert_eq!(matches!(end, TurnEnd::Relapsed(_)), fails_again);
+        assert_eq!(end == TurnEnd::Passed, !fails_again);
+    }
+}

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use oxetcd_fleet::report::Item;
+use oxetcd_fleet::report::{ANNOUNCED, Item};
 use oxetcd_fleet::rollout::{Group, Request, Response, TurnStage, TurnTerms};
+use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::evidence::Durations;
 use oxetcd_rollout::host::turn::{
@@ -28,7 +29,7 @@ use crate::hook::reconcile::storage::drift::is_left_alone;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::shutdown::Stage;
-use crate::services::list_announced;
+use crate::services::{LocalService, list_announced};
 
 /// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -121,15 +122,18 @@ impl Activation {
         }
     }
 
-    async fn decide(&mut self, plan: &StatePlan, record: &RenderRecord) -> TurnAction {
+    async fn decide(&mut self, attempt: &Attempt) -> TurnAction {
         let is_after_command = self.is_after_command();
         if is_after_command {
             self.service_lock = None;
-            self.look_for_newer_files(plan, record);
+            self.look_for_newer_files(&attempt.plan, &attempt.record);
         }
 
         let mut observed = self.observer.observe(is_after_command).await;
         observed.has_newer_files = self.has_newer_files;
+        if let Some(balancer) = &attempt.balancer {
+            observed.empty_backends = balancer.list_empty(attempt.plan.hook.backends());
+        }
         if self.turn.has_run_command() {
             observed.arrival = self.observer.observe_arrivals(self.turn.phase()).await;
         }
@@ -285,6 +289,7 @@ impl Attempt {
             has_verify: self.plan.verify.is_some() && !terms.skips_verify,
             command_timeout,
             verify_timeout: self.plan.verify_timeout(),
+            reload_timeout: self.find_reload_timeout(terms, announcers),
             hold: terms.hold,
             verifies_once: hook.site.is_some() && hook.healthy_for == Some(Duration::ZERO),
             withholds: self.plan.withholds(),
@@ -293,6 +298,25 @@ impl Attempt {
             reports_start: terms.granted.reports_start && !terms.is_rollback,
             services: services.collect(),
         }
+    }
+
+    /// Returns the shorter timeout for `verify`, if the turn only reloads a site's healthy service.
+    fn find_reload_timeout(&self, terms: &TrialTerms, announcers: &[Item]) -> Option<Duration> {
+        let only_reloads = self.plan.unit_turn.as_ref()?.only_reloads;
+        let is_announced = |service: &LocalService| {
+            let mut items = service.select(announcers);
+            items.any(|item| item.state == ANNOUNCED)
+        };
+        let services = &self.record.services;
+        let is_healthy = !services.is_empty() && services.iter().all(is_announced);
+
+        // A timeout that the user has chosen also applies to a reload.
+        let timeout = self.plan.verify_timeout();
+        let has_own_timeout = timeout != DEFAULT_HEALTH_TIMEOUT;
+        if terms.is_rollback || !only_reloads || !is_healthy || has_own_timeout {
+            return None;
+        }
+        Some(self.record.evidence.to_reload_timeout(timeout))
     }
 
     async fn begin_withholding(
@@ -337,7 +361,7 @@ impl Attempt {
     async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         loop {
             Box::pin(self.run_site_steps(activation)).await?;
-            let action = activation.decide(&self.plan, &self.record).await;
+            let action = activation.decide(self).await;
             self.log_delay(activation);
             if activation.is_after_command() && !activation.turn.is_withholding() {
                 self.release_services();
@@ -351,7 +375,7 @@ impl Attempt {
                         self.recovery.postponed_by =
                             activation.observer.find_failing_follower().await;
                     }
-                    return self.conclude(end, activation.failure.take());
+                    return self.conclude(end, activation);
                 }
                 TurnAction::Confirm => {
                     let response = self.confirm(&mut activation.terms, None).await;
@@ -442,8 +466,9 @@ impl Attempt {
         Some(response)
     }
 
-    fn conclude(&self, end: TurnEnd, failure: Option<(Outcome, String)>) -> Result<(), ApplyError> {
-        let limit = self.plan.verify_timeout();
+    fn conclude(&self, end: TurnEnd, activation: &mut Activation) -> Result<(), ApplyError> {
+        let limit = activation.turn.verify_limit();
+        let failure = activation.failure.take();
         let (outcome, output) = failure.unwrap_or((Outcome::TimedOut(limit), String::new()));
         self.output.take();
         self.output.push(output.as_bytes());

@@ -1,6 +1,6 @@
 //! The in-memory state with which a balancer follows its backends, and reports that as a follower.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -137,6 +137,15 @@ impl Balancer {
     /// Returns whether the balancer confirms its instances, as it also does before it lists any.
     pub(crate) fn is_confirming(&self) -> bool {
         !self.is_behind
+    }
+
+    /// Lists those of `backends` that are known to have no instance now.
+    pub(crate) fn list_empty(&self, backends: &[String]) -> BTreeSet<String> {
+        let Some(instances) = &*self.instances.borrow() else {
+            return BTreeSet::new();
+        };
+        let is_empty = |backend: &&String| !instances.lists.contains_key(*backend);
+        backends.iter().filter(is_empty).cloned().collect()
     }
 
     /// Records which files are in place, and has them compared with the instances.

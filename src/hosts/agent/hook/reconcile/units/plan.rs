@@ -14,6 +14,8 @@ pub(crate) struct UnitTurn {
     pub(crate) change: UnitChange,
     /// Whether the turn interrupts the service, so that the host leaves its balancers.
     pub(crate) withdraws: bool,
+    /// Whether all listed units are running, and keep running.
+    pub(crate) only_reloads: bool,
     pub(crate) runs_before_start: bool,
 }
 

@@ -111,8 +111,11 @@ impl Attempt {
             }
         }
 
+        let withdraws = !change.reloads || !interrupted.is_empty();
+        let must_start = |unit: &UnitFacts| unit.is_listed && unit.activity != Activity::Active;
         plan.unit_turn = Some(Arc::new(UnitTurn {
-            withdraws: !change.reloads || !interrupted.is_empty(),
+            withdraws,
+            only_reloads: !withdraws && !units.is_empty() && !units.iter().any(must_start),
             runs_before_start,
             change,
         }));

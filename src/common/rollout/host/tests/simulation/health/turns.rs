@@ -132,6 +132,7 @@ impl World {
             has_verify: self.deployments[hook.deployment].has_verify && !trial.terms.skips_verify,
             command_timeout: COMMAND_TIMEOUT,
             verify_timeout: VERIFY_TIMEOUT,
+            reload_timeout: None,
             withholds: self.names_services(id),
             is_overridden: terms.is_overridden,
             needs_lock: terms.needs_lock && !trial.kind.is_return(),
@@ -231,8 +232,6 @@ impl World {
             (self.instances[owed].key.clone(), status)
         });
         Observation {
-            is_daemon_down: false,
-            arrival: None,
             is_cluster_down: !is_connected && release == Release::Current,
             has_newer_files: has_other_value
                 && self.deployments[hook.deployment].definition() == hook.loader.running
@@ -243,6 +242,7 @@ impl World {
                     .is_some_and(|trial| trial.terms.can_be_superseded)
                 && hook.good.is_some(),
             services: services.collect(),
+            ..Observation::default()
         }
     }
 

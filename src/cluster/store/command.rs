@@ -10,7 +10,7 @@ use oxetcd_base::cluster::{ClusterVersion, Member, MemberId, PermitChange};
 use oxetcd_fleet::renewal::Renewal;
 use oxetcd_fleet::rollout::state::RecordUpdate;
 
-use super::{AlarmChange, ClusterTime, Content, HistoryCommand, Path, Transaction, WallTime, mvcc};
+use super::{AlarmChange, ClusterTime, Content, LoggedCommand, Path, Transaction, WallTime, mvcc};
 
 /// The condition of a compare-and-swap, compare-and-delete or TTL refresh. A field that is `None`
 /// is not checked.
@@ -359,7 +359,7 @@ pub enum LogEntry {
     History {
         stamp: ClusterTime,
         id: Option<CommandId>,
-        command: Box<HistoryCommand>,
+        command: Box<LoggedCommand>,
     },
     /// A wrapper that adds an author to another log entry, for the audit log.
     Authored { author: Author, entry: Box<Self> },

@@ -54,7 +54,7 @@ use oxetcd_base::cluster::{ClusterVersion, Member, MemberId};
 pub use self::tree::{path, reserved};
 pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
-pub use audit::{HistoryCommand, HistoryOperation, LoggedChange};
+pub use audit::{HistoryCommand, HistoryOperation, LoggedChange, LoggedCommand};
 pub use command::{
     Absent, Check, Command, CommandId, Condition, FleetDecision, KeyRenewals, LogEntry, Stamped,
     VersionRaise,

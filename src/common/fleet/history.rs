@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use oxetcd_base::api::Api;
+use oxetcd_base::cluster::ClusterVersion;
 
 use crate::rollout::ChangeOutcome;
 
@@ -24,6 +25,13 @@ pub const APPLY_KEYS_MAX: usize = 20_000;
 
 /// The maximum total size of the full key paths and the values in one file for `etcdctl apply`.
 pub const APPLY_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum total size of the full key paths and the values of a site. Below [`LARGE_SITES`],
+/// [`APPLY_BYTES_MAX`] applies instead.
+pub const SITE_BYTES_MAX: usize = 16 << 20;
+
+/// The cluster version from which an apply may have [`SITE_BYTES_MAX`].
+pub const LARGE_SITES: ClusterVersion = ClusterVersion::V8;
 
 pub const MESSAGE_BYTES_MAX: usize = 4096;
 

@@ -1,6 +1,7 @@
 //! Serves the change history, and the `diff`, `apply` and `undo` requests. Callers must first await
 //! `Service::barrier`, so that this member's store is up to date.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -200,22 +201,31 @@ impl Service {
         } else {
             None
         };
-        let encoded = encode_history_command(&proposed);
-        let command = Arc::new(command);
+        let commands = Arc::new((command, proposed));
 
         for attempt in 0..=ATTEMPTS_MAX {
-            // Look for a stored result first, in case an earlier attempt has already succeeded.
-            let command = Arc::clone(&command);
-            let trial = self.search(move |store| match store.find_order_result(command.token) {
+            let commands = Arc::clone(&commands);
+            let trial = self.search(move |store| {
+                // Look for a stored result first, in case an earlier attempt has already succeeded.
+                let (command, proposed) = &*commands;
+                if let Some(result) = store.find_order_result(command.token) {
+                    return Ok(ControlFlow::Break(result));
+                }
+
                 // Validate before proposing, to keep a refused command out of the Raft log.
-                None => store.check_order(&command).map(|()| None),
-                done => Ok(done),
+                store.check_order(command)?;
+                Ok(ControlFlow::Continue(store.encode_order(proposed)))
             });
-            if let Some(result) = trial.await? {
-                return Ok(result);
-            }
-            if attempt < ATTEMPTS_MAX {
-                self.handle.write_encoded(encoded.clone()).await?;
+
+            match trial.await? {
+                ControlFlow::Break(result) => return Ok(result),
+                ControlFlow::Continue(_) if attempt == ATTEMPTS_MAX => {}
+                // Wait for each entry, so that heartbeats and other writes pass between them.
+                ControlFlow::Continue(entries) => {
+                    for entry in entries {
+                        self.handle.write_encoded(entry).await?;
+                    }
+                }
             }
         }
 

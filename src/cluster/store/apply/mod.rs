@@ -148,7 +148,7 @@ impl Store {
                 if !self.begin_entry(*stamp, *id) {
                     return Ok(None);
                 }
-                self.apply_order(command, author, *id, events);
+                self.apply_history_entry(command, author, *id, events);
                 Ok(Some(self.no_change_response(Action::Update).into()))
             }
             LogEntry::Raise { stamp, id, raise } => {

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use oxetcd_base::access::Author;
+use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{
     ApplyRequest, ByteString, KeyDiff, SecretKey, TrackedPrefix, UndoRequest, WantedKeys,
 };
 
+use super::edits::{KeyEdit, Splice};
 use super::record::{AuditRecord, RecordClass, weigh};
-use super::{HistoryCommand, HistoryOperation};
+use super::uploads::CommandPart;
+use super::{HistoryCommand, HistoryOperation, LoggedCommand};
 use crate::codec::field_codec::{option, put_option};
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::encoding::kind;
@@ -22,6 +24,7 @@ use crate::mvcc::codec::{caller, put_caller};
 pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
+pub(super) const UPLOAD: u8 = 8;
 
 /// The type tags of the encodings of the `apply` command. Each encoding adds fields to the previous one. The second and
 /// third need cluster version 6, and the last two need version 7.
@@ -33,6 +36,10 @@ const APPLY_FIRST: u8 = 8;
 
 /// The type tag of the command that marks a key as secret. It needs cluster version 7.
 const MARK_SECRET: u8 = 20;
+
+/// The type tags of an apply that is reduced to its edits, and of a part of a command. They need cluster version 8.
+const EDITS: u8 = 21;
+const PART: u8 = 22;
 
 /// Prepends an author to the body of a command, unless the body already has one.
 pub fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
@@ -56,51 +63,11 @@ pub fn split_authored(body: &[u8]) -> Option<(Author, &[u8])> {
 /// Encodes a request to apply keys, undo a change or track a prefix, as the body of a Raft log
 /// entry.
 pub fn encode_history_command(command: &HistoryCommand) -> Bytes {
-    let mut body = vec![kind::HISTORY];
+    let mut body = begin_body(command.token, &command.caller);
     let out = &mut body;
-    put_token(out, command.token);
-    put_caller(out, &command.caller);
 
     match &command.order {
-        HistoryOperation::Apply(request) => {
-            let wanted = &request.wanted;
-            let order = if request.first.is_some() {
-                APPLY_FIRST
-            } else if request.after.is_some() {
-                APPLY_AFTER
-            } else if !wanted.hook_prefixes.is_empty() {
-                APPLY_WITH_HOOKS
-            } else if request.needs_version_6() {
-                APPLY_WITH_OPTIONS
-            } else {
-                APPLY
-            };
-
-            out.extend([order, wanted.api as u8]);
-            put_texts(out, &wanted.prefixes);
-            put_length(out, wanted.keys.len());
-            for (key, value) in &wanted.keys {
-                put_bytes(out, key.as_bytes());
-                put_bytes(out, value);
-            }
-
-            put_bytes(out, wanted.file.as_bytes());
-            if order >= APPLY_WITH_HOOKS {
-                put_texts(out, &wanted.hook_prefixes);
-            }
-            put_option(out, request.expect.as_ref().map(String::as_bytes));
-            put_bytes(out, request.message.as_bytes());
-            if order != APPLY {
-                out.extend([request.undo_on_failure, request.secret].map(u8::from));
-            }
-            if let Some(host) = &request.first {
-                put_bytes(out, host.as_bytes());
-                out.push(request.after.is_some().into());
-            }
-            if let Some(after) = request.after {
-                put_number(out, after);
-            }
-        }
+        HistoryOperation::Apply(request) => put_apply(out, request),
         HistoryOperation::Undo(request) => {
             out.extend([2, u8::from(request.force)]);
             put_number(out, request.id);
@@ -116,41 +83,122 @@ pub fn encode_history_command(command: &HistoryCommand) -> Bytes {
     body.into()
 }
 
-/// Decodes the body of a history command. Trailing bytes are an error.
-pub(crate) fn decode_history_command(mut body: Reader<'_>) -> Result<HistoryCommand, Malformed> {
+/// Encodes an apply whose keys are given by `edits`, as the body of a Raft log entry.
+pub(super) fn encode_edits(
+    token: [u64; 2],
+    caller: &Principal,
+    request: &ApplyRequest,
+    edits: &[KeyEdit],
+) -> Bytes {
+    let mut body = begin_body(token, caller);
+    let out = &mut body;
+    out.push(EDITS);
+    put_apply(out, request);
+
+    put_length(out, edits.len());
+    for edit in edits {
+        put_bytes(out, &edit.key);
+        out.push(edit.value.is_some().into());
+        if let Some(splice) = &edit.value {
+            put_length(out, splice.head);
+            put_bytes(out, &splice.middle);
+            put_length(out, splice.tail);
+        }
+    }
+    body.into()
+}
+
+/// Encodes a part of a command of `caller`, as the body of a Raft log entry.
+pub(super) fn encode_part(caller: &Principal, part: &CommandPart) -> Bytes {
+    let mut body = begin_body(part.digest, caller);
+    let out = &mut body;
+    out.push(PART);
+    put_length(out, part.number);
+    out.push(part.is_last.into());
+    put_bytes(out, &part.bytes);
+    body.into()
+}
+
+fn begin_body(token: [u64; 2], caller: &Principal) -> Vec<u8> {
+    let mut body = vec![kind::HISTORY];
+    put_token(&mut body, token);
+    put_caller(&mut body, caller);
+    body
+}
+
+fn put_apply(out: &mut Vec<u8>, request: &ApplyRequest) {
+    let wanted = &request.wanted;
+    let order = if request.first.is_some() {
+        APPLY_FIRST
+    } else if request.after.is_some() {
+        APPLY_AFTER
+    } else if !wanted.hook_prefixes.is_empty() {
+        APPLY_WITH_HOOKS
+    } else if request.needs_version_6() {
+        APPLY_WITH_OPTIONS
+    } else {
+        APPLY
+    };
+
+    out.extend([order, wanted.api as u8]);
+    put_texts(out, &wanted.prefixes);
+    put_length(out, wanted.keys.len());
+    for (key, value) in &wanted.keys {
+        put_bytes(out, key.as_bytes());
+        put_bytes(out, value);
+    }
+
+    put_bytes(out, wanted.file.as_bytes());
+    if order >= APPLY_WITH_HOOKS {
+        put_texts(out, &wanted.hook_prefixes);
+    }
+    put_option(out, request.expect.as_ref().map(String::as_bytes));
+    put_bytes(out, request.message.as_bytes());
+    if order != APPLY {
+        out.extend([request.undo_on_failure, request.secret].map(u8::from));
+    }
+    if let Some(host) = &request.first {
+        put_bytes(out, host.as_bytes());
+        out.push(request.after.is_some().into());
+    }
+    if let Some(after) = request.after {
+        put_number(out, after);
+    }
+}
+
+/// Decodes the body of a log entry of the history. Trailing bytes are an error.
+pub(crate) fn decode_history_entry(mut body: Reader<'_>) -> Result<LoggedCommand, Malformed> {
     let reader = &mut body;
     reader.byte()?;
     let token = read_token(reader)?;
     let caller = caller(reader)?;
 
-    let order = match reader.byte()? {
-        order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS | APPLY_AFTER | APPLY_FIRST) => {
-            HistoryOperation::Apply(ApplyRequest {
-                wanted: WantedKeys {
-                    api: read_api(reader)?,
-                    prefixes: read_list(reader, read_text)?,
-                    keys: read_list(reader, |reader| {
-                        Ok((read_text(reader)?, ByteString(reader.value()?)))
-                    })?,
-                    file: read_text(reader)?,
-                    hook_prefixes: if order >= APPLY_WITH_HOOKS {
-                        read_list(reader, read_text)?
-                    } else {
-                        Vec::new()
-                    },
-                },
-                expect: reader.flag()?.then(|| read_text(reader)).transpose()?,
-                message: read_text(reader)?,
-                undo_on_failure: order != APPLY && reader.flag()?,
-                secret: order != APPLY && reader.flag()?,
-                first: (order == APPLY_FIRST)
-                    .then(|| read_text(reader))
-                    .transpose()?,
-                after: (order == APPLY_AFTER || order == APPLY_FIRST && reader.flag()?)
-                    .then(|| reader.number())
-                    .transpose()?,
-            })
-        }
+    let logged = match reader.byte()? {
+        EDITS => LoggedCommand::Edits {
+            token,
+            caller,
+            request: reader.byte().and_then(|order| read_apply(reader, order))?,
+            edits: read_list(reader, read_edit)?,
+        },
+        PART => LoggedCommand::Part(CommandPart {
+            digest: token,
+            number: reader.length()?,
+            is_last: reader.flag()?,
+            bytes: reader.value()?,
+        }),
+        order => LoggedCommand::Whole(HistoryCommand {
+            token,
+            caller,
+            order: read_operation(reader, order)?,
+        }),
+    };
+
+    body.end()?;
+    Ok(logged)
+}
+
+fn read_operation(reader: &mut Reader<'_>, order: u8) -> Result<HistoryOperation, Malformed> {
+    Ok(match order {
         2 => HistoryOperation::Undo(UndoRequest {
             force: reader.flag()?,
             id: reader.number()?,
@@ -162,15 +210,57 @@ pub(crate) fn decode_history_command(mut body: Reader<'_>) -> Result<HistoryComm
             api: read_api(reader)?,
             key: read_text(reader)?,
         }),
-        _ => return Err(Malformed("an unknown order of the history")),
-    };
-
-    body.end()?;
-    Ok(HistoryCommand {
-        token,
-        caller,
-        order,
+        _ => HistoryOperation::Apply(read_apply(reader, order)?),
     })
+}
+
+fn read_apply(reader: &mut Reader<'_>, order: u8) -> Result<ApplyRequest, Malformed> {
+    if !matches!(
+        order,
+        APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS | APPLY_AFTER | APPLY_FIRST
+    ) {
+        return Err(Malformed("an unknown order of the history"));
+    }
+
+    Ok(ApplyRequest {
+        wanted: WantedKeys {
+            api: read_api(reader)?,
+            prefixes: read_list(reader, read_text)?,
+            keys: read_list(reader, |reader| {
+                Ok((read_text(reader)?, ByteString(reader.value()?)))
+            })?,
+            file: read_text(reader)?,
+            hook_prefixes: if order >= APPLY_WITH_HOOKS {
+                read_list(reader, read_text)?
+            } else {
+                Vec::new()
+            },
+        },
+        expect: reader.flag()?.then(|| read_text(reader)).transpose()?,
+        message: read_text(reader)?,
+        undo_on_failure: order != APPLY && reader.flag()?,
+        secret: order != APPLY && reader.flag()?,
+        first: (order == APPLY_FIRST)
+            .then(|| read_text(reader))
+            .transpose()?,
+        after: (order == APPLY_AFTER || order == APPLY_FIRST && reader.flag()?)
+            .then(|| reader.number())
+            .transpose()?,
+    })
+}
+
+fn read_edit(reader: &mut Reader<'_>) -> Result<KeyEdit, Malformed> {
+    let key = ByteString(reader.value()?);
+    if !reader.flag()? {
+        return Ok(KeyEdit { key, value: None });
+    }
+
+    let value = Some(Splice {
+        head: reader.length()?,
+        middle: reader.value()?,
+        tail: reader.length()?,
+    });
+    Ok(KeyEdit { key, value })
 }
 
 pub(super) fn encode_record(record: &AuditRecord) -> Bytes {

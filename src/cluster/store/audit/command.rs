@@ -3,6 +3,9 @@
 use oxetcd_base::access::Principal;
 use oxetcd_fleet::history::{ApplyRequest, SecretKey, TrackedPrefix, UndoRequest};
 
+use super::edits::KeyEdit;
+use super::uploads::CommandPart;
+
 /// A Raft log command for `etcdctl apply`, for undoing a change, or for choosing which prefixes the
 /// history tracks.
 ///
@@ -26,4 +29,19 @@ pub enum HistoryOperation {
     Untrack(TrackedPrefix),
     /// Marks one key as secret. Needs cluster version 7.
     MarkSecret(SecretKey),
+}
+
+/// The form in which a log entry holds a [`HistoryCommand`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoggedCommand {
+    Whole(HistoryCommand),
+    /// A conditional apply, whose keys are the stored ones with `edits`. Needs cluster version 8.
+    Edits {
+        token: [u64; 2],
+        caller: Principal,
+        request: ApplyRequest,
+        edits: Vec<KeyEdit>,
+    },
+    /// A piece of one of the other forms. Needs cluster version 8.
+    Part(CommandPart),
 }

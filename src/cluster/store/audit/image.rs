@@ -8,7 +8,7 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::history::AppliedChange;
 
 use super::codec::{
-    HEAD, PROOF, RECORD, decode_record, put_token, read_api, read_id, read_text, read_token,
+    HEAD, PROOF, RECORD, UPLOAD, decode_record, put_token, read_api, read_id, read_text, read_token,
 };
 use super::log::{AuditLog, PrefixOwner};
 use super::proofs::Proofs;
@@ -18,6 +18,11 @@ use crate::encoding::hash;
 
 impl AuditLog {
     pub(crate) fn hash(&self) -> Option<u64> {
+        let parts = self.hash_records().into_iter().chain(self.uploads.hash());
+        parts.reduce(|records, uploads| hash::numbers([records, uploads]))
+    }
+
+    fn hash_records(&self) -> Option<u64> {
         self.is_used().then(|| {
             let [keys, administration, routine] = self.queues.each_ref().map(|queue| queue.hash);
             let head = hash::bytes(&encode_head(self));
@@ -38,6 +43,7 @@ impl AuditLog {
     /// 2. The audit records.
     /// 3. The keys whose values were written by an authenticated caller (`proofs`), first for v2
     ///    and then for v3.
+    /// 4. The parts of unfinished commands.
     pub(crate) fn to_image(&self) -> Vec<Bytes> {
         let head = self.is_used().then(|| encode_head(self));
         let records = self.list_after(0).into_iter();
@@ -45,6 +51,7 @@ impl AuditLog {
             .chain(records.map(|(_, encoded)| encoded.clone()))
             .chain(self.encode_proofs(Api::V2))
             .chain(self.encode_proofs(Api::V3))
+            .chain(self.uploads.to_image())
             .collect()
     }
 
@@ -52,7 +59,7 @@ impl AuditLog {
     ///
     /// Valid only for the last part of a snapshot, after the v2 events.
     pub(crate) fn has_image_record(record: &[u8]) -> bool {
-        matches!(record, [HEAD | RECORD | PROOF, ..])
+        matches!(record, [HEAD | RECORD | PROOF | UPLOAD, ..])
     }
 
     /// Reads and validates one snapshot record written by [`AuditLog::to_image`]. `should_store` is
@@ -68,6 +75,9 @@ impl AuditLog {
         }
         if let [PROOF, fields @ ..] = bytes {
             return self.read_proof(Reader::new(fields), should_store);
+        }
+        if let [UPLOAD, fields @ ..] = bytes {
+            return self.uploads.read_image_record(Reader::new(fields));
         }
 
         let encoded = Bytes::copy_from_slice(bytes);

@@ -14,7 +14,8 @@ use oxetcd_fleet::history::{AppliedChange, KeyDiff};
 use super::codec;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors};
 use super::proofs::Proofs;
-use super::record::{AuditRecord, RecordClass};
+use super::record::{AuditRecord, LARGE_RECORD_BYTES_MAX, RECORD_BYTES_MAX, RecordClass};
+use super::uploads::Uploads;
 use crate::encoding::hash;
 use crate::{CommandId, Store};
 
@@ -83,6 +84,7 @@ pub(crate) struct AuditLog {
     /// The keys whose values were written by an authenticated caller. There is one set per
     /// keyspace, at index `api as usize`.
     pub(super) proofs: [Proofs; 2],
+    pub(super) uploads: Uploads,
 }
 
 impl AuditLog {
@@ -111,15 +113,18 @@ impl AuditLog {
         self.last_id > 0
     }
 
-    /// Appends an encoded record to the queue of `class`. Evicts that queue's oldest records until
-    /// it is within its count and size limits.
+    /// Appends an encoded record to the queue of `class`.
     pub(super) fn push(&mut self, class: RecordClass, id: u64, encoded: Bytes) {
         let queue = &mut Arc::make_mut(&mut self.queues)[class as usize];
         queue.bytes += encoded.len();
         queue.hash = queue.hash.wrapping_add(hash::bytes(&encoded));
         queue.records.push_back((id, encoded));
+    }
 
-        while (queue.records.len() > RECORDS_MAX || queue.bytes > class.bytes_max())
+    /// Evicts the oldest records of `class` until it is within its count limit and `bytes_max`.
+    fn evict(&mut self, class: RecordClass, bytes_max: usize) {
+        let queue = &mut Arc::make_mut(&mut self.queues)[class as usize];
+        while (queue.records.len() > RECORDS_MAX || queue.bytes > bytes_max)
             && let Some((_, oldest)) = queue.records.pop_front()
         {
             queue.bytes -= oldest.len();
@@ -226,6 +231,15 @@ impl Store {
         self.audit.queues.iter().map(|queue| queue.bytes).sum()
     }
 
+    /// Returns the maximum total size of the keys and values in the record of an apply.
+    pub(super) fn record_bytes_max(&self) -> usize {
+        if self.has_large_applies() {
+            LARGE_RECORD_BYTES_MAX
+        } else {
+            RECORD_BYTES_MAX
+        }
+    }
+
     /// Appends a record to the audit log, and returns its new ID. Stamps the record with the
     /// current index or revision.
     pub(super) fn append_record(&mut self, mut record: AuditRecord) -> u64 {
@@ -243,7 +257,9 @@ impl Store {
         }
 
         let encoded = codec::encode_record(&record);
+        let bytes_max = record.class.bytes_max(self.record_bytes_max());
         self.audit.push(record.class, record.id, encoded);
+        self.audit.evict(record.class, bytes_max);
         record.id
     }
 

@@ -7,6 +7,7 @@
 //! - `keys`: a common interface to both keyspaces.
 //! - `writes`, `administration`: recording ordinary writes and administrative actions.
 //! - `command`: the apply and undo commands.
+//! - `entries`, `edits`, `uploads`: logging only what an apply changes, in entries of bounded size.
 //! - `plan`: computing and checking a command's diff.
 //! - `order`: executing a command.
 //! - `preview`: the diff as users see it.
@@ -22,6 +23,8 @@ mod administration;
 mod changes;
 pub(super) mod codec;
 mod command;
+mod edits;
+mod entries;
 mod hook_keys;
 mod image;
 mod keys;
@@ -38,8 +41,9 @@ mod sites;
 #[cfg(test)]
 mod tests;
 mod unrecorded;
+mod uploads;
 mod writes;
 
-pub use command::{HistoryCommand, HistoryOperation};
+pub use command::{HistoryCommand, HistoryOperation, LoggedCommand};
 pub(super) use log::AuditLog;
 pub use query::LoggedChange;

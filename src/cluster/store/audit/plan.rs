@@ -8,7 +8,7 @@ use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{
     APPLY_BYTES_MAX, APPLY_KEYS_MAX, ByteString, ChangeRefusal, KeyDiff, PlannedChange,
-    UndoRequest, WantedKeys,
+    SITE_BYTES_MAX, UndoRequest, WantedKeys,
 };
 
 use super::keys::{StoredKey, compare, to_path};
@@ -21,7 +21,7 @@ use crate::{Path, Store};
 
 /// The maximum number of keys and directories that one `apply` or `undo` may compare or restore.
 /// The limit keeps a large change from delaying Raft heartbeats for too long.
-const COMPARED_MAX: usize = 50_000;
+pub(super) const COMPARED_MAX: usize = 50_000;
 
 /// The maximum length of a request's `hook_prefixes`. It bounds the work, because each key is
 /// compared with every prefix.
@@ -54,6 +54,7 @@ impl Store {
         {
             return Err(ChangeRefusal::Denied(prefix.to_owned()));
         }
+        self.check_size(wanted)?;
         let named = collect_keys(wanted, &prefixes)?;
 
         let mut versions = BTreeMap::new();
@@ -93,9 +94,10 @@ impl Store {
             }
         }
 
-        if keys.iter().map(weigh).sum::<usize>() > RECORD_BYTES_MAX {
+        let bytes_max = self.record_bytes_max();
+        if keys.iter().map(weigh).sum::<usize>() > bytes_max {
             return Err(ChangeRefusal::Invalid(format!(
-                "the old and new values exceed the {RECORD_BYTES_MAX} bytes that the history keeps of a change: remove large keys first"
+                "the old and new values exceed the {bytes_max} bytes that the history keeps of a change: remove large keys first"
             )));
         }
         if api == Api::V2 {
@@ -114,6 +116,22 @@ impl Store {
             index: self.position_in(api),
             ..PlannedChange::default()
         })
+    }
+
+    fn check_size(&self, wanted: &WantedKeys) -> Result<(), ChangeRefusal> {
+        let bytes_max = if self.has_large_applies() {
+            SITE_BYTES_MAX
+        } else {
+            APPLY_BYTES_MAX
+        };
+
+        let sizes = (wanted.keys.iter()).map(|(key, value)| key.len() + value.len());
+        if wanted.keys.len() > APPLY_KEYS_MAX || sizes.sum::<usize>() > bytes_max {
+            return Err(ChangeRefusal::Invalid(format!(
+                "a change has at most {APPLY_KEYS_MAX} keys and {bytes_max} bytes: split it by prefix"
+            )));
+        }
+        Ok(())
     }
 
     /// Plans to rewrite a hook definition with its current value, in order to record `caller` as
@@ -389,13 +407,6 @@ fn collect_keys<'a>(
     wanted: &'a WantedKeys,
     prefixes: &PrefixSet,
 ) -> Result<BTreeSet<&'a str>, ChangeRefusal> {
-    let sizes = (wanted.keys.iter()).map(|(key, value)| key.len() + value.len());
-    if wanted.keys.len() > APPLY_KEYS_MAX || sizes.sum::<usize>() > APPLY_BYTES_MAX {
-        return Err(ChangeRefusal::Invalid(format!(
-            "a change has at most {APPLY_KEYS_MAX} keys and {APPLY_BYTES_MAX} bytes: split it by prefix"
-        )));
-    }
-
     let mut keys = BTreeSet::new();
     for (key, _) in &wanted.keys {
         if prefixes.find(key.as_bytes()).is_none() {

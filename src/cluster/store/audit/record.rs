@@ -4,10 +4,14 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{ByteString, KeyDiff};
+use oxetcd_fleet::history::{ByteString, KeyDiff, SITE_BYTES_MAX};
 
 /// Maximum total size of the keys and values in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
+
+/// Maximum total size of the keys and values in the record of an apply, from cluster version 8 on.
+/// It has room for the old and the new version of the largest site.
+pub(super) const LARGE_RECORD_BYTES_MAX: usize = 2 * SITE_BYTES_MAX + (4 << 20);
 
 /// A category of audit records. Each category has its own retention limits, so that a flood of
 /// ordinary records cannot evict the records of more privileged actions.
@@ -60,9 +64,11 @@ pub(super) struct AuditRecord {
 impl RecordClass {
     pub(super) const ALL: [Self; 3] = [Self::Keys, Self::Administration, Self::Routine];
 
-    pub(super) fn bytes_max(self) -> usize {
+    /// Returns the size that the records of this class may have together. The largest change of keys
+    /// has `record_bytes_max`, and is kept beside its undo.
+    pub(super) fn bytes_max(self, record_bytes_max: usize) -> usize {
         match self {
-            Self::Keys => 2 * RECORD_BYTES_MAX,
+            Self::Keys => 2 * record_bytes_max,
             Self::Administration | Self::Routine => 4 << 20,
         }
     }

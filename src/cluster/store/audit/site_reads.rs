@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX, ByteString, ChangeRefusal};
+use oxetcd_fleet::history::{APPLY_KEYS_MAX, ByteString, ChangeRefusal, SITE_BYTES_MAX};
 use oxetcd_fleet::site::{SiteHooks, StoredSite};
 
 use super::plan::refuse;
@@ -177,7 +177,7 @@ impl Store {
             .ok_or_else(too_large)?;
 
         let bytes: usize = listed.iter().map(|(_, stored)| stored.value.len()).sum();
-        if bytes > 2 * APPLY_BYTES_MAX {
+        if bytes > 2 * SITE_BYTES_MAX {
             return Err(too_large());
         }
         let values = listed

@@ -1,6 +1,7 @@
 //! Tests of the audit log, through encoded entries.
 
 mod changes;
+mod entries;
 mod proofs;
 mod secrets;
 mod sites;

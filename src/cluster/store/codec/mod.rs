@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use oxetcd_base::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 
-use super::audit::codec::decode_history_command;
+use super::audit::codec::decode_history_entry;
 pub use super::audit::codec::{encode_authored, encode_history_command, split_authored};
 pub use super::encoding::binary::Malformed;
 use super::encoding::binary::{Reader, put_bytes, put_length, put_member_id, put_number, put_path};
@@ -128,7 +128,7 @@ pub fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
             Ok(LogEntry::Authored { author, entry })
         }
         [kind::HISTORY, ..] => {
-            let command = Box::new(decode_history_command(reader)?);
+            let command = Box::new(decode_history_entry(reader)?);
             Ok(LogEntry::History { stamp, id, command })
         }
         [kind::RAISE_VERSION, fields @ ..] => {
@@ -187,7 +187,7 @@ pub fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
 pub fn is_forwardable(body: &[u8]) -> bool {
     match body {
         [kind::AUTHORED, ..] => split_authored(body).is_some_and(|(_, body)| is_forwardable(body)),
-        [kind::HISTORY, ..] => decode_history_command(Reader::new(body)).is_ok(),
+        [kind::HISTORY, ..] => decode_history_entry(Reader::new(body)).is_ok(),
         [kind::RAISE_VERSION, fields @ ..] => decode_raise(fields).is_ok(),
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),

@@ -15,6 +15,7 @@ use hyper::header::{CONTENT_TYPE, TRANSFER_ENCODING};
 use hyper::{HeaderMap, Method};
 use memchr::{memchr, memchr_iter, memrchr};
 
+use oxetcd_fleet::history::HISTORY_PATH;
 use oxetcd_system::limits::{Exceeded, Resource};
 
 use super::head::LongQuery;
@@ -256,7 +257,20 @@ pub(crate) async fn whole(
         .and_then(|kind| kind.as_bytes().get(..FORM.len()))
         .is_some_and(|kind| kind.eq_ignore_ascii_case(FORM.as_bytes()));
     let payer = request.extensions().get::<Arc<Activity>>().cloned();
-    let body = read(request.body_mut(), limits.value_bytes, is_encoded, payer);
+
+    // An apply has many values, which JSON escapes, so it may be as long as an escaped form.
+    let received_max = if is_encoded || request.uri().path().starts_with(HISTORY_PATH) {
+        bytes_max(limits.value_bytes)
+    } else {
+        decoded_max(limits.value_bytes)
+    };
+    let body = read(
+        request.body_mut(),
+        limits.value_bytes,
+        received_max,
+        is_encoded,
+        payer,
+    );
     let body = tokio::time::timeout(time_max, body).await;
     body.unwrap_or(Err(Rejection::Slow))
 }
@@ -311,19 +325,15 @@ fn decoded_max(value_max: usize) -> usize {
     2 * value_max + OTHER_BYTES_MAX
 }
 
-/// Returns the whole body, if none of its fields can be longer than `value_max` when it is decoded. Its bytes are charged
-/// to `payer`; with HTTP/1 there is none, since the socket counts them.
+/// Returns the whole body, if it fits `received_max` and none of its fields can be longer than `value_max` when it is decoded.
+/// Its bytes are charged to `payer`; with HTTP/1 there is none, since the socket counts them.
 async fn read(
     body: &mut Incoming,
     value_max: usize,
+    received_max: usize,
     is_encoded: bool,
     payer: Option<Arc<Activity>>,
 ) -> Result<Bytes, Rejection> {
-    let received_max = if is_encoded {
-        bytes_max(value_max)
-    } else {
-        decoded_max(value_max)
-    };
     let announced = hyper::body::Body::size_hint(body);
     if announced.lower() > received_max as u64 {
         return Err(Rejection::TooLarge(value_max));

@@ -141,10 +141,10 @@ pub fn list_implied_directories(hook: &Hook) -> BTreeSet<PathBuf> {
         .map(|item| (item.dest.as_path(), item.creates_dirs));
     let items: BTreeMap<&Path, bool> = templates.chain(others).collect();
     let is_inside = |path: &Path| {
-        hook.paths.iter().any(|item| {
-            matches!(item.kind, PathKind::Directory | PathKind::CopyDir(_))
-                && path.starts_with(&item.dest)
-        })
+        let mut outer = path
+            .ancestors()
+            .filter_map(|above| hook.find_path_item(above));
+        outer.any(|item| matches!(item.kind, PathKind::Directory | PathKind::CopyDir(_)))
     };
 
     let mut implied = BTreeSet::new();

@@ -64,11 +64,7 @@ pub fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
 }
 
 pub fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
-    let find_old = |template: &Template| {
-        old.templates
-            .iter()
-            .find(|earlier| earlier.dest == template.dest)
-    };
+    let find_old = |template: &Template| old.find_template(&template.dest);
 
     // Run the hook's command if a template's `mode` or `owner` was edited. The command typically
     // restarts the service, and only a restart shows whether the service can still read its files.
@@ -76,8 +72,7 @@ pub fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
         find_old(template)
             .is_some_and(|earlier| earlier.mode != template.mode || earlier.owner != template.owner)
     });
-    let find_old_item =
-        |item: &PathItem| old.paths.iter().find(|earlier| earlier.dest == item.dest);
+    let find_old_item = |item: &PathItem| old.find_path_item(&item.dest);
     let has_other_access = has_other_access
         || new.paths.iter().any(|item| {
             find_old_item(item)

@@ -114,8 +114,7 @@ pub fn needs_daemon_reload(path: &Path) -> bool {
 /// Returns whether a change of `path` needs only a reload, by the settings of a site's service.
 /// A path that leaves the service keeps the setting that it had in `old`.
 pub fn asks_for_reload(old: Option<&Hook>, new: &Hook, path: &Path) -> bool {
-    let is_named = new.list_dests().any(|dest| dest == path);
-    let version = if is_named { Some(new) } else { old };
+    let version = if new.has_dest(path) { Some(new) } else { old };
     let site = version.and_then(|hook| hook.site.as_ref());
 
     !new.turn.withdraws || site.is_some_and(|site| site.reloading_paths.contains(path))

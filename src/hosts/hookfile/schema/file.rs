@@ -1,7 +1,8 @@
 //! Parsing a hook's YAML file into a validated [`Hook`] or a list of [`Problem`]s. This module does no I/O.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -62,6 +63,8 @@ pub struct Hook {
     pub templates: Vec<Template>,
     /// The items of `files` other than templates.
     pub paths: Vec<PathItem>,
+    /// The position of each destination in [`Hook::list_dests`].
+    pub positions: BTreeMap<PathBuf, usize>,
     /// Whether the hook removes the paths that it has created and no longer names.
     pub prunes: bool,
     /// The command that runs before any file changes, if it is new on the host.
@@ -119,6 +122,31 @@ impl Hook {
         templates.chain(self.paths.iter().map(|item| item.dest.as_path()))
     }
 
+    /// Returns the position of `dest` in [`Hook::list_dests`].
+    pub fn find_position(&self, dest: &Path) -> Option<usize> {
+        self.positions.get(dest).copied()
+    }
+
+    pub fn has_dest(&self, dest: &Path) -> bool {
+        self.positions.contains_key(dest)
+    }
+
+    pub fn find_template(&self, dest: &Path) -> Option<&Template> {
+        self.templates.get(self.find_position(dest)?)
+    }
+
+    pub fn find_path_item(&self, dest: &Path) -> Option<&PathItem> {
+        let position = self.find_position(dest)?;
+        self.paths.get(position.checked_sub(self.templates.len())?)
+    }
+
+    /// Removes all items of `templates` and `files`.
+    pub fn clear_items(&mut self) {
+        self.templates.clear();
+        self.paths.clear();
+        self.positions.clear();
+    }
+
     pub fn site_name(&self) -> Option<&str> {
         self.site.as_ref().map(|site| site.name.as_str())
     }
@@ -159,8 +187,8 @@ impl Hook {
     }
 
     pub fn wants_absent(&self, dest: &Path) -> bool {
-        let mut items = self.paths.iter();
-        items.any(|item| item.dest == dest && item.kind == path_item::PathKind::Absent)
+        self.find_path_item(dest)
+            .is_some_and(|item| item.kind == path_item::PathKind::Absent)
     }
 
     /// Returns the parameters for watching the hook's first key.
@@ -448,6 +476,10 @@ impl Fields<'_> {
             self.check_rollback();
         }
 
+        let template_dests = templates.iter().map(|template| template.dest.clone());
+        let dests = template_dests.chain(paths.iter().map(|item| item.dest.clone()));
+        let positions = dests.zip(0..).collect();
+
         Hook {
             api,
             key: keys.next().unwrap_or_default(),
@@ -475,6 +507,7 @@ impl Fields<'_> {
                 .unwrap_or(1),
             templates,
             paths,
+            positions,
             prunes,
             prepare: self.optional("prepare", field::command),
             retire_command: self.optional("retire-command", field::command),

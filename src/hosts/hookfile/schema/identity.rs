@@ -44,6 +44,7 @@ impl Hook {
             concurrency,
             templates,
             paths,
+            positions: _,
             prunes,
             prepare,
             retire_command,

@@ -1,6 +1,7 @@
 //! The schema of `files` in a hook's file: templates, copies, directories, links and absent paths.
 //! This module does no I/O.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::api::is_clean;
@@ -128,16 +129,19 @@ pub(super) fn files(
         return expected("a list of files", node);
     };
 
+    let earlier = templates.iter().map(|template| template.dest.clone());
+    let mut places = BTreeMap::from_iter(earlier.map(|dest| (dest, Nesting::Nothing)));
+
     let mut items: Vec<PathItem> = Vec::new();
     for node in nodes {
         if let Some(form) = find_form(node)? {
             let item = path_item(node, form, subjects)?;
-            check_place(node, (&item.dest, Some(&item.kind)), templates, &items)?;
+            add_place(&mut places, node, &item.dest, Nesting::of(&item.kind))?;
             items.push(item);
         } else {
             let mut template = template::template(node)?;
             template::resolve_key(&mut template, node, subjects)?;
-            check_place(node, (&template.dest, None), templates, &items)?;
+            add_place(&mut places, node, &template.dest, Nesting::Nothing)?;
             templates.push(template);
         }
     }
@@ -201,48 +205,66 @@ fn path_item(node: &Node, form: &Form, subjects: &[Subject]) -> Result<PathItem,
     })
 }
 
-/// The destination of an item and its kind, which is `None` for a template.
-type Place<'a> = (&'a Path, Option<&'a PathKind>);
+/// What an item allows below its destination.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Nesting {
+    Nothing,
+    /// The item is absent, so the paths below it can only be absent too.
+    Absence,
+    Anything,
+}
 
-/// Rejects an item whose destination contradicts that of an earlier item.
-fn check_place(
-    node: &Node,
-    new: Place<'_>,
-    templates: &[Template],
-    items: &[PathItem],
-) -> Result<(), Expected> {
-    let templates = templates
-        .iter()
-        .map(|template| (template.dest.as_path(), None));
-    let items = items
-        .iter()
-        .map(|item| (item.dest.as_path(), Some(&item.kind)));
-    let node = node.get("dest").unwrap_or(node);
-
-    for old in templates.chain(items) {
-        if old.0 == new.0 {
-            let found = format!("{} twice", new.0.display());
-            return Err(Expected::inside(
-                "dest",
-                node,
-                "a path of its own for each item",
-                &found,
-            ));
-        }
-
-        for ((outer, outer_kind), (inner, inner_kind)) in [(old, new), (new, old)] {
-            let may_nest = matches!(
-                (outer_kind, inner_kind),
-                (Some(PathKind::Directory | PathKind::CopyDir(_)), _)
-                    | (Some(PathKind::Absent), Some(PathKind::Absent))
-            );
-            if inner.starts_with(outer) && !may_nest {
-                let what = "no path below one of the hook's files, links or absent paths";
-                let found = format!("{} below {}", inner.display(), outer.display());
-                return Err(Expected::inside("dest", node, what, &found));
-            }
+impl Nesting {
+    fn of(kind: &PathKind) -> Self {
+        match kind {
+            PathKind::Directory | PathKind::CopyDir(_) => Self::Anything,
+            PathKind::Absent => Self::Absence,
+            PathKind::Copy(_) | PathKind::Link(_) => Self::Nothing,
         }
     }
+
+    fn allows(self, inner: Self) -> bool {
+        self == Self::Anything || self == Self::Absence && inner == Self::Absence
+    }
+}
+
+/// Adds the destination of the item at `node` to `places`, unless it contradicts one of those.
+fn add_place(
+    places: &mut BTreeMap<PathBuf, Nesting>,
+    node: &Node,
+    dest: &Path,
+    nesting: Nesting,
+) -> Result<(), Expected> {
+    let node = node.get("dest").unwrap_or(node);
+    if places.contains_key(dest) {
+        let what = "a path of its own for each item";
+        let found = format!("{} twice", dest.display());
+        return Err(Expected::inside("dest", node, what, &found));
+    }
+
+    let refuse = |inner: &Path, outer: &Path| {
+        let what = "no path below one of the hook's files, links or absent paths";
+        let found = format!("{} below {}", inner.display(), outer.display());
+        Err(Expected::inside("dest", node, what, &found))
+    };
+    for above in dest.ancestors() {
+        if places
+            .get(above)
+            .is_some_and(|outer| !outer.allows(nesting))
+        {
+            return refuse(dest, above);
+        }
+    }
+
+    // Paths are ordered by their components, so those below `dest` follow it directly.
+    let following = places.range(dest.to_owned()..);
+    for (below, inner) in following.take_while(|(path, _)| path.starts_with(dest)) {
+        if !nesting.allows(*inner) {
+            return refuse(below, dest);
+        }
+    }
+
+    places.insert(dest.to_owned(), nesting);
     Ok(())
 }
 
@@ -329,6 +351,14 @@ mod tests {
             (
                 "files: [{dest: /a/b, inline: x}, {dest: /a, link: /e}]",
                 "/a/b below /a",
+            ),
+            (
+                "files: [{dest: /a, link: /e}, {dest: /a.b, inline: x}, {dest: /a/b/c, inline: x}]",
+                "/a/b/c below /a",
+            ),
+            (
+                "files: [{dest: /a/b, absent: true}, {dest: /a/c, inline: x}, {dest: /a.b, inline: x}, {dest: /a, absent: true}]",
+                "/a/c below /a",
             ),
             (
                 "recursive: false, files: [{dest: /a, copy-dir: /c}]",

@@ -206,12 +206,18 @@ impl StatePlan {
 
     /// Returns the item that has `dest` as its destination, or in its copied tree.
     pub(super) fn find_item(&self, dest: &Path) -> Option<&FilePlan> {
-        let exact = self.files.iter().find(|file| file.dest == dest);
-        exact.or_else(|| {
-            self.files
-                .iter()
-                .find(|file| file.is_tree() && dest.starts_with(&file.dest))
+        self.find_exact_item(dest).or_else(|| {
+            let outer = dest
+                .ancestors()
+                .filter_map(|above| self.hook.find_position(above));
+            let trees = outer.filter(|&position| self.files[position].is_tree());
+            trees.min().map(|position| &self.files[position])
         })
+    }
+
+    /// Returns the item that has `dest` as its destination.
+    pub(super) fn find_exact_item(&self, dest: &Path) -> Option<&FilePlan> {
+        self.files.get(self.hook.find_position(dest)?)
     }
 
     /// Returns whether the hook has `verify`, `on-failure: rollback` or `rollout`.
@@ -378,8 +384,10 @@ impl StatePlan {
 
     /// Returns whether the directory that contains `path` is itself an item of the hook.
     pub(super) fn owns_directory_of(&self, path: &Path) -> bool {
-        let mut directories = self.files.iter().filter(|file| file.is_directory());
-        directories.any(|file| path.parent() == Some(file.dest.as_path()))
+        let item = path
+            .parent()
+            .and_then(|parent| self.find_exact_item(parent));
+        item.is_some_and(FilePlan::is_directory)
     }
 
     /// Creates the missing destination directories for each template that sets `create-dirs`.

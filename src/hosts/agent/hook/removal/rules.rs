@@ -21,7 +21,7 @@ pub(super) struct HostHooks {
 }
 
 pub(super) struct HookFacts {
-    pub(super) dests: Vec<PathBuf>,
+    pub(super) dests: BTreeSet<PathBuf>,
     /// The hooks that the present version or the last passed version names in `after`, or uses as
     /// backends.
     pub(super) after: Vec<String>,
@@ -83,8 +83,8 @@ impl HostHooks {
             }
 
             let depends = self.depends_on(other, name);
-            let inherits = hook.presence != Presence::Leaving
-                && hook.dests.iter().any(|dest| removed.dests.contains(dest));
+            let inherits =
+                hook.presence != Presence::Leaving && !hook.dests.is_disjoint(&removed.dests);
             if !depends && !inherits {
                 continue;
             }
@@ -133,7 +133,7 @@ mod tests {
     /// Returns a host with the removed hook `tls`, and a hook `site`.
     fn to_host(dest: &str, after: &str, presence: Presence) -> HostHooks {
         let to_facts = |dest: &str, after: &str, presence| HookFacts {
-            dests: vec![dest.into()],
+            dests: [dest.into()].into(),
             after: vec![after.to_owned()],
             presence,
         };

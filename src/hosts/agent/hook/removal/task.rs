@@ -419,8 +419,7 @@ impl RemovalTask {
         let mut hook = self.read_passed();
 
         let dests = Vec::from_iter(hook.list_dests().map(PathBuf::from));
-        hook.templates.clear();
-        hook.paths.clear();
+        hook.clear_items();
         hook.once = true;
         hook.prepare = None;
         hook.retire_command.clone_from(&self.hook.retire_command);

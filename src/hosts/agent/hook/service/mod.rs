@@ -5,7 +5,6 @@ mod removed;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -188,8 +187,7 @@ impl RunningHook {
         // The next version can take over a change in progress only if it writes every file that the
         // running version writes.
         let can_hand_over = next.is_some_and(|next| {
-            let writes = |dest: &Path| next.list_dests().any(|other| other == dest);
-            next.is_by_state() && self.hook.list_dests().all(writes)
+            next.is_by_state() && self.hook.list_dests().all(|dest| next.has_dest(dest))
         });
 
         // A hook that enters or leaves a site changes its rollout, so it first finishes its turn.

@@ -49,7 +49,7 @@ impl Service {
             .filter(|running| running.is_removed && running.hook.source.is_some())
             .flat_map(|running| running.hook.list_dests());
 
-        hook.source.is_some() && busy.any(|old| hook.list_dests().any(|new| new == old))
+        hook.source.is_some() && busy.any(|old| hook.has_dest(old))
     }
 
     /// Stops the hooks that are no longer defined by a file or a key.

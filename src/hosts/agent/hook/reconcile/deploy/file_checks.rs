@@ -33,7 +33,7 @@ impl Attempt {
     /// Validates each file in `new` with its template's `check` command, if the template has one.
     pub(crate) async fn check_each(&self, new: &[NewFile]) -> Result<(), ApplyError> {
         for file in new {
-            let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
+            let plan = self.plan.find_exact_item(&file.dest);
             let Some(FilePlan {
                 check: Some(check),
                 check_dir,
@@ -69,11 +69,8 @@ impl Attempt {
         change: &Change,
     ) -> Result<(), ApplyError> {
         files.retain(|file| {
-            let has_check = self
-                .plan
-                .files
-                .iter()
-                .any(|plan| plan.dest == file.dest && plan.check.is_some());
+            let item = self.plan.find_exact_item(&file.dest);
+            let has_check = item.is_some_and(|item| item.check.is_some());
             has_check && change.new.iter().all(|new| new.dest != file.dest)
         });
 

@@ -110,8 +110,7 @@ impl Guard {
         let plan = &self.attempt.plan;
         let mut files = self.list_rendered();
         if !plan.hook.backends().is_empty() {
-            let templates = &plan.hook.templates;
-            files.retain(|file| templates.iter().all(|template| template.dest != file.dest));
+            files.retain(|file| plan.hook.find_template(&file.dest).is_none());
         }
 
         // Leave any other error to the turn, which repeats the check.

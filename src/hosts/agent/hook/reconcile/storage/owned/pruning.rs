@@ -20,6 +20,11 @@ impl OwnedPaths {
         wanted: &[Rendered],
         removals: &Removals,
     ) -> BTreeSet<PathBuf> {
+        let leaves = wanted
+            .iter()
+            .filter(|path| path.content != Content::Directory);
+        let leaves = BTreeSet::from_iter(leaves.map(|path| path.dest.as_path()));
+
         let mut dropped = self.list_dropped(wanted);
         dropped.retain(|(dest, path)| {
             let is_undone = removals
@@ -27,11 +32,7 @@ impl OwnedPaths {
                 .is_some_and(|since| path.created >= Some(since));
             let may_be_unreadable = removals.is_partial && plan.find_item(dest).is_some();
             // A directory must be emptied at once if something else takes its place.
-            let can_wait = || {
-                !wanted.iter().any(|above| {
-                    above.content != Content::Directory && dest.starts_with(&above.dest)
-                })
-            };
+            let can_wait = || !dest.ancestors().any(|above| leaves.contains(above));
             let must_stay = may_be_unreadable || removals.is_deferred && can_wait();
             let is_obsolete = plan.prunes() || is_undone || is_site_announcer(plan, dest);
             is_obsolete && !must_stay && !path.is_displacement_undone(removals)

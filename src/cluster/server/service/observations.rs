@@ -8,6 +8,7 @@ use std::time::Duration;
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
+use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{
     ANNOUNCED, CUT_OFF, DEAD, DRAINED, HookSource, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN,
     WITHDRAWN,
@@ -76,81 +77,96 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let cluster = reports.find_cluster_id();
 
     for heard in reports.list_heard() {
-        let sender = identify_sender(store, &heard);
-        let hooks = heard.report.items.hooks.iter().filter_map(|item| {
-            let mut progress = item.progress.clone()?;
-            if let Some(cluster) = &cluster {
-                progress.restrict_to(cluster);
-            }
-
-            let scope = &progress.scope;
-            let group = Group {
-                api: scope.api,
-                key: scope.keys.first()?.clone(),
-                hook: item.name.clone(),
-            };
-
-            // Trust only an authenticated sender with read access to the hook's keys. An untrusted
-            // hook's failure is shown to waiting clients, but never triggers an automatic undo.
-            let is_trusted = sender.as_ref().is_some_and(|sender| {
-                scope
-                    .keys
-                    .iter()
-                    .all(|key| may_follow(store, sender, scope.api, key))
-            });
-            Some((
-                group,
-                ReportedHook {
-                    progress,
-                    is_trusted,
-                },
-            ))
-        });
-
-        let mut source = heard.report.items.find_hook_source();
-        let site = source.as_mut().and_then(HookSource::split_off_site);
-        let is_site_trusted =
-            site.as_ref()
-                .zip(sender.as_ref())
-                .is_some_and(|((name, _), sender)| {
-                    may_follow(store, sender, Api::V2, &layout::inventory_prefix(name))
-                });
-        let is_source_trusted =
-            source
-                .as_ref()
-                .zip(sender.as_ref())
-                .is_some_and(|(source, sender)| {
-                    let mut prefixes = source.prefixes.iter();
-                    prefixes.all(|prefix| may_follow(store, sender, source.api, prefix))
-                });
-
-        let has_omissions = heard.report.items.omitted > 0;
-        let readable_prefixes = match &sender {
-            Some(sender) if has_omissions => {
-                Some(list_readable_prefixes(store, sender, &heard.report.name))
-            }
-            Some(_) | None => None,
-        };
-
         let host = ReportedHooks {
-            // Count a host as silent only if this member has been available for long enough. A
-            // member that was down recently may simply have missed the host's heartbeats.
-            is_silent: heard.is_silent() && reports.can_judge_silence(),
-            has_omissions,
-            readable_prefixes,
-            hooks: hooks.collect(),
-            source,
-            is_source_trusted,
-            site: site.map(|(name, source)| ReportedSite {
-                name,
-                source,
-                is_trusted: is_site_trusted,
-            }),
-            hook_keys: list_hook_keys(&heard.report.items.hooks),
+            is_silent: is_judged_silent(&heard, reports),
+            ..observe_host_hooks(store, &heard, cluster.as_deref())
         };
         observed.hosts.insert(heard.report.name.clone(), host);
     }
     observed
+}
+
+/// Returns whether a host counts as silent. It does only if this member has been available for long
+/// enough, because a member that was down recently may simply have missed the host's heartbeats.
+pub(super) fn is_judged_silent(heard: &HeardReport, reports: &Reports) -> bool {
+    heard.is_silent() && reports.can_judge_silence()
+}
+
+/// Extracts the state hooks from one report, whatever its age. `cluster` is the ID of this cluster.
+pub(super) fn observe_host_hooks(
+    store: &Store,
+    heard: &HeardReport,
+    cluster: Option<&str>,
+) -> ReportedHooks {
+    let sender = identify_sender(store, heard);
+    let hooks = heard.report.items.hooks.iter().filter_map(|item| {
+        let mut progress = item.progress.clone()?;
+        if let Some(cluster) = cluster {
+            progress.restrict_to(cluster);
+        }
+
+        let scope = &progress.scope;
+        let group = Group {
+            api: scope.api,
+            key: scope.keys.first()?.clone(),
+            hook: item.name.clone(),
+        };
+
+        // Trust only an authenticated sender with read access to the hook's keys. An untrusted
+        // hook's failure is shown to waiting clients, but never triggers an automatic undo.
+        let is_trusted = sender.as_ref().is_some_and(|sender| {
+            scope
+                .keys
+                .iter()
+                .all(|key| may_follow(store, sender, scope.api, key))
+        });
+        Some((
+            group,
+            ReportedHook {
+                progress,
+                is_trusted,
+            },
+        ))
+    });
+
+    let mut source = heard.report.items.find_hook_source();
+    let site = source.as_mut().and_then(HookSource::split_off_site);
+    let is_site_trusted = site
+        .as_ref()
+        .zip(sender.as_ref())
+        .is_some_and(|((name, _), sender)| {
+            may_follow(store, sender, Api::V2, &layout::inventory_prefix(name))
+        });
+    let is_source_trusted = source
+        .as_ref()
+        .zip(sender.as_ref())
+        .is_some_and(|(source, sender)| {
+            let mut prefixes = source.prefixes.iter();
+            prefixes.all(|prefix| may_follow(store, sender, source.api, prefix))
+        });
+
+    let has_omissions = heard.report.items.omitted > 0;
+    let readable_prefixes = match &sender {
+        Some(sender) if has_omissions => {
+            Some(list_readable_prefixes(store, sender, &heard.report.name))
+        }
+        Some(_) | None => None,
+    };
+
+    ReportedHooks {
+        is_silent: false,
+        has_omissions,
+        readable_prefixes,
+        hooks: hooks.collect(),
+        source,
+        is_source_trusted,
+        site: site.map(|(name, source)| ReportedSite {
+            name,
+            source,
+            is_trusted: is_site_trusted,
+        }),
+        hook_keys: list_hook_keys(&heard.report.items.hooks),
+    }
 }
 
 impl ObservedFleet {

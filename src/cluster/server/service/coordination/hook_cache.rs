@@ -1,64 +1,123 @@
-//! Caches the hook statuses that are extracted from host reports, so that the leader does not
-//! recompute them on every tick while nothing changes.
+//! Caches the hook statuses that are extracted from host reports, so that a decision of the leader
+//! reads only the reports that have changed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use oxetcd_base::access::Principal;
+use oxetcd_fleet::report::Report;
 use oxetcd_fleet::report::table::HeardReport;
-use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_lifecycle::membership::reports::Reports;
-use oxetcd_rollout::coordinator::HookReports;
+use oxetcd_rollout::coordinator::{HookReports, ReportedHooks};
 use oxetcd_store::Store;
 
-use crate::service::observations::observe_hooks;
+use crate::service::observations::{is_judged_silent, observe_host_hooks};
+use crate::service::rollout_rights::identify_sender;
 
-/// A cache of the status of each host's state hooks. `observe_hooks` extracts this status from the
-/// hosts' reports.
+/// A cache of the result of `observe_hooks`, by host.
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,
-    /// The host reports from which `hooks` was built. `observe` rebuilds `hooks` if the current
-    /// reports differ from these, or if this field is `None`.
-    heard: Option<Vec<HeardReport>>,
+    /// The report and the sender from which each host's entry in `hooks` was built.
+    origins: BTreeMap<String, (Arc<Report>, Option<Principal>)>,
+    /// The access hash and the last change of keys, on which the trust in every host depends.
+    rights: (u64, u64),
 }
 
 impl HookCache {
-    /// Returns the state hooks that the hosts currently report, reusing cached results where
-    /// possible.
-    pub(super) fn observe(
+    /// Returns the state hooks that the hosts currently report.
+    pub(super) fn observe(&mut self, store: &Store, reports: &Reports) -> &HookReports {
+        let heard = reports.list_heard();
+        let cluster = reports.find_cluster_id();
+        self.refresh(store, &heard, |host| {
+            observe_host_hooks(store, host, cluster.as_deref())
+        });
+
+        for host in &heard {
+            if let Some(observed) = self.hooks.hosts.get_mut(&host.report.name) {
+                observed.is_silent = is_judged_silent(host, reports);
+            }
+        }
+        self.hooks.is_incomplete = reports.may_lack_hosts(store);
+        self.hooks.sites = store.list_placements();
+        &self.hooks
+    }
+
+    /// Makes the cache hold the hosts in `heard`, and calls `read` for those whose entry is outdated.
+    fn refresh(
         &mut self,
         store: &Store,
-        state: &FleetState,
-        reports: &Reports,
-    ) -> &HookReports {
-        // Bypass the cache while a key change is rolling out. The change's outcome depends on the
-        // hosts' current permissions, and the cache is not invalidated when permissions change.
-        let has_open_change = store.last_key_change_id() > state.last_change
-            || state.list_changes_in_progress().next().is_some();
-        let is_steady =
-            !has_open_change && reports.can_judge_silence() && !reports.may_lack_hosts(store);
-
-        let heard = reports.list_heard();
-        let is_unchanged = self.heard.as_ref().is_some_and(|known| {
-            known.len() == heard.len()
-                && known.iter().zip(&heard).all(|(old, new)| is_same(old, new))
-        });
-        if !is_steady || !is_unchanged {
-            self.hooks = observe_hooks(store, reports);
-
-            // Cache the result only if `self.hooks` and `heard` agree on which hosts are silent.
-            // They were read separately, so a heartbeat could have arrived in between.
-            let is_consistent = heard.iter().all(|host| {
-                let observed = self.hooks.hosts.get(&host.report.name);
-                observed.is_some_and(|observed| observed.is_silent == host.is_silent())
-            });
-            self.heard = (is_steady && is_consistent).then_some(heard);
+        heard: &[HeardReport],
+        mut read: impl FnMut(&HeardReport) -> ReportedHooks,
+    ) {
+        let rights = (store.access_hash(), store.last_key_change_id());
+        if std::mem::replace(&mut self.rights, rights) != rights {
+            self.origins.clear();
         }
-        &self.hooks
+
+        for host in heard {
+            let name = &host.report.name;
+            let sender = identify_sender(store, host);
+            let is_current = self.origins.get(name).is_some_and(|(report, known)| {
+                Arc::ptr_eq(report, &host.report) && *known == sender
+            });
+            if !is_current {
+                self.hooks.hosts.insert(name.clone(), read(host));
+                self.origins
+                    .insert(name.clone(), (Arc::clone(&host.report), sender));
+            }
+        }
+
+        if self.hooks.hosts.len() > heard.len() {
+            let is_heard = |name: &String| heard.iter().any(|host| host.report.name == *name);
+            self.hooks.hosts.retain(|name, _| is_heard(name));
+            self.origins.retain(|name, _| is_heard(name));
+        }
     }
 }
 
-fn is_same(old: &HeardReport, new: &HeardReport) -> bool {
-    // Compare the contents if the pointers differ, because a host may send the same report again.
-    let has_same_report = Arc::ptr_eq(&old.report, &new.report) || old.report == new.report;
-    has_same_report && old.is_silent() == new.is_silent()
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+
+    use oxetcd_store::HistoryLimits;
+
+    use super::*;
+
+    fn hear(name: &str) -> HeardReport {
+        let report = json!({"name": name, "role": "worker", "version": "0.6.0", "started": 1});
+        HeardReport {
+            report: Arc::new(serde_json::from_value(report).expect("a report")),
+            age: Duration::ZERO,
+            is_proven: Some(true),
+        }
+    }
+
+    /// Returns the names of the hosts whose reports the cache reads.
+    fn list_read(cache: &mut HookCache, heard: &[HeardReport]) -> Vec<String> {
+        let mut names = Vec::new();
+        cache.refresh(&Store::new(HistoryLimits::default()), heard, |host| {
+            names.push(host.report.name.clone());
+            ReportedHooks::default()
+        });
+        names
+    }
+
+    #[test]
+    fn a_report_is_read_again_only_if_it_or_the_rights_have_changed() {
+        let mut cache = HookCache::default();
+        let mut heard = Vec::from(["a", "b", "c"].map(hear));
+        assert_eq!(list_read(&mut cache, &heard), ["a", "b", "c"]);
+        assert!(list_read(&mut cache, &heard).is_empty());
+
+        heard[1] = hear("b");
+        heard[2] = hear("d");
+        assert_eq!(list_read(&mut cache, &heard), ["b", "d"]);
+        assert_eq!(Vec::from_iter(cache.hooks.hosts.keys()), ["a", "b", "d"]);
+
+        cache.rights.0 ^= 1;
+        assert_eq!(list_read(&mut cache, &heard), ["a", "b", "d"]);
+    }
 }

@@ -39,6 +39,10 @@ const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between ticks, so that a burst of reports is handled in one tick.
 const TICK_PAUSE: Duration = Duration::from_millis(25);
 
+/// The share of each host in a longer `TICK_PAUSE`. A tick examines every host, so this keeps the
+/// ticks of a large fleet from taking more CPU time than those of a small one.
+const TICK_PAUSE_PER_HOST: Duration = Duration::from_micros(2500);
+
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -132,7 +136,7 @@ impl LeaderCoordinator {
             {
                 error!(reason, "rollouts, drains and reboots suspended");
             }
-            sleep(TICK_PAUSE).await;
+            sleep(to_tick_pause(self.reports.list_heard().len())).await;
         }
     }
 
@@ -267,7 +271,7 @@ impl LeaderCoordinator {
             find_failing_follower: &|key| fleet.find_failing_follower(key),
             holds_reboot_lock: &|host| holds_reboot_lock(store, host),
             history: store,
-            hook_reports: current.hooks.observe(store, state, &self.reports),
+            hook_reports: current.hooks.observe(store, &self.reports),
         };
         current.coordinator.decide(state, &observed, request)
     }
@@ -384,4 +388,9 @@ impl LeaderCoordinator {
         });
         let _ = timeout(limit, gathering).await;
     }
+}
+
+fn to_tick_pause(hosts: usize) -> Duration {
+    let hosts = u32::try_from(hosts).unwrap_or(u32::MAX);
+    (TICK_PAUSE_PER_HOST * hosts).clamp(TICK_PAUSE, BUSY_TICK_INTERVAL)
 }

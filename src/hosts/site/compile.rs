@@ -1,13 +1,10 @@
 //! Compiles the sources of a site into keys.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-use serde_json::json;
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::report::suggestion;
-use oxetcd_fleet::history::{APPLY_BYTES_MAX, ByteString};
+use oxetcd_fleet::history::{ByteString, LARGE_SITES};
 use oxetcd_fleet::site::{Assignment, Assignments};
 use oxetcd_template::sandbox::Batch;
 
@@ -25,10 +22,7 @@ use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::undefined::UnusedVariable;
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
-use super::{conflicts, folding, foreign, order, siblings, slips, unread};
-
-/// The number of sources that the error about a site's size names.
-const LARGEST_SHOWN: usize = 3;
+use super::{conflicts, folding, foreign, order, siblings, size, slips, unread};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compiled {
@@ -134,7 +128,9 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     }
     order::check(&resolved, &mut findings);
     conflicts::check(&compiled.header, &resolved, &mut findings);
-    compiled.check_size(&mut findings);
+    for error in size::check_keys(&compiled, &compiled.keys, LARGE_SITES.0) {
+        findings.report(Check::SiteSize, &error.file, error.line, error.message);
+    }
 
     compiled.warnings = findings.check()?;
     compiled.policy = findings.policy;
@@ -337,29 +333,5 @@ impl Compiled {
     fn add_key(&mut self, key: String, value: ByteString, file: &str) {
         self.places.keys.insert(key.clone(), file.to_owned());
         self.keys.insert(key, value);
-    }
-
-    fn check_size(&self, findings: &mut Findings) {
-        let mut sizes: Vec<(usize, &String)> = self
-            .keys
-            .iter()
-            .map(|(key, value)| (key.len() + value.len(), key))
-            .collect();
-        let total = sizes.iter().map(|(size, _)| size).sum::<usize>()
-            + json!(self.assignments).to_string().len();
-        if total <= APPLY_BYTES_MAX {
-            return;
-        }
-
-        sizes.sort_by_key(|(size, _)| Reverse(*size));
-        for (size, key) in sizes.into_iter().take(LARGEST_SHOWN) {
-            let message = format!(
-                "the site has {} KiB, above the limit of {} MiB, and this file gives {} KiB; fetch large files with `prepare`",
-                total.div_ceil(1024),
-                APPLY_BYTES_MAX >> 20,
-                size.div_ceil(1024)
-            );
-            findings.report(Check::SiteSize, &self.places.keys[key], 1, message);
-        }
     }
 }

@@ -38,6 +38,7 @@ mod schema;
 mod service;
 mod settings;
 mod siblings;
+mod size;
 mod slips;
 mod sources;
 mod spelling;

@@ -12,7 +12,7 @@ use oxetcd_base::util::user_file::{self, SIZE_MAX};
 use oxetcd_base::yaml::node::Value;
 use oxetcd_base::yaml::read::read_first;
 use oxetcd_base::yaml::strict::read_strictly;
-use oxetcd_fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
+use oxetcd_fleet::history::{APPLY_KEYS_MAX, SITE_BYTES_MAX};
 
 use super::diagnostic::Diagnostic;
 use super::document::Document;
@@ -20,6 +20,7 @@ use super::findings::Findings;
 use super::inventory::{Header, Inventory};
 use super::links;
 use super::schema::SITE_SCHEMA;
+use super::size::list_largest;
 use super::sources::{
     ANSIBLE_CONFIG, SITE_FILE, SourceFile, SourceLink, Sources, is_leftover, is_yaml,
 };
@@ -29,7 +30,7 @@ use crate::keys_file::{IncludeError, Includes};
 const DIRECTORIES: [&str; 3] = ["group_vars", "host_vars", "services"];
 
 /// The limit for all sources. It exceeds that of a compiled site, because sites share a directory.
-const TOTAL_BYTES_MAX: usize = 16 * APPLY_BYTES_MAX;
+const TOTAL_BYTES_MAX: usize = 4 * SITE_BYTES_MAX;
 
 struct Loader<'a> {
     root: &'a Path,
@@ -155,7 +156,7 @@ pub fn read_name_and_members(site_file: &Path) -> Result<Header, Vec<Diagnostic>
 /// Reads the site file without asking git about a link, so no message may quote the result. An unreadable file is empty.
 fn read_site_file(site_file: &Path) -> Sources {
     let file = SourceFile {
-        bytes: user_file::read_bytes(site_file, APPLY_BYTES_MAX as u64).unwrap_or_default(),
+        bytes: user_file::read_bytes(site_file, SITE_BYTES_MAX as u64).unwrap_or_default(),
         is_executable: false,
     };
     Sources {
@@ -322,7 +323,7 @@ impl<'a> Loader<'a> {
             return Err(IncludeError::Outside);
         }
 
-        let bytes = self.includes.read(path)?;
+        let bytes = self.includes.read_within(path, SITE_BYTES_MAX)?;
         let mode = self.root.join(path).metadata()?.permissions().mode();
 
         // Use only the owner's bit, as git does.
@@ -339,10 +340,20 @@ impl<'a> Loader<'a> {
         self.total_bytes += file.bytes.len();
         self.sources.files.insert(path.to_owned(), file);
 
-        if self.is_full() {
+        if self.total_bytes > TOTAL_BYTES_MAX {
+            let files = self.sources.files.iter();
+            for (path, size) in list_largest(files.map(|(path, file)| (path, file.bytes.len()))) {
+                let message = format!(
+                    "the directory has more than {} MiB, a site may have {} MiB, and this file has {} KiB; fetch large files with `prepare`",
+                    TOTAL_BYTES_MAX >> 20,
+                    SITE_BYTES_MAX >> 20,
+                    size.div_ceil(1024)
+                );
+                self.findings.error(path, 1, message);
+            }
+        } else if self.is_full() {
             let message = format!(
-                "the directory has more than {APPLY_KEYS_MAX} files or {} MiB; fetch an archive with `prepare`",
-                TOTAL_BYTES_MAX >> 20
+                "the directory has more than {APPLY_KEYS_MAX} files; fetch an archive with `prepare`"
             );
             self.findings.error(path, 1, message);
         }

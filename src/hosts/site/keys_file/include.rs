@@ -61,6 +61,15 @@ impl<'d> Includes<'d> {
 
     /// Reads the raw bytes of the file `name`.
     pub(crate) fn read(&self, name: &str) -> Result<Vec<u8>, IncludeError> {
+        self.read_within(name, APPLY_BYTES_MAX)
+    }
+
+    /// Reads the raw bytes of the file `name`, unless it has more than `bytes_max`.
+    pub(crate) fn read_within(
+        &self,
+        name: &str,
+        bytes_max: usize,
+    ) -> Result<Vec<u8>, IncludeError> {
         let path = self.resolve(name)?;
         if path.is_dir() {
             return Err(IncludeError::Directory);
@@ -69,7 +78,7 @@ impl<'d> Includes<'d> {
             return Err(IncludeError::NotRegular);
         }
 
-        Ok(user_file::read_bytes(&path, APPLY_BYTES_MAX as u64)?)
+        Ok(user_file::read_bytes(&path, bytes_max as u64)?)
     }
 
     /// Returns whether `name` is a link that git may track, to a file that git does not track.

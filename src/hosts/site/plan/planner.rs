@@ -20,7 +20,7 @@ use super::survey::{self, SiteReaders};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{addresses, binding, delivery, modes, releases, secrets, takeover};
 use crate::supplied::Misreading;
-use crate::{Check, Diagnostic, Place};
+use crate::{Check, Diagnostic, Place, size};
 
 const SILENT: &str = "the host is silent";
 const BEHIND: &str = "the host has not applied the stored version";
@@ -60,6 +60,15 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     let mut keys = compiled.keys.clone();
     keys.extend(merged.keys);
     addresses::spare_unchanged(input, &mut keys);
+
+    let assignments = serde_json::json!(bound).to_string();
+    let mut wanted = keys.clone();
+    wanted.insert(
+        layout::assignments_key(&compiled.header.name),
+        assignments.into(),
+    );
+    let oversize = size::check_keys(compiled, &wanted, input.status.cluster_version);
+    compiled.policy.judge(oversize)?;
 
     let old = SiteVersion::parse(&input.stored.keys, &stored, input.status);
     let new = SiteVersion::parse(&keys, &bound, input.status);
@@ -101,7 +110,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     plan.missing_secrets = merged.missing;
     plan.notes.extend(describe_hosts(input, &stored, &bound));
     plan.hosts = old.hosts.keys().chain(new.hosts.keys()).cloned().collect();
-    Ok((plan, to_wanted(input, keys, &bound)))
+    Ok((plan, to_wanted(input, wanted)))
 }
 
 /// Returns an error if the first apply would delete keys, which may belong to another program.
@@ -473,11 +482,8 @@ fn describe_hosts(input: &PlanInput<'_>, stored: &Assignments, bound: &Assignmen
 }
 
 /// Returns the site's keys. Omits the secrets if the caller may not read them, and so cannot apply.
-fn to_wanted(input: &PlanInput<'_>, mut keys: Keys, bound: &Assignments) -> WantedKeys {
+fn to_wanted(input: &PlanInput<'_>, mut keys: Keys) -> WantedKeys {
     let site = &input.compiled.header.name;
-    let assignments = serde_json::json!(bound).to_string();
-    keys.insert(layout::assignments_key(site), assignments.into());
-
     let mut prefixes = layout::list_prefixes(site);
     if !input.stored.reads_secrets {
         let hidden = layout::all_secrets_prefix(site);

@@ -15,7 +15,7 @@ use oxetcd_template::site::{Backend, to_backend};
 
 use super::binding::{is_role, match_hosts};
 use crate::content::Problem;
-use crate::{Check, Compiled, Diagnostic, Place};
+use crate::{Check, Compiled, Diagnostic, Place, size};
 
 /// The address of a host whose real address is unknown. RFC 5737 reserves it for examples.
 pub(super) const STAND_IN_ADDRESS: &str = "192.0.2.1";
@@ -95,7 +95,7 @@ impl SiteVersion {
             .values()
             .filter(|service| service.name != except);
         let mut hooks = others.filter_map(|service| service.find_hook(service.hosts.get(host)?));
-        hooks.any(|hook| hook.list_dests().any(|dest| dest == path) && !hook.wants_absent(path))
+        hooks.any(|hook| hook.has_dest(path) && !hook.wants_absent(path))
     }
 
     /// Lists the announced instances of a service. Without any, lists stand-ins for its targets.
@@ -202,6 +202,8 @@ impl ServiceVersion {
             .map(|value| value.to_text().into_owned());
         let text = text.unwrap_or_default();
         let document: Value = serde_json::from_str(&text).unwrap_or_default();
+        size::check_hook(&text, &document)
+            .map_err(|reason| Fault::new(&key, &reason).with_check(Check::SiteSize))?;
 
         for entry in document["targets"].as_array().into_iter().flatten() {
             let names = entry["for"].as_array().into_iter().flatten();

@@ -1,0 +1,71 @@
+"""Large sites: what their changes log, and how they reach the hosts. Needs root."""
+
+import json
+import re
+
+from fixture.fleet import request
+from fixture.sites import FAILED, MISTAKE, SiteDirectory, SiteFleet, read_tree
+
+
+def make_dashboard(title, size):
+    """Return JSON of about `size` bytes. Nearly half of them need an escape in a request."""
+    return json.dumps({"title": title, "panels": [title[-1]] * (size // 4)}, separators=(",", ":"))
+
+
+def make_dashboards(count, size, version):
+    return {f"/srv/boards/{number}.json": make_dashboard(f"{number} {version}", size) for number in range(count)}
+
+
+def read_boards(host):
+    return {path: content.decode() for path, (content, _) in read_tree(host.root, "srv/boards/*").items()}
+
+
+def count_logged_bytes(site):
+    metrics = request(site.member.as_root(), "GET", "/metrics")[1]
+    return int(re.search(r"^oxetcd_wal_written_bytes_total (\d+)$", metrics, re.MULTILINE)[1])
+
+
+def test_an_apply_logs_only_what_differs(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_service("web", {"/srv/version.j2": "{{ version }}\n", **make_dashboards(2, 500_000, "a")})
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"], "vars": {"version": "one"}}})
+    site.apply()
+
+    before = count_logged_bytes(site)
+    assert before > 1_000_000
+    assert site.apply() == {"w1": "unchanged"}
+    site.replace("site.yaml", '"one"', '"two"')
+    site.replace("services/web/files/srv/boards/0.json", '"panels"', '"rows"')
+    site.apply()
+
+    assert host.read("/srv/version") == "two\n" and '"rows"' in host.read("/srv/boards/0.json")
+    assert count_logged_bytes(site) - before < 55_000
+
+
+def test_thirty_dashboards_reach_a_host_and_are_undone(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    good = make_dashboards(30, 500_000, "a")
+    site.write_service("web", good, check="! grep -q b /srv/boards/7.json")
+    site.ctl("apply", ".")
+    assert read_boards(host) == good
+
+    site.write_service("web", make_dashboards(30, 500_000, "b"), check="! grep -q b /srv/boards/7.json")
+    assert "was undone" in site.ctl("apply", ".", status=FAILED)
+    assert read_boards(host) == good
+
+    site.write_service("web", good, check="! grep -q b /srv/boards/7.json")
+    site.ctl("plan", ".")
+
+
+def test_a_site_beyond_the_limit_is_refused_with_its_largest_files(programs, tmp_path):
+    site = SiteDirectory(programs, tmp_path)
+    groups = {"web": {"hosts": ["w1"], "services": ["web"]}}
+    site.write("site.yaml", {"name": "production", "members": {"n1": "127.0.0.1"}, "groups": groups})
+    sizes = {"a": 1, "b": 6, "c": 1, "d": 5, "e": 4}
+    site.write_service("web", {f"/srv/{name}": "x" * (size << 20) for name, size in sizes.items()})
+
+    printed = site.ctl("render", ".", status=MISTAKE)
+    assert re.findall(r"files/srv/(\w):1:.*above the limit of 16 MiB", printed) == ["b", "d", "e"]

@@ -79,14 +79,11 @@ pub(super) fn format_plan(comparison: &Comparison) -> String {
             services.join(", ")
         ));
     }
-    for service in &plan.stored_only {
-        lines.push(format!("{service} changes without an effect on any host"));
-    }
 
     if comparison.is_empty() {
         lines.push("the cluster has this version of the site".to_owned());
     } else if lines.is_empty() && plan.changes.is_empty() {
-        lines.push("the stored site changes, but no service does".to_owned());
+        lines.push("the stored site changes, without an effect on any host".to_owned());
     }
     lines.extend(plan.waits.iter().map(|wait| format!("wait: {wait}")));
     lines.extend(list_notes(plan).iter().map(|note| format!("note: {note}")));

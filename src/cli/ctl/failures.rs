@@ -15,7 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it with etcdctl host show and, with \
-     `show-output: readers`, so can those who may read all keys of the hook";
+     `show-output: readers`, so can those who may read all keys of the hook; a site's apply role needs \
+     --show-output for a service with secrets";
 
 /// Returns the lines that explain the failure which [`find_failure`] finds.
 pub(super) async fn describe_failure(

@@ -22,6 +22,9 @@ use super::{Exit, Output, args, flag_name};
 /// The heading of these flags in the help.
 pub(super) const HEADING: &str = "Global options";
 
+/// The flag of some commands that sets [`GlobalOptions::shows_output`].
+pub(crate) const SHOW_OUTPUT: &str = "show-output";
+
 /// The largest accepted `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 
@@ -43,6 +46,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) debug: bool,
     /// Whether the command has `--no-values`, which also hides request bodies and the output of hooks.
     pub(crate) hides_values: bool,
+    /// Whether the command has `--show-output`.
+    pub(crate) shows_output: bool,
     /// Whether the client fetches the cluster's member list before its first request.
     pub(crate) sync: bool,
     /// Whether requests are repeated during an outage of a reverse proxy.
@@ -273,6 +278,7 @@ impl GlobalOptions {
             output: Output::Simple,
             debug: false,
             hides_values: false,
+            shows_output: false,
             sync: true,
             is_patient: false,
             timeout: None,
@@ -382,6 +388,9 @@ impl GlobalOptions {
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
             hides_values: false,
+            shows_output: matches.subcommand().is_some_and(|(_, inner)| {
+                matches!(inner.try_get_one(SHOW_OUTPUT), Ok(Some(&true)))
+            }),
             sync: !config.no_sync,
             is_patient: policy.is_patient,
             timeout: timeout("timeout")?,

@@ -44,6 +44,7 @@ mod site;
 mod site_history;
 mod site_instances;
 mod site_names;
+mod steps;
 mod terminal;
 mod v3;
 

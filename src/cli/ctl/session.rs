@@ -367,6 +367,9 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     if let Ok(name) = std::env::var("SUDO_USER") {
         client = client.with_claim(&name);
     }
+    if global.shows_output {
+        client = client.with_secret_output();
+    }
     if let Some(limit) = global.dial_timeout {
         client = client.with_connect_timeout(limit);
     }

@@ -12,6 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_fleet::history::CLAIM_HEADER;
+use oxetcd_fleet::report::SHOW_OUTPUT_HEADER;
 use oxetcd_system::net::http::{AS_HOST, Connection, OWN_AGENT, SendError};
 use oxetcd_system::net::pool::Pool;
 use oxetcd_system::net::tls::Connector;
@@ -52,6 +53,12 @@ impl Client {
         self
     }
 
+    /// Asks for the output of commands also where it may quote a secret.
+    pub fn with_secret_output(mut self) -> Self {
+        self.transport.asks_for_output = true;
+        self
+    }
+
     /// Names the person behind the requests, which the history shows as a claim.
     pub fn with_claim(mut self, name: &str) -> Self {
         self.transport.claim = Some(utf8_percent_encode(name, NON_ALPHANUMERIC).to_string());
@@ -88,6 +95,8 @@ pub(super) struct Transport {
     pub(super) login: v3::Login,
     /// The value of [`CLAIM_HEADER`].
     pub(super) claim: Option<String>,
+    /// Whether requests have [`SHOW_OUTPUT_HEADER`].
+    asks_for_output: bool,
     /// Whether requests have the header [`AS_HOST`].
     acts_as_host: bool,
     /// The servers that are sent the credentials.
@@ -106,6 +115,7 @@ impl Transport {
             channels: None,
             message_limits: MessageLimits::default(),
             claim: None,
+            asks_for_output: false,
             acts_as_host: false,
             body_bytes_max: BODY_BYTES_MAX,
             authorization: Mutex::default(),
@@ -261,6 +271,9 @@ impl Transport {
             && self.trusts(member)
         {
             message = message.header(AUTHORIZATION, authorization);
+        }
+        if self.asks_for_output {
+            message = message.header(SHOW_OUTPUT_HEADER, "true");
         }
         if let Some(claim) = self.claim.as_ref().filter(|_| !request.method.is_safe()) {
             message = message.header(CLAIM_HEADER, claim);

@@ -8,12 +8,14 @@
 //! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
 //! - `hook_keys`, `hook_source`: hooks that are stored in keys.
 //! - `copies`: the limits of the files that hooks copy from keys.
+//! - `masking`: hides a site's secrets in the output of commands.
 //! - `renewal`: batched TTL renewals.
 
 pub mod copies;
 pub mod history;
 pub mod hook_keys;
 pub mod hook_source;
+pub mod masking;
 pub mod renewal;
 pub mod report;
 pub mod rollout;

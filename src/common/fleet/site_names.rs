@@ -13,9 +13,6 @@ pub const COMMIT_LABEL: &str = "Commit: ";
 /// The suffix of a commit whose directory had uncommitted edits.
 pub const DIRTY_MARK: &str = "+dirty";
 
-/// The words after the path, in the reason of a host that refuses to overwrite a file.
-pub const REFUSAL: &str = "differs, and the site has not written it";
-
 /// Names the generated step `verify` as a site's author knows it. Keeps the quoted output of commands.
 pub fn name_steps(text: &str) -> String {
     let mut named = String::new();

@@ -11,6 +11,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use oxetcd_base::util::escape::escape_controls;
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_fleet::report::JOURNAL_BYTES_MAX;
 
 /// The timeout for `journalctl --sync`. It is short, because the wait delays a rollback.
@@ -33,13 +34,17 @@ const READ_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns each unit's last journal lines after the Unix time `since`, under a heading with the unit's name.
 ///
-/// The result is empty if the host has no journal.
-pub(crate) async fn read_last_lines(units: &BTreeSet<String>, since: u64) -> String {
+/// `secrets` are masked before any line is shortened. The result is empty if the host has no journal.
+pub(crate) async fn read_last_lines(
+    units: &BTreeSet<String>,
+    since: u64,
+    secrets: &Secrets,
+) -> String {
     let _ = timeout(SYNC_TIMEOUT, run_journalctl(&["--sync"])).await;
 
     let reads = units.iter().take(UNITS_MAX).map(async |unit| {
         let text = timeout(READ_TIMEOUT, read_unit(unit, since)).await.ok()??;
-        Some((unit, text))
+        Some((unit, secrets.mask(&text)))
     });
     let mut journals = Vec::from_iter(join_all(reads).await.into_iter().flatten());
     journals.retain(|(_, text)| !text.trim().is_empty());

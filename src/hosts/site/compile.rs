@@ -6,6 +6,7 @@ use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::history::{ByteString, LARGE_SITES};
 use oxetcd_fleet::site::{Assignment, Assignments};
+use oxetcd_template::engine::IN_VARIABLE;
 use oxetcd_template::sandbox::Batch;
 
 use super::addresses::Addresses;
@@ -210,7 +211,7 @@ impl Compiled {
 
         // Point to a variable whose own value has failed, because the template is then correct.
         let failed = message
-            .rsplit_once("in the variable `")
+            .rsplit_once(IN_VARIABLE)
             .and_then(|(_, rest)| rest.split('`').next());
         match failed
             .and_then(|name| places.variables.get(name))

@@ -1,9 +1,11 @@
 //! Finds the lines of a site that a failure on a host points to.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nix::errno::Errno;
 
+use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
 use oxetcd_fleet::site::is_sandboxed;
 
 use super::content::strip_unit_directory;
@@ -23,8 +25,8 @@ const SETUP_FAILURES: [(&str, &str); 3] = [
 /// A host's report of a failed change.
 pub struct HostFailure<'a> {
     pub host: &'a str,
-    /// The step of the generated hook, such as `verify`.
-    pub step: &'a str,
+    pub cause: FailureCause,
+    /// The host's words, which are searched only for the site's own paths and names.
     pub reason: &'a str,
     /// The step's output. No diagnostic quotes it, because it may contain secrets.
     pub output: &'a str,
@@ -97,7 +99,8 @@ impl Origins {
             output,
             ..
         } = *failure;
-        if is_disk_fault(reason) {
+        let cause = &failure.cause;
+        if is_disk_fault(cause) {
             return Vec::new();
         }
 
@@ -110,14 +113,14 @@ impl Origins {
             found.push(Diagnostic::error(
                 &self.file,
                 *line,
-                format!("`{name}` failed on {host}{}", explain_limit(failure)),
+                format!("`{name}` failed on {host}{}", explain_limit(cause)),
             ));
         }
 
         for (owner, line) in &self.owners {
-            let is_missing = |name: &str| details.contains(&format!("{name:?} not found"));
-            let may_be_missing = owner.contains("{{") && reason.contains("`owner`");
-            if may_be_missing || owner.split(':').any(is_missing) {
+            let is_named = |name: &str| reason.contains(&format!("{name:?}"));
+            let may_be_meant = owner.contains("{{") || owner.split(':').any(is_named);
+            if cause.kind == CauseKind::MissingOwner && may_be_meant {
                 found.push(Diagnostic::error(
                     &self.file,
                     *line,
@@ -138,7 +141,7 @@ impl Origins {
                     line,
                     format!("the service did not come up on {host} with this unit"),
                 ));
-            } else if reason.starts_with(&format!("{dest} differs,")) {
+            } else if cause.kind == CauseKind::ForeignFile && cause.path.as_ref() == Some(dest) {
                 found.push(Diagnostic::error(
                     &origin.file,
                     origin.line,
@@ -154,7 +157,7 @@ impl Origins {
             }
         }
 
-        if failure.step == "check" {
+        if cause.step == TurnStep::Check {
             found.extend(self.locate_missing_file(failure));
         }
         found
@@ -282,19 +285,14 @@ impl PathOrigin {
 }
 
 /// Returns whether a write has failed for a reason that no line of the site has caused.
-fn is_disk_fault(reason: &str) -> bool {
+fn is_disk_fault(cause: &FailureCause) -> bool {
     // The hook service's sandbox makes these paths read-only, so there the site's path is the cause.
-    let is_protected = reason
-        .split_once("cannot write ")
-        .is_some_and(|(_, path)| is_sandboxed(path));
+    let is_protected = cause.path.as_deref().is_some_and(is_sandboxed);
 
-    // Compare the numbers, because the texts depend on the host's C library.
-    let has_error = |errno: Errno| reason.contains(&format!("(os error {})", errno as i32));
-    let is_read_only = has_error(Errno::EROFS) && !is_protected;
-    let is_full_or_broken = [Errno::ENOSPC, Errno::EDQUOT, Errno::EIO]
-        .into_iter()
-        .any(has_error);
-    reason.starts_with("file not written") && (is_read_only || is_full_or_broken)
+    let errno = cause.errno.map(Errno::from_raw);
+    let is_read_only = errno == Some(Errno::EROFS) && !is_protected;
+    let is_full_or_broken = matches!(errno, Some(Errno::ENOSPC | Errno::EDQUOT | Errno::EIO));
+    cause.kind == CauseKind::Write && (is_read_only || is_full_or_broken)
 }
 
 fn list_quoted(complaint: &str) -> impl Iterator<Item = &str> {
@@ -347,13 +345,18 @@ fn can_render(line: &str, rendered: &str) -> bool {
 }
 
 /// Names the setting whose time limit has ended the failed step, as the end of a sentence.
-fn explain_limit(failure: &HostFailure<'_>) -> &'static str {
-    if failure.step == "verify" {
-        "; if the service only needs longer to start, raise `health-timeout`"
-    } else if failure.step != "hold" && failure.reason.contains("timeout after ") {
-        "; if it only needs longer, raise `timeout`"
+fn explain_limit(cause: &FailureCause) -> String {
+    let advice = if cause.step == TurnStep::Health {
+        "if the service only needs longer to start, raise `health-timeout`"
+    } else if cause.step != TurnStep::Hold && cause.kind == CauseKind::Timeout {
+        "if it only needs longer, raise `timeout`"
     } else {
-        ""
+        return String::new();
+    };
+
+    match cause.limit_ms.map(Duration::from_millis) {
+        Some(limit) => format!("; {advice} (the host allowed {} s)", limit.as_secs_f64()),
+        None => format!("; {advice}"),
     }
 }
 
@@ -366,19 +369,31 @@ fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
         && !has_printed("`health` command")
         && !has_printed("response with status");
 
-    match failure.step {
-        "prepare" if failure.reason.starts_with("packages:") => &["packages"],
-        "prepare" if failure.reason.starts_with("prepare:") => &["prepare"],
-        "check" if failure.reason.starts_with("check:") => &["check"],
-        "command" if failure.reason.starts_with("before-start:") => &["before-start"],
-        "command" if failure.reason.starts_with("after-start:") => &["after-start"],
-        "command" if failure.reason.starts_with("packages:") => &["packages"],
-        "command" if failure.reason.starts_with("systemd-") => &[],
-        "command" => &["restart", "reload"],
-        _ if failure.reason == "a service has died" => &["restart", "reload"],
-        "verify" if is_inactive => &["restart", "reload", "health"],
-        "verify" if is_port_closed => &["port", "health", "restart", "reload"],
-        "verify" | "hold" | "return" => &["health", "port", "restart", "reload"],
-        _ => &[],
+    let FailureCause { kind, step, .. } = failure.cause;
+    if kind == CauseKind::ServiceDied {
+        return &["restart", "reload"];
+    }
+
+    match step {
+        TurnStep::Packages => &["packages"],
+        TurnStep::Prepare => &["prepare"],
+        // The host's own checks of the files fail in this step too.
+        TurnStep::Check if matches!(kind, CauseKind::ForeignFile | CauseKind::InvalidUnit) => &[],
+        TurnStep::Check => &["check"],
+        TurnStep::BeforeStart => &["before-start"],
+        TurnStep::AfterStart => &["after-start"],
+        TurnStep::Command | TurnStep::Restart | TurnStep::Reload => &["restart", "reload"],
+        TurnStep::Health if is_inactive => &["restart", "reload", "health"],
+        TurnStep::Health if is_port_closed => &["port", "health", "restart", "reload"],
+        TurnStep::Health | TurnStep::Hold | TurnStep::Return => {
+            &["health", "port", "restart", "reload"]
+        }
+        TurnStep::Template
+        | TurnStep::Users
+        | TurnStep::Withdrawal
+        | TurnStep::Files
+        | TurnStep::Tmpfiles
+        | TurnStep::Sysctl
+        | TurnStep::Other => &[],
     }
 }

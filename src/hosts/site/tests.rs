@@ -8,6 +8,9 @@ use oxetcd_base::api::Api;
 use oxetcd_hookfile::schema::key_hook::parse_key_hook;
 use oxetcd_template::site::{SiteVars, VarValue};
 
+use oxetcd_fleet::report::legacy::read_cause;
+use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
+
 use super::{Compiled, HostFailure, SourceFile, Sources, compile, load};
 
 const SHOP: &str = "services/shop/service.yaml";
@@ -346,7 +349,7 @@ fn a_complaint_about_a_line_after_a_loop_has_the_line_of_the_template() {
         );
         let failure = HostFailure {
             host: "h4",
-            step: "check",
+            cause: read_cause("check", "check: exit status 1"),
             reason: "check: exit status 1",
             output: &output,
             diffs: &[],
@@ -362,7 +365,7 @@ fn a_complaint_about_a_line_after_a_loop_has_the_line_of_the_template() {
 fn a_renamed_upstream_has_the_line_of_its_use() {
     let failure = HostFailure {
         host: "h4",
-        step: "check",
+        cause: read_cause("check", "check: exit 1"),
         reason: "check: exit 1",
         output: "host not found in upstream \"shop\" in /etc/nginx/conf.d/shop.conf:10",
         diffs: &[],
@@ -384,7 +387,7 @@ fn a_fault_of_the_disk_has_no_line() {
         let reason = format!("file not written: cannot write /srv/shop/index.html: {error}");
         let failure = HostFailure {
             host: "h2",
-            step: "write",
+            cause: read_cause("write", &reason),
             reason: &reason,
             output: "",
             diffs: &[],
@@ -413,7 +416,7 @@ fn a_failed_start_has_the_line_of_its_directive() {
     ] {
         let failure = HostFailure {
             host: "h2",
-            step: "command",
+            cause: read_cause("command", "exit 1"),
             reason: "exit 1",
             output,
             diffs: &[],
@@ -428,7 +431,10 @@ fn a_failed_start_has_the_line_of_its_directive() {
 fn a_refused_file_gets_the_command_that_shows_the_difference() {
     let failure = HostFailure {
         host: "h4",
-        step: "check",
+        cause: read_cause(
+            "check",
+            "/etc/nginx/conf.d/shop.conf differs, and the site has not written it",
+        ),
         reason: "/etc/nginx/conf.d/shop.conf differs, and the site has not written it",
         output: "",
         diffs: &[],
@@ -438,6 +444,24 @@ fn a_refused_file_gets_the_command_that_shows_the_difference() {
     assert_eq!(found.len(), 1);
     assert_eq!(found[0].file, UPSTREAM);
     assert!(found[0].message.ends_with("etcdctl site diff h4"));
+}
+
+#[test]
+fn the_type_of_a_failure_decides_and_not_its_words() {
+    let failure = HostFailure {
+        host: "h4",
+        cause: FailureCause::new(CauseKind::Timeout, TurnStep::Check),
+        reason: "words of a later release",
+        output: "",
+        diffs: &[],
+    };
+
+    let found = compile_example(&[]).locate_failure("edge", &failure);
+    let messages = Vec::from_iter(found.iter().map(|error| error.message.as_str()));
+    assert_eq!(
+        messages,
+        ["`check` failed on h4; if it only needs longer, raise `timeout`"]
+    );
 }
 
 #[test]

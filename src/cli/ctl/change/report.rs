@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use oxetcd_fleet::history::AppliedChange;
 
+use crate::terminal::live::print_above;
 use crate::terminal::output::print;
 use crate::{Exit, Output};
 
@@ -85,7 +86,7 @@ impl ChangeReport {
 /// Prints `text`, and ignores a broken pipe. `etcdctl` normally treats a broken pipe as a reason to
 /// exit with status 0, which here would report success before the work is done.
 fn print_unless_closed(text: &str) -> Result<(), Exit> {
-    match print(text) {
+    match print_above(|| print(text)) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
         Ok(()) | Err(_) => Ok(()),
     }

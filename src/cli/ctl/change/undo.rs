@@ -17,6 +17,7 @@ use crate::rollout::{AwaitedHooks, WaitDeadline};
 use crate::session::{self, Session};
 use crate::site_instances::Bystanders;
 use crate::site_names::{find_site, name_keys_in_error};
+use crate::steps::show_output_option;
 use crate::{Exit, GlobalOptions};
 
 /// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
@@ -49,7 +50,7 @@ struct UndoFlags {
 }
 
 pub(crate) fn command() -> Command {
-    UndoFlags::command()
+    UndoFlags::command().arg(show_output_option())
 }
 
 /// Undoes a change and, with `--wait`, waits for the hooks that watch its keys.
@@ -94,8 +95,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let undone = session.client.undo_change(&request).await?;
         report.add_change("change", &undone, Some(id))?;
 
+        // Only a site's secrets are masked in the output of commands.
+        let shows_output = global.shows_output && site.is_some();
         let mut wait = ChangeWait {
-            session: &session.with_secrecy(entry.is_secret),
+            session: &session.with_secrecy(entry.is_secret && !shows_output),
             verb: Verb::Undo,
             change: &undone,
             file: None,

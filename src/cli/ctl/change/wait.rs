@@ -89,6 +89,17 @@ impl ChangeWait<'_> {
     pub(crate) async fn follow(
         &mut self,
         hooks: &AwaitedHooks,
+        deadline: WaitDeadline,
+    ) -> Result<(), Exit> {
+        let display = hooks.to_display(self.session);
+        display
+            .during(Box::pin(self.await_result(hooks, deadline)))
+            .await
+    }
+
+    async fn await_result(
+        &mut self,
+        hooks: &AwaitedHooks,
         mut deadline: WaitDeadline,
     ) -> Result<(), Exit> {
         let followed = self.find_decisive_change(hooks, &mut deadline).await;

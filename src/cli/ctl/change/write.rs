@@ -7,6 +7,7 @@ use super::queue::QueueWait;
 use super::report::ChangeReport;
 use crate::Exit;
 use crate::session::Session;
+use crate::steps::StepDisplay;
 
 /// The maximum number of times that a guarded job tries again because another write came first.
 const CONFLICTS_MAX: usize = 100;
@@ -38,7 +39,13 @@ impl PendingWrite<'_> {
         loop {
             let mut passed = None;
             if is_guarded {
-                let Some(open) = queue.wait(session, &request.wanted, plan, watched).await? else {
+                let display = StepDisplay {
+                    session,
+                    api: request.wanted.api,
+                    prefixes: watched,
+                };
+                let waiting = queue.wait(session, &request.wanted, plan, watched);
+                let Some(open) = display.during_queue(waiting).await? else {
                     return Ok(None);
                 };
                 request.after = if queue.is_urgent {

@@ -52,6 +52,7 @@ pub(crate) fn command() -> Command {
             "watch",
             "Refresh every 2 seconds, until interrupted.",
         ))
+        .arg(crate::steps::show_output_option())
 }
 
 /// Prints the services of a site, or the state of each member.

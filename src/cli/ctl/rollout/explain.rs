@@ -8,13 +8,15 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::timeout;
 
+use oxetcd_base::access::site_layout::apply_role;
 use oxetcd_fleet::report;
+use oxetcd_fleet::report::legacy::tells_of_foreign_file;
 use oxetcd_fleet::report::view::Presence;
 use oxetcd_fleet::rollout::advice::{
     format_command, format_host_command, format_resume, format_undo,
 };
 use oxetcd_fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
-use oxetcd_fleet::site_names::{REFUSAL, name_steps};
+use oxetcd_fleet::site_names::name_steps;
 
 use super::suspects::describe_origin;
 use crate::session::Session;
@@ -143,7 +145,7 @@ pub(super) async fn describe_cause(
 
 /// Describes the hook step that halted a rollout: when it failed, its name, and its output.
 pub(super) fn describe_step(session: &Session, group: &Group, halt: &ListedHalt) -> Vec<String> {
-    if halt.reason.contains(REFUSAL) {
+    if tells_of_foreign_file(&halt.reason) {
         return vec![advise_diff(&halt.host)];
     }
 
@@ -160,7 +162,7 @@ pub(super) fn describe_step(session: &Session, group: &Group, halt: &ListedHalt)
     let mut lines = vec![summary];
     lines.retain(|line| !line.is_empty());
 
-    lines.extend(describe_output(session, halt));
+    lines.extend(describe_output(session, group, halt));
     lines.iter().map(|line| to_line(line)).collect()
 }
 
@@ -190,7 +192,7 @@ pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
 
 /// Formats the output of the failed hook step as quoted lines. If the output is hidden, returns a
 /// hint that root can read it with `etcdctl host show`.
-fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
+fn describe_output(session: &Session, group: &Group, halt: &ListedHalt) -> Vec<String> {
     // Suggest `host show`, which can still print the failed step's output after the change is
     // undone. `rollout status` cannot.
     let show = format_host_command("show", &halt.host);
@@ -203,7 +205,13 @@ fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
         }
         Some(output) => output.lines().map(|line| format!("| {line}")).collect(),
         None if halt.is_output_withheld || halt.state.is_empty() => {
-            vec![format!("{OUTPUT_WITHHELD}: {show}")]
+            vec![match group.to_site() {
+                Some(site) => format!(
+                    "its output needs permission: the role {} can read it, with --show-output if the service has secrets, and so can root: {show}",
+                    apply_role(site)
+                ),
+                None => format!("{OUTPUT_WITHHELD}: {show}"),
+            }]
         }
         None => Vec::new(),
     }

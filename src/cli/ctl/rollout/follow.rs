@@ -21,6 +21,7 @@ use super::selection::RolloutSelection;
 use super::wait::{AwaitedRollouts, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
 use crate::Exit;
 use crate::session::Session;
+use crate::steps::StepDisplay;
 
 /// The time limit for finding out which hooks to wait for, which is done before the change is
 /// written. It is long enough for a leader election, and for a newly started member to receive its
@@ -138,6 +139,14 @@ impl AwaitedHooks {
             behind,
             is_site,
         })
+    }
+
+    pub(crate) fn to_display<'a>(&'a self, session: &'a Session) -> StepDisplay<'a> {
+        StepDisplay {
+            session,
+            api: self.query.api,
+            prefixes: &self.query.prefixes,
+        }
     }
 
     /// Stops asking a site's services to reread their keys, unless they lag. They have no debounce

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use oxetcd_fleet::report::READ_DENIED;
+use oxetcd_fleet::report::legacy::tells_of_denied_read;
 use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ListedHalt,
     ListedRollout, Overview, Phase, Supersession, Suspect,
@@ -119,9 +119,7 @@ impl FollowedChange {
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             let awaits_rights = find_service(&hook.group).is_some()
-                && step
-                    .detail
-                    .is_some_and(|detail| detail.contains(READ_DENIED));
+                && step.detail.is_some_and(tells_of_denied_read);
             if is_new_failure || awaits_rights || step.state == name_stage(HookStage::Halted) {
                 step.state = name_stage(HookStage::Waiting);
                 step.detail = None;

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_fleet::report::legacy::tells_of_foreign_file;
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
-use oxetcd_fleet::site_names::REFUSAL;
 
 use super::explain::{advise_diff, describe, to_line};
 use crate::failures::describe_failure;
@@ -61,7 +61,7 @@ impl<'a> HookLine<'a> {
         // Leave the long reason for a refused file to the error that follows.
         let detail = self
             .detail
-            .filter(|detail| !detail.contains(REFUSAL))
+            .filter(|detail| !tells_of_foreign_file(detail))
             .map(|detail| format!(" ({})", name_keys_of(self.group, detail)));
         to_line(&format!(
             "{}: {}{}",
@@ -170,11 +170,7 @@ pub(super) async fn detail_hook(
     hook: &HookResult,
     min_index: u64,
 ) -> Vec<String> {
-    if hook
-        .reason
-        .as_ref()
-        .is_some_and(|reason| reason.contains(REFUSAL))
-    {
+    if hook.reason.as_deref().is_some_and(tells_of_foreign_file) {
         return vec![advise_diff(&hook.host)];
     }
 

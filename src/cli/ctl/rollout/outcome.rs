@@ -19,6 +19,7 @@ use super::hooks::{
 use super::status::list_notes;
 use super::targets::{WaitTargets, has_halted_by_loss};
 use crate::session::Session;
+use crate::terminal::live::print_above;
 use crate::{Exit, Output};
 
 const UNCONFIRMED: &str = "has not confirmed its files";
@@ -241,7 +242,7 @@ impl WaitReport {
             }
 
             if let Some(note) = explain::describe_old_agents(rollout) {
-                stderr::line(format_args!("etcdctl: warning: {name}: {note}"));
+                print_above(|| stderr::line(format_args!("etcdctl: warning: {name}: {note}")));
             }
         }
 

@@ -12,6 +12,7 @@ use super::targets::WaitTargets;
 use crate::Output;
 use crate::session::Session;
 use crate::site_names::name_keys_of;
+use crate::terminal::live::print_above;
 
 /// The host states seen in earlier polls, kept to print only changes and to detect progress.
 #[derive(Default)]
@@ -125,7 +126,7 @@ impl WaitProgress {
 /// Prints a line to stderr. Prints nothing with JSON output, because scripts then parse all of stderr as the error.
 pub(crate) fn print_progress(session: &Session, line: &str) {
     if session.output != Output::Json {
-        stderr::line(line);
+        print_above(|| stderr::line(line));
     }
 }
 

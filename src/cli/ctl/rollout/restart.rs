@@ -15,6 +15,7 @@ use super::selection::RolloutSelection;
 use super::{AwaitedRollouts, WaitDeadline, WaitOutcome, WaitReport, timeout_option};
 use crate::session::{self, Session};
 use crate::site_names::{find_service, name_keys_of};
+use crate::steps::{StepDisplay, show_output_option};
 use crate::{Exit, GlobalOptions, args};
 
 pub(crate) fn command() -> Command {
@@ -31,6 +32,7 @@ pub(crate) fn command() -> Command {
             args::option("api", "API", "Only a hook in this keyspace (default: both).")
                 .value_parser(Api::NAMES),
             timeout_option(),
+            show_output_option(),
         ])
 }
 
@@ -133,9 +135,13 @@ async fn wait(
         has_shared_queue: true,
         may_end_empty: false,
     };
-    awaited
-        .follow(session, overview, WaitDeadline::new(limit), false)
-        .await
+    let display = StepDisplay {
+        session,
+        api: group.api,
+        prefixes: std::slice::from_ref(&group.key),
+    };
+    let following = awaited.follow(session, overview, WaitDeadline::new(limit), false);
+    display.during(following).await
 }
 
 /// Prints the hosts that have restarted, and fails unless those are all hosts of `before`, the

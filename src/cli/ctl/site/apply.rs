@@ -21,17 +21,20 @@ use super::{adoption, consent, failure, health, results};
 use crate::change::{
     AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
 };
+use crate::global::SHOW_OUTPUT;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
 use crate::rollout::{AwaitedHooks, WaitDeadline, print_progress};
 use crate::session::{self, Session};
 use crate::site_instances::Bystanders;
 use crate::site_names::name_keys_in_error;
+use crate::steps::show_output_option;
 use crate::{Exit, GlobalOptions, Output, args};
 
 /// The longest wait for hosts that are still joining.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-const SITE_FLAGS: [&str; 6] = [
+const SITE_FLAGS: [&str; 7] = [
+    SHOW_OUTPUT,
     "secrets",
     "first",
     "accept-key",
@@ -74,6 +77,7 @@ pub(crate) fn command() -> Command {
             "Accept a new key of this host, as after a reinstallation. Can be repeated.",
         ),
         allow_missing_option(),
+        show_output_option(),
         args::switch(
             "allow-older",
             "Accept a commit that is an ancestor of the applied one.",
@@ -280,7 +284,9 @@ impl<'a> SiteJob<'a> {
 
         // The text of a failure is masked below. JSON has the output of commands in several places.
         let secret_lines = results::list_secret_lines(self.site.name(), comparison);
-        let hides_output = session.output == Output::Json && !secret_lines.is_empty();
+        let hides_output = session.output == Output::Json
+            && !secret_lines.is_empty()
+            && !self.matches.get_flag(SHOW_OUTPUT);
         let file = AppliedFile {
             session: &session.with_secrecy(true),
             wanted: &comparison.wanted,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_base::access::site_layout as layout;
+use oxetcd_fleet::report::legacy::read_cause;
 use oxetcd_fleet::rollout::HookStage;
 use oxetcd_site::plan::Plan;
 use oxetcd_site::{Compiled, HostFailure};
@@ -45,21 +46,21 @@ pub(super) async fn locate(
             .flat_map(|rollout| rollout.halt.iter().chain(&rollout.ended_halt))
             .find(|halt| halt.host == result.host && halt.reason == reason);
 
+        // The reason may go on with the failure of the rollback.
+        let reports = read_failures(session, &result.host)
+            .await
+            .unwrap_or_default();
+        let report = reports
+            .into_iter()
+            .find(|report| report.hook == service && reason.starts_with(&report.reason));
+
         let mut step = halt.and_then(|halt| halt.step.clone());
         let mut output = halt.and_then(|halt| halt.output.clone());
-
-        // A failure on a new host may halt nothing, so ask for the host's own report.
-        if output.is_none() {
-            let reports = read_failures(session, &result.host)
-                .await
-                .unwrap_or_default();
-            let report = reports
-                .into_iter()
-                .find(|report| report.hook == service && report.reason == reason);
-            if let Some(report) = report {
-                step.get_or_insert(report.step);
-                output = report.output;
-            }
+        let mut cause = None;
+        if let Some(report) = report {
+            step.get_or_insert(report.step);
+            output = output.or(report.output);
+            cause = report.cause;
         }
 
         let diffs: Vec<(&str, &str)> = plan
@@ -69,13 +70,9 @@ pub(super) async fn locate(
             .filter_map(|file| file.path.to_str().zip(file.diff.as_deref()))
             .collect();
 
-        // Without a halt or a report, rely on the reason, which usually begins with the step.
         let failure = HostFailure {
             host: &result.host,
-            step: step
-                .as_deref()
-                .or_else(|| reason.split(':').next())
-                .unwrap_or_default(),
+            cause: cause.unwrap_or_else(|| read_cause(&step.unwrap_or_default(), reason)),
             reason,
             output: output.as_deref().unwrap_or_default(),
             diffs: &diffs,

@@ -1,15 +1,14 @@
 //! Reports the result of a site's apply: which hosts have changed, or why it has failed.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_client::RecordError;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_fleet::rollout::{HookResult, HookStage};
-use oxetcd_template::site::VarValue;
 
 use super::comparison::Comparison;
 use crate::Exit;
@@ -17,9 +16,6 @@ use crate::change::ChangeReport;
 use crate::rollout::AwaitedHooks;
 use crate::rollout::explain::to_line;
 use crate::session::Session;
-
-/// The length of the shortest text that is masked. Shorter texts also occur by chance.
-const MASKED_BYTES_MIN: usize = 4;
 
 /// Whether each service of one host has changed. `None` means that the host has not confirmed it.
 type Services<'a> = BTreeMap<&'a str, Option<bool>>;
@@ -97,49 +93,33 @@ pub(super) fn report_hosts(
     ))))
 }
 
-/// Lists the lines of the site's old and new secrets, longest first.
-pub(super) fn list_secret_lines(site: &str, comparison: &Comparison) -> Vec<String> {
+/// Collects the site's old and new secrets.
+pub(super) fn list_secret_lines(site: &str, comparison: &Comparison) -> Secrets {
     let prefix = layout::all_secrets_prefix(site);
     let wanted = comparison
         .wanted
         .keys
         .iter()
         .map(|(key, value)| (key, value));
-    let secrets = wanted
-        .chain(&comparison.stored.keys)
-        .filter(|(key, _)| key.starts_with(&prefix));
-    let mut values: Vec<VarValue> = secrets
-        .filter_map(|(_, json)| serde_json::from_slice(json).ok())
-        .collect();
 
-    let mut lines = BTreeSet::new();
-    while let Some(value) = values.pop() {
-        if let VarValue::Text(text) | VarValue::Integer(text) = &value {
-            lines.extend(text.lines().map(|line| line.trim().to_owned()));
-        } else if let VarValue::List(items) = value {
-            values.extend(items);
-        } else if let VarValue::Map(pairs) = value {
-            values.extend(pairs.into_iter().map(|(_, item)| item));
+    let mut secrets = Secrets::default();
+    for (key, json) in wanted.chain(&comparison.stored.keys) {
+        if key.starts_with(&prefix) {
+            secrets.add_stored(json);
         }
     }
-
-    let mut lines = Vec::from_iter(lines);
-    lines.retain(|line| line.len() >= MASKED_BYTES_MIN);
-    lines.sort_by_key(|line| Reverse(line.len()));
-    lines
+    secrets
 }
 
-/// Masks secrets in the lines of `message` that quote a failed command, because a job's log has more
-/// readers than its secrets.
-pub(super) fn mask_output(message: &str, secret_lines: &[String]) -> String {
+/// Masks secrets in the lines of `message` that quote a failed command. A host before 0.6.0 masks none,
+/// and the members forget a new secret when its change is undone.
+pub(super) fn mask_output(message: &str, secrets: &Secrets) -> String {
     let mut lines = Vec::from_iter(message.lines().map(str::to_owned));
     for line in lines
         .iter_mut()
         .filter(|line| line.trim_start().starts_with('|'))
     {
-        for secret in secret_lines {
-            *line = line.replace(secret, "***");
-        }
+        *line = secrets.mask(line);
     }
     lines.join("\n")
 }
@@ -193,7 +173,10 @@ mod tests {
 
     #[test]
     fn only_the_output_of_a_command_is_masked() {
-        let masked = mask_output("shop: failed\n  | bad user shop", &["shop".to_owned()]);
+        let mut secrets = Secrets::default();
+        secrets.add_stored(br#"{"text":"shop"}"#);
+
+        let masked = mask_output("shop: failed\n  | bad user shop", &secrets);
         assert_eq!(masked, "shop: failed\n  | bad user ***");
     }
 }

@@ -1,6 +1,7 @@
 //! Terminal input and output.
 
 pub(super) mod diff;
+pub(super) mod live;
 pub(super) mod output;
 pub(super) mod password;
 pub(super) mod progress;

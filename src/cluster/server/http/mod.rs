@@ -281,7 +281,11 @@ impl ApiState {
             Route::Site(route) => Box::pin(v2::sites::handle(self, route, caller, request)).await,
             Route::Failures => {
                 let query = request.uri().query();
-                Box::pin(v2::fleet::list_failures(self, &caller, query)).await
+                let reader = v2::fleet::to_reader(&caller, request);
+                Box::pin(v2::fleet::list_failures(self, reader, query)).await
+            }
+            Route::Activity => {
+                v2::fleet::list_activity(self, v2::fleet::to_reader(&caller, request))
             }
             Route::Followers => {
                 Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
@@ -445,6 +449,7 @@ impl ApiState {
                 | Route::Fleet
                 | Route::Followers
                 | Route::Failures
+                | Route::Activity
                 | Route::Site(_)
         );
         let denied = match caller {

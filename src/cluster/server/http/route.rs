@@ -9,7 +9,9 @@ use oxetcd_base::cluster::MemberId;
 use oxetcd_fleet::hook_keys::HOOK_GROUPS_PATH;
 use oxetcd_fleet::renewal::{OWN_RENEWAL_PATH, RENEWALS_PATH};
 use oxetcd_fleet::report::inputs::{RENDERING_HOOKS_PATH, UNCHECKED_HOOKS_PATH};
-use oxetcd_fleet::report::{FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH};
+use oxetcd_fleet::report::{
+    ACTIVITY_PATH, FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH,
+};
 use oxetcd_lifecycle::membership::api::{PeerPage, TAKEOVER_PATH};
 use oxetcd_lifecycle::membership::enrolment::ENROLMENT_PATH;
 use oxetcd_store::count_names;
@@ -88,6 +90,8 @@ pub(super) enum Route<'a> {
     Followers,
     /// The last failures of a host's hooks.
     Failures,
+    /// The steps that hooks are running.
+    Activity,
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -177,6 +181,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         HOOK_GROUPS_PATH => Some(Route::HookGroups),
         RENDERING_HOOKS_PATH => Some(Route::RenderingHooks),
         UNCHECKED_HOOKS_PATH => Some(Route::UncheckedHooks),
+        ACTIVITY_PATH => Some(Route::Activity),
         FAILURES_PATH => Some(Route::Failures),
         FOLLOWERS_PATH => Some(Route::Followers),
         RENEWALS_PATH => Some(Route::Renewals),
@@ -266,6 +271,7 @@ impl Route<'_> {
             | Self::UncheckedHooks
             | Self::HookGroups
             | Self::Followers
+            | Self::Activity
             | Self::Failures => {
                 return None;
             }
@@ -368,6 +374,7 @@ impl Route<'_> {
             | Self::UncheckedHooks
             | Self::HookGroups
             | Self::Followers
+            | Self::Activity
             | Self::Failures
             | Self::Site(_)
             | Self::Takeover

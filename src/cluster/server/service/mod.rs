@@ -28,12 +28,13 @@
 //! - `returns`: detection of hosts that are back in service after a drain or reboot.
 //! - `observations`: host reports, converted to input for the coordinator.
 //! - `followers`: waiting until hooks have applied a change to a service's announcement.
-//! - `output`: the command output of failed rollout steps.
+//! - `output`, `activity`: the output of failed steps, and the running steps. `output_rights` says who may read them.
 //! - `names`: detection of hosts that share a name.
 //! - `eviction`: cleanup after a host is forgotten or revoked.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
 
+mod activity;
 mod admin;
 mod bystanders;
 mod clients;
@@ -51,6 +52,7 @@ mod observations;
 mod order;
 mod outcomes;
 mod output;
+mod output_rights;
 pub(crate) mod passwords;
 mod reboot_lock;
 mod record_error;
@@ -74,6 +76,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
+pub(crate) use self::output_rights::OutputReader;
 pub(crate) use rights::Scope;
 pub(crate) use watch::{Watch, WatchRequest, WatchStart};
 

@@ -19,7 +19,8 @@ use oxetcd_lifecycle::membership::reports::{FailureId, Reports};
 use oxetcd_store::Store;
 
 use super::Service;
-use super::rollout_rights::{identify_sender, may_follow, may_read_all, may_read_drains, to_trust};
+use super::output_rights::{OutputReader, OutputSource, mask_secrets, to_group};
+use super::rollout_rights::{identify_sender, may_read_drains, to_trust};
 
 const JOURNAL_WITHHELD: &str =
     "-- without access control, the journal is shown only with `show-output: readers` --";
@@ -57,20 +58,25 @@ pub(super) fn divert_output(
 
 impl Service {
     /// Adds the output of the failed hook step to each halt in `overview`. `overview` must already
-    /// be filtered down to what `caller` may see.
+    /// be filtered down to what the caller may see.
     pub(crate) async fn add_outputs(
         &self,
-        caller: &Principal,
+        reader: OutputReader<'_>,
         reports: &Reports,
         overview: &mut Overview,
     ) {
         let store = self.applied().store.clone();
-        let is_root = may_read_drains(&store, caller);
 
         let mut additions = Vec::new();
         for rollout in &mut overview.rollouts {
             for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
-                additions.push(add_output(&store, reports, &rollout.group, halt, is_root));
+                additions.push(add_output(
+                    &store,
+                    reports,
+                    reader,
+                    (&rollout.group, &rollout.keys),
+                    halt,
+                ));
             }
         }
         join_all(additions).await;
@@ -80,12 +86,11 @@ impl Service {
     /// its keys.
     pub(crate) fn list_failures(
         &self,
-        caller: &Principal,
+        reader: OutputReader<'_>,
         reports: &Reports,
         host: &str,
     ) -> Vec<ListedFailure> {
         let store = self.applied().store.clone();
-        let is_root = may_read_drains(&store, caller);
 
         let mut heard_reports = reports.list_heard().into_iter();
         let Some(heard) = heard_reports.find(|heard| heard.report.name == host) else {
@@ -103,23 +108,23 @@ impl Service {
         );
 
         let failures = by_hook.into_iter().filter_map(|(hook, failure)| {
-            let keys = &failure.keys;
-            let reads_some = keys
-                .iter()
-                .any(|key| may_follow(&store, caller, failure.api, key));
-            let reads_all = keys
-                .iter()
-                .all(|key| may_read_all(&store, caller, (failure.api, key), true));
-            if !is_root && !reads_some {
+            let group = to_group(hook, failure.api, &failure.keys);
+            let source = OutputSource {
+                group: &group,
+                keys: &failure.keys,
+                is_for_readers: failure.output.is_for_readers,
+            };
+            if !reader.may_see_steps(&store, &source) {
                 return None;
             }
 
-            let output = to_text(&store, &failure.output);
-            let may_read_output = is_root || reads_all && failure.output.is_for_readers;
+            let output = to_text(&store, &group, &failure.output);
+            let may_read_output = reader.gets_failure(&store, &source);
             Some(ListedFailure {
                 hook: hook.clone(),
                 step: failure.step.clone(),
                 reason: failure.reason.clone(),
+                cause: failure.cause.clone(),
                 time: failure.time,
                 index: failure.index,
                 is_output_withheld: output.is_some() && !may_read_output,
@@ -133,9 +138,9 @@ impl Service {
 async fn add_output(
     store: &Store,
     reports: &Reports,
-    group: &Group,
+    reader: OutputReader<'_>,
+    (group, keys): (&Group, &[String]),
     halt: &mut ListedHalt,
-    is_root: bool,
 ) {
     if halt.step.is_none() || halt.output.is_some() {
         return;
@@ -154,11 +159,19 @@ async fn add_output(
         return;
     };
 
-    let Some(text) = to_text(store, &output) else {
+    let Some(text) = to_text(store, group, &output) else {
         return;
     };
 
-    if is_root || output.is_for_readers {
+    // Anybody can have recorded an unproven halt, with the name of another site's host.
+    let source = OutputSource {
+        group,
+        keys,
+        is_for_readers: false,
+    };
+    let is_for_applier = halt.is_proven && reader.gets_failure(store, &source);
+
+    if may_read_drains(store, reader.caller) || output.is_for_readers || is_for_applier {
         halt.output = Some(text);
     } else {
         halt.is_output_withheld = true;
@@ -167,7 +180,7 @@ async fn add_output(
 
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
 /// Returns `None` if both are empty.
-pub(super) fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
+pub(super) fn to_text(store: &Store, group: &Group, output: &StepOutput) -> Option<String> {
     // Without access control, every caller passes the check for root. The systemd journal would
     // then be public, so show it only if the hook opts in with `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
@@ -177,11 +190,12 @@ pub(super) fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
         JOURNAL_WITHHELD
     };
 
-    match (output.text.as_str(), journal) {
-        ("", "") => None,
-        (only, "") | ("", only) => Some(only.to_owned()),
-        (text, journal) => Some(format!("{text}\n{journal}")),
-    }
+    let text = match (output.text.as_str(), journal) {
+        ("", "") => return None,
+        (only, "") | ("", only) => only.to_owned(),
+        (text, journal) => format!("{text}\n{journal}"),
+    };
+    Some(mask_secrets(store, group, &text))
 }
 
 /// Returns the output of the failed step that caused `halt`, from the failed host's status report.

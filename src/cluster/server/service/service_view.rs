@@ -28,6 +28,7 @@ use super::Service;
 use super::history::HistoryFailure;
 use super::observations::{has_key, observe_hooks, rank, to_state};
 use super::output::to_text;
+use super::output_rights::{OutputReader, OutputSource, to_group};
 use super::rollout_rights::{
     identify_sender, list_visible, mask_instances, may_follow, may_read_drains, may_read_instance,
 };
@@ -50,6 +51,7 @@ struct Survey<'a> {
     store: &'a Store,
     caller: &'a Principal,
     is_root: bool,
+    asks_for_output: bool,
     hides_v2: bool,
     state: &'a FleetState,
     overview: &'a Overview,
@@ -66,6 +68,7 @@ impl Service {
         reports: Arc<Reports>,
         site: Option<String>,
         hides_v2: bool,
+        asks_for_output: bool,
     ) -> Result<ServiceView, HistoryFailure> {
         if let Some(site) = &site {
             self.applied().store.check_site_reader(&caller, site)?;
@@ -75,7 +78,11 @@ impl Service {
         let store = self.applied().store.clone();
         let mut overview = list_visible(&store, &caller, &[]);
         self.add_causes(&reports, &mut overview);
-        self.add_outputs(&caller, &reports, &mut overview).await;
+        let reader = OutputReader {
+            caller: &caller,
+            has_asked: asks_for_output,
+        };
+        self.add_outputs(reader, &reports, &mut overview).await;
 
         // Read the store of the overview, so that a halt and the states of its hosts agree.
         self.search(move |_| {
@@ -85,6 +92,7 @@ impl Service {
                 store: &store,
                 caller: &caller,
                 is_root: may_read_drains(&store, &caller),
+                asks_for_output,
                 hides_v2,
                 state: store
                     .records()
@@ -436,10 +444,7 @@ impl Survey<'_> {
             item.follower.is_some() && self.has_postponed_turn(host, &item.name);
 
         // Only root may read the hosts' reports.
-        if !self.is_root {
-            return;
-        }
-        if hook.is_stuck_balancer && hook.reason.is_none() {
+        if self.is_root && hook.is_stuck_balancer && hook.reason.is_none() {
             hook.reason = if item.level == Level::Ok || item.detail.is_empty() {
                 item.failure.as_ref().map(|failure| failure.reason.clone())
             } else {
@@ -451,7 +456,18 @@ impl Survey<'_> {
         if let Some((failure, reason)) = item.failure.as_ref().zip(hook.reason.as_ref())
             && reason.contains(failure.reason.as_str())
         {
-            hook.output = to_text(self.store, &failure.output);
+            let reader = OutputReader {
+                caller: self.caller,
+                has_asked: self.asks_for_output,
+            };
+            let source = OutputSource {
+                group: &to_group(&item.name, failure.api, &failure.keys),
+                keys: &failure.keys,
+                is_for_readers: false,
+            };
+            if reader.gets_failure(self.store, &source) {
+                hook.output = to_text(self.store, source.group, &failure.output);
+            }
         }
     }
 

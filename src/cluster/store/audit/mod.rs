@@ -37,6 +37,7 @@ mod proofs;
 mod query;
 mod record;
 mod site_reads;
+mod site_secrets;
 mod sites;
 #[cfg(test)]
 mod tests;

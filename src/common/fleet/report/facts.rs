@@ -36,6 +36,9 @@ pub struct AnnouncerFacts {
     /// Whether systemd has just restarted a site's unit after a crash. Rollouts ignore this.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_recovering: bool,
+    /// Whether the cluster has refused the announcement. Releases before 0.6.0 omit it.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_refused: bool,
     /// The reason why the announcer stopped. The daemon keeps it after the process has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopCause>,

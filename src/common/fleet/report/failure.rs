@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::escape::escape_controls;
 
-use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, StepOutput, clean, format_time};
+use super::{DETAIL_BYTES_MAX, FailureCause, NAME_BYTES_MAX, StepOutput, clean, format_time};
 use crate::rollout::OUTPUT_BYTES_MAX;
 
 /// The maximum total size of the systemd journal lines that are reported with one failure.
@@ -17,6 +17,9 @@ pub const JOURNAL_BYTES_MAX: usize = 4096;
 pub struct StepFailure {
     pub step: String,
     pub reason: String,
+    /// The type of the failure. Hosts before 0.6.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<FailureCause>,
     /// The time of the failure, in seconds since 1970.
     pub time: u64,
     /// The index or revision of the keys that the hook was applying.
@@ -46,6 +49,9 @@ pub struct ListedFailure {
     pub hook: String,
     pub step: String,
     pub reason: String,
+    /// The type of the failure. Hosts before 0.6.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<FailureCause>,
     pub time: u64,
     pub index: u64,
     /// The last output lines of the failed step, followed by the systemd journal lines of the hook's services.
@@ -60,6 +66,7 @@ impl StepFailure {
         // output. With a truncated name, the wrong key's permissions would be checked.
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);
+        self.cause.iter_mut().for_each(FailureCause::bound);
         bound_output(&mut self.output);
     }
 }

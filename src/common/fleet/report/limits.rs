@@ -98,6 +98,7 @@ impl Items {
             shrink(hook, |hook| hook.failure = None);
         }
         for hook in &mut hooks {
+            shrink(hook, |hook| hook.activity = None);
             shrink(hook, |hook| hook.notices.warnings.truncate(1));
             shrink(hook, |hook| hook.removed_hooks.truncate(1));
         }

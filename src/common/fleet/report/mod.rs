@@ -5,11 +5,14 @@
 //! - `table` stores the reports that a member has received.
 //! - [`view`] combines the reports into the list of hosts that the API serves.
 
+mod activity;
+mod cause;
 mod facts;
 mod failure;
 mod hook_source;
 pub mod inputs;
 pub mod instance;
+pub mod legacy;
 mod limits;
 mod local;
 mod notices;
@@ -27,6 +30,10 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
+pub use self::activity::{
+    ACTIVITY_PATH, Activity, ListedActivity, SHOW_OUTPUT_HEADER, STEPS_MAX, TimedStep, TurnStep,
+};
+pub use self::cause::{CauseKind, FailureCause};
 pub use self::facts::{
     AnnouncerFacts, Audience, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower,
     StopCause,
@@ -43,6 +50,9 @@ use crate::rollout::progress::HookProgress;
 /// The words with which a hook reports that it lacks the rights to its keys. Clients search for
 /// them in the reports of agents of any release, so they must not change.
 pub const READ_DENIED: &str = "may not read the keys";
+
+/// The words after the path, in the reason of a host that refuses to overwrite a file.
+pub const REFUSAL: &str = "differs, and the site has not written it";
 
 /// The endpoint that lists the status of all hosts. Workers and standbys also send their reports to
 /// it.
@@ -98,6 +108,9 @@ pub const UP_TO_DATE: &str = "up to date";
 /// The state shown for a hook, service or other report entry if its process or host has not
 /// reported recently.
 pub const UNKNOWN: &str = "unknown";
+
+/// The start of the detail of an item whose process no longer reports. Its last status follows.
+const LAST_REPORTED: &str = "last reported: ";
 
 /// The maximum total size of one host's status items, encoded as JSON. A report must fit into one
 /// response between members.
@@ -193,6 +206,9 @@ pub struct Item {
     /// daemon runs a release older than 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<HookProgress>,
+    /// The steps that a state hook is running. Hosts before 0.6.0 omit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub activity: Option<Activity>,
     /// The last failure of a state hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<StepFailure>,
@@ -329,6 +345,7 @@ impl Item {
             announcer: None,
             follower: None,
             progress: None,
+            activity: None,
             failure: None,
             removed_hooks: Vec::new(),
             notices: Notices::default(),
@@ -362,15 +379,31 @@ impl Item {
         }
     }
 
+    /// Returns the last status of an announcer that the cluster has refused.
+    pub fn find_refusal(&self) -> Option<String> {
+        let is_refused = self
+            .announcer
+            .as_ref()
+            .is_some_and(|facts| facts.is_refused);
+        if !is_refused && !legacy::tells_of_refused_announcer(self) {
+            return None;
+        }
+
+        // Such an announcer exits, so the daemon soon moves its status into the detail.
+        let last = self.detail.strip_prefix(LAST_REPORTED);
+        Some(last.map_or_else(|| self.describe(), str::to_owned))
+    }
+
     /// Replaces this item's stale state with `state`. The last reported state moves into the detail
     /// text.
     fn outdate(&mut self, state: &str, level: Level) {
         if self.state != state {
-            self.detail = format!("last reported: {}", self.describe());
+            self.detail = format!("{LAST_REPORTED}{}", self.describe());
             self.state = state.to_owned();
         }
         self.level = level;
         self.is_settling = false;
+        self.activity = None;
 
         if let Some(announcer) = &mut self.announcer {
             announcer.waits_for = None;
@@ -400,6 +433,7 @@ impl Item {
         self.hooks_from.iter_mut().for_each(HookSource::bound);
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
         self.progress.iter_mut().for_each(facts::bound_progress);
+        self.activity.iter_mut().for_each(Activity::bound);
         self.failure.iter_mut().for_each(StepFailure::bound);
         self.removed_hooks.truncate(REMOVED_HOOKS_MAX);
         self.removed_hooks.iter_mut().for_each(RemovedHook::bound);
@@ -474,10 +508,11 @@ impl Items {
         }
     }
 
-    /// Removes the failure details from every item, because their command output may contain
+    /// Removes the failures and the activity from every item, because their command output may contain
     /// secrets.
     pub(crate) fn remove_failures(&mut self) {
         for item in self.lists_mut().into_iter().flatten() {
+            item.activity = None;
             item.failure = None;
             item.removed_hooks.clear();
             if let Some(site) = item.site_mut() {

@@ -6,6 +6,7 @@ use oxetcd_base::util::plural::counted;
 use super::facts::{Condition, Contact, HookState, HostFacts, InstanceFacts, ServiceFacts};
 use super::view::{Advice, Finding};
 use crate::report::Level;
+use crate::report::legacy::tells_of_foreign_file;
 use crate::report::view::format_age;
 use crate::rollout::advice::{
     format_command, format_host_command, format_resume, format_undo, format_unpause, format_wait,
@@ -13,7 +14,6 @@ use crate::rollout::advice::{
 };
 use crate::rollout::presence::AnnouncerState;
 use crate::rollout::{HookStage, ListedBlocker, ListedHalt, ListedRollout};
-use crate::site_names::REFUSAL;
 
 /// The order among findings of one level. A cause comes before the waits that it leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -384,7 +384,7 @@ impl Finding {
     }
 
     fn advise_details(mut self, host: &str) -> Self {
-        if self.text.contains(REFUSAL) {
+        if tells_of_foreign_file(&self.text) {
             // The output only repeats the reason.
             self.output = None;
             let command = format_command("site diff", &[host], &[]);

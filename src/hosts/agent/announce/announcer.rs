@@ -187,7 +187,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                     }
                 }
                 Err(AnnounceFailure::Refused(error)) => {
-                    status.set_state("refused", Level::Problem, &entry.explain_refusal(&error));
+                    status.set_refused(&entry.explain_refusal(&error));
                     return Err(error);
                 }
                 Err(AnnounceFailure::KeptOut) => continue,

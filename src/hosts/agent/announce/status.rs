@@ -50,6 +50,14 @@ impl<'a> AnnouncerStatus<'a> {
         });
     }
 
+    /// Reports that the cluster has refused the announcement, after which the announcer exits.
+    pub(super) fn set_refused(&self, detail: &str) {
+        if let Some(facts) = &mut self.item.borrow_mut().announcer {
+            facts.is_refused = true;
+        }
+        self.set_state("refused", Level::Problem, detail);
+    }
+
     /// Sets the reported state of a service that a drain or a hook has withdrawn. A failing health
     /// check is mentioned in the details, but does not count as a problem.
     pub(super) fn set_kept_out(&self, state: &str, health: &Health) {

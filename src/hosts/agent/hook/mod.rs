@@ -53,6 +53,7 @@ mod set;
 mod shutdown;
 mod source;
 pub mod status;
+mod step_log;
 mod tail;
 mod task;
 mod unconfined;

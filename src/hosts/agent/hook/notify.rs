@@ -2,7 +2,7 @@
 //! reports it to systemd, if the process runs in a unit with `Type=notify`.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,9 +13,11 @@ use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
+use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_system::host::atomic_file;
 
 use super::status::{self, Condition, EXTENSION, HookStatus, Statuses};
+use super::tail::OutputTail;
 
 /// The delay before an urgent status change is reported, so that a burst of changes shares one report.
 const URGENT_REPORT_DELAY: Duration = Duration::from_millis(20);
@@ -32,6 +34,8 @@ pub(super) struct Notify {
     /// set becomes empty.
     missing: RefCell<BTreeSet<String>>,
     hooks: RefCell<Statuses>,
+    /// The steps and the output of each state hook, with its setting `show-output`.
+    tails: RefCell<BTreeMap<String, (OutputTail, ShowOutput)>>,
     /// The hooks whose status files are out of date.
     changed: RefCell<BTreeSet<String>>,
     /// The directory of the hooks' status files. `None` for `etcdctl exec-watch`, which writes no
@@ -55,6 +59,7 @@ impl Notify {
         Self {
             missing: RefCell::new(names.collect()),
             hooks: RefCell::default(),
+            tails: RefCell::default(),
             changed: RefCell::default(),
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
@@ -120,6 +125,14 @@ impl Notify {
         result
     }
 
+    /// Adds the steps in `tail` to each report about the hook `name`.
+    pub(super) fn report_steps(&self, name: &str, tail: &OutputTail, audience: ShowOutput) {
+        let mut tails = self.tails.borrow_mut();
+        if let Some((earlier, _)) = tails.insert(name.to_owned(), (tail.clone(), audience)) {
+            tail.inherit(&earlier);
+        }
+    }
+
     /// Calls `visit` with the name and the status of each hook.
     pub(super) fn inspect(&self, mut visit: impl FnMut(&str, &HookStatus)) {
         for (name, status) in self.hooks.borrow().iter() {
@@ -146,6 +159,7 @@ impl Notify {
     /// Removes the status of a deleted hook. The readiness notification to systemd no longer waits
     /// for that hook.
     pub(super) fn remove(&self, name: &str) {
+        self.tails.borrow_mut().remove(name);
         let mut hooks = self.hooks.borrow_mut();
 
         // Keep the last failure of a hook from a key. The undo of a new hook removes that hook,
@@ -271,6 +285,12 @@ impl Notify {
                 .filter_map(|item| item.follower.as_mut())
             {
                 follower.is_standalone = self.is_standalone;
+            }
+
+            for item in &mut items.hooks {
+                if let Some((tail, audience)) = self.tails.borrow().get(&item.name) {
+                    item.activity = tail.to_activity(*audience);
+                }
             }
             publisher.set(items);
         }

@@ -1,52 +1,186 @@
-//! Capture of a command's last output, for failure reports. All output still reaches this process's stdout and stderr.
+//! Capture of a hook's steps and of their last output, for its host's report. The captured text has a
+//! site's secrets masked. All output still reaches this process's stdout and stderr unchanged.
 
 use std::io::{self, Write};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
+use console::strip_ansi_codes;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::sync::watch;
 
+use oxetcd_fleet::masking::{LINE_BREAKS, Secrets};
+use oxetcd_fleet::report::{Activity, TurnStep};
 use oxetcd_fleet::rollout::OUTPUT_BYTES_MAX;
+use oxetcd_hookfile::schema::turn::ShowOutput;
+
+use super::status;
+use super::step_log::{StepLog, TrialStyle};
 
 /// The maximum number of output lines in a failure report.
 const LINES_MAX: usize = 10;
+
+/// The size of the buffer. It exceeds that of a report, because secrets are masked in whole lines.
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// The maximum wait for remaining output after the command has exited.
 const LINGER: Duration = Duration::from_millis(100);
 
 /// A buffer with the last bytes of a command's combined stdout and stderr. Clones share the buffer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OutputTail(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct OutputTail(Arc<Mutex<Capture>>);
+
+#[derive(Debug, Default)]
+struct Capture {
+    bytes: Vec<u8>,
+    /// Whether `bytes` has lost its start, and so may begin within a secret.
+    is_cut: bool,
+    secrets: Arc<Secrets>,
+    steps: StepLog,
+    /// The last line of the running step. It outlasts `bytes`, which each command empties.
+    last_line: Option<String>,
+    /// Whether `bytes` may have a later line than `last_line`.
+    has_new_output: bool,
+}
+
+impl Capture {
+    /// Returns the buffer from the first position that cannot be within a secret.
+    fn to_text(&self) -> String {
+        let text = String::from_utf8_lossy(&self.bytes);
+        if self.is_cut && !self.secrets.is_empty() {
+            let (_, whole_lines) = text.split_once(LINE_BREAKS).unwrap_or_default();
+            return whole_lines.to_owned();
+        }
+        text.into_owned()
+    }
+
+    fn refresh_last_line(&mut self) {
+        if !std::mem::take(&mut self.has_new_output) || !self.steps.is_running() {
+            return;
+        }
+
+        // An unfinished line may end within a secret.
+        let mut text = self.to_text();
+        if !self.secrets.is_empty() {
+            text.truncate(text.rfind(LINE_BREAKS).unwrap_or(0));
+        }
+
+        let mut lines = text.rsplit(LINE_BREAKS).map(strip_ansi_codes);
+        if let Some(line) = lines.find(|line| !line.trim().is_empty()) {
+            self.last_line = Some(self.secrets.mask(line.trim()));
+        }
+    }
+}
 
 impl OutputTail {
     pub(super) fn push(&self, bytes: &[u8]) {
-        let mut tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        tail.extend_from_slice(bytes);
-        let excess = tail.len().saturating_sub(OUTPUT_BYTES_MAX);
-        tail.drain(..excess);
+        let mut capture = self.lock();
+        capture.bytes.extend_from_slice(bytes);
+        capture.has_new_output = true;
+
+        let excess = capture.bytes.len().saturating_sub(BUFFER_BYTES);
+        capture.bytes.drain(..excess);
+        capture.is_cut |= excess > 0;
     }
 
-    /// Returns the whole buffer, and keeps it.
+    /// Returns the whole buffer without masking, and keeps it.
     pub(super) fn peek(&self) -> String {
-        let tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        String::from_utf8_lossy(&tail).into_owned()
+        String::from_utf8_lossy(&self.lock().bytes).into_owned()
     }
 
     /// Empties the buffer and returns its last lines.
     pub(super) fn take(&self) -> String {
-        let bytes = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
-        let text = String::from_utf8_lossy(&bytes);
-        let text = text.trim_end();
+        let mut capture = self.lock();
+        capture.refresh_last_line();
+        let text = capture.to_text();
+        capture.bytes = Vec::new();
+        capture.is_cut = false;
 
+        let text = text.trim_end();
         let by_lines = text
             .rmatch_indices('\n')
             .nth(LINES_MAX - 1)
             .map_or(0, |(at, _)| at + 1);
+        let text = capture.secrets.mask(&text[by_lines..]);
+
         let by_bytes = text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX));
-        text[by_lines.max(by_bytes)..].to_owned()
+        text[by_bytes..].to_owned()
+    }
+
+    /// Masks `secrets` from now on. The earlier ones stay masked, because a rollback uses them.
+    pub(super) fn learn_secrets(&self, secrets: &Secrets) {
+        Arc::make_mut(&mut self.lock().secrets).merge(secrets);
+    }
+
+    pub(super) fn secrets(&self) -> Arc<Secrets> {
+        Arc::clone(&self.lock().secrets)
+    }
+
+    /// Returns a separate buffer that masks the same secrets, and whose commands are no steps.
+    pub(super) fn fork(&self) -> Self {
+        let fork = Self::default();
+        fork.lock().secrets = self.secrets();
+        fork
+    }
+
+    pub(super) fn begin_trial(&self, style: TrialStyle) {
+        self.lock().steps.begin_trial(style, status::now() * 1000);
+    }
+
+    pub(super) fn end_trial(&self) {
+        self.lock().steps.end_trial(Instant::now());
+    }
+
+    /// Attributes the time and the output from now on to `step`.
+    pub(super) fn begin_step(&self, step: TurnStep) {
+        let mut capture = self.lock();
+        if capture.steps.begin_step(step, Instant::now()) {
+            capture.last_line = None;
+            capture.has_new_output = false;
+        }
+    }
+
+    pub(super) fn end_step(&self) {
+        self.lock().steps.end_step(Instant::now());
+    }
+
+    /// Continues the steps of `earlier`, which belongs to the hook that this one has replaced.
+    pub(super) fn inherit(&self, earlier: &Self) {
+        earlier.end_trial();
+        let steps = std::mem::take(&mut earlier.lock().steps);
+        self.lock().steps = steps;
+        self.learn_secrets(&earlier.secrets());
+    }
+
+    /// Returns the recent steps for the host's report, or `None` if the hook is idle.
+    pub(super) fn to_activity(&self, audience: ShowOutput) -> Option<Activity> {
+        // The only other owner is the hook, which may have been ended within a step.
+        if Arc::strong_count(&self.0) == 1 {
+            self.end_trial();
+        }
+
+        let mut capture = self.lock();
+        let steps = capture.steps.list(Instant::now());
+        if steps.is_empty() {
+            return None;
+        }
+
+        let mut output = None;
+        if capture.steps.is_running() && audience != ShowOutput::Nobody {
+            capture.refresh_last_line();
+            output.clone_from(&capture.last_line);
+        }
+        Some(Activity {
+            steps,
+            output,
+            is_for_readers: audience == ShowOutput::Readers,
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Capture> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Copies a command's output from `pipe` to `sink`, and keeps its last bytes in this buffer.
@@ -106,5 +240,47 @@ mod tests {
         tail.push(&[0xff; 5000]);
         assert_eq!(tail.take(), "\u{fffd}".repeat(OUTPUT_BYTES_MAX / 3));
         assert_eq!(tail.take(), "");
+    }
+
+    /// Returns a buffer in the step `prepare` of a service with one secret.
+    fn start_with_secret() -> OutputTail {
+        let mut secrets = Secrets::default();
+        secrets.add_stored(br#"{"text":"hunter2-hunter3"}"#);
+
+        let tail = OutputTail::default();
+        tail.learn_secrets(&secrets);
+        tail.begin_trial(TrialStyle {
+            is_rollback: false,
+            keeps_ended: true,
+        });
+        tail.begin_step(TurnStep::Prepare);
+        tail
+    }
+
+    #[test]
+    fn no_cut_leaves_a_part_of_a_secret() {
+        let tail = start_with_secret();
+        for limit in [OUTPUT_BYTES_MAX, BUFFER_BYTES] {
+            tail.push(format!("hunter2-hunter3{}\nend", ".".repeat(limit - 12)).as_bytes());
+            let text = tail.take();
+            assert!(text.ends_with("end") && !text.contains("hunter"), "{limit}");
+        }
+    }
+
+    #[test]
+    fn the_last_line_is_whole_masked_and_of_the_running_step() {
+        let tail = start_with_secret();
+        let reporter = tail.clone();
+        let read = |audience| reporter.to_activity(audience).unwrap().output;
+
+        tail.push(b"10%\r\x1b[1m20%\x1b[0m\n\nkey hunter2-");
+        assert_eq!(read(ShowOutput::Root).as_deref(), Some("20%"));
+        tail.push(b"hunter3\n");
+        tail.take();
+        assert_eq!(read(ShowOutput::Root).as_deref(), Some("key ***"));
+        assert_eq!(read(ShowOutput::Nobody), None);
+
+        tail.begin_step(TurnStep::Restart);
+        assert_eq!(read(ShowOutput::Root), None);
     }
 }

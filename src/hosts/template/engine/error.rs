@@ -14,6 +14,9 @@ use super::findings::Explained;
 /// The start of the error for an undefined value. The quoted expression follows it.
 pub const NO_VALUE: &str = "there is no value, and no default, for";
 
+/// The words before the quoted name of a variable whose own value has failed.
+pub const IN_VARIABLE: &str = "in the variable `";
+
 /// The statements that an error may name, with or without `end` before them.
 const KEYWORDS: [&str; 13] = [
     "autoescape",

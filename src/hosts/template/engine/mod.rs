@@ -51,7 +51,7 @@ use super::trace::has_replaced_bytes;
 use crate::watched::tree::Tree;
 
 pub use backend::{HostNames, SkippedKeys};
-pub use error::{NO_VALUE, RenderError};
+pub use error::{IN_VARIABLE, NO_VALUE, RenderError};
 pub use order::OrderVerdicts;
 pub(crate) use vars::Vars;
 pub use vars::check_vars;

@@ -22,6 +22,7 @@ use crate::http::auth::own_host::read_instance;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Port, Source};
+use crate::service::OutputReader;
 use crate::service::hosts::{Application, HostError};
 
 /// The limits of a report, and of the status of one process.
@@ -55,7 +56,7 @@ pub(crate) async fn list_templates(api: &ApiState, caller: &Principal) -> Reply 
 /// Returns the last failures of the hooks of the host in a query, as far as the caller may read them.
 pub(crate) async fn list_failures(
     api: &ApiState,
-    caller: &Principal,
+    reader: OutputReader<'_>,
     query: Option<&str>,
 ) -> Reply {
     let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
@@ -65,8 +66,31 @@ pub(crate) async fn list_failures(
 
     let reports = &api.administration.reports;
     reports.gather().await;
-    let failures = api.service.list_failures(caller, reports, &host);
+    let failures = api.service.list_failures(reader, reports, &host);
     reply::json(report::to_json(&failures))
+}
+
+/// Returns the steps that hooks are running. It asks no other member, because those tell of each changed report.
+pub(crate) fn list_activity(api: &ApiState, reader: OutputReader<'_>) -> Reply {
+    let activity = api
+        .service
+        .list_activity(reader, &api.administration.reports);
+    reply::json(report::to_json(&activity))
+}
+
+pub(crate) fn to_reader<'a>(
+    caller: &'a Principal,
+    request: &Request<Incoming>,
+) -> OutputReader<'a> {
+    OutputReader {
+        caller,
+        has_asked: asks_for_output(request),
+    }
+}
+
+pub(super) fn asks_for_output(request: &Request<Incoming>) -> bool {
+    let header = request.headers().get(report::SHOW_OUTPUT_HEADER);
+    header.is_some_and(|value| value == "true")
 }
 
 /// Returns the hooks with templates of which the caller may read a key.

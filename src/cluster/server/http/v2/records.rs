@@ -194,11 +194,12 @@ async fn respond(
     let own_host = |request: &Request<Incoming>| {
         own_host::identify(api, source, request).map_err(Failure::Denied)
     };
+    let reader = super::fleet::to_reader(caller, request);
     let response = match route {
         RecordRoute::List => {
             let mut overview = service.list_records(caller).await?;
             service.add_causes(reports, &mut overview);
-            service.add_outputs(caller, reports, &mut overview).await;
+            service.add_outputs(reader, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
         }
         RecordRoute::Query => {
@@ -206,7 +207,7 @@ async fn respond(
                 .query_records(caller, &parse(request).await?)
                 .await?;
             service.add_causes(reports, &mut overview);
-            service.add_outputs(caller, reports, &mut overview).await;
+            service.add_outputs(reader, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
         }
         RecordRoute::Progress => {

@@ -83,8 +83,9 @@ async fn respond(
         SiteRoute::Services => {
             let site = find_parameter(query, "site");
             let hides_v2 = api.hides_v2_keys(&caller, request);
+            let asks_for_output = super::fleet::asks_for_output(request);
             let view = service
-                .read_service_view(caller, reports.clone(), site, hides_v2)
+                .read_service_view(caller, reports.clone(), site, hides_v2, asks_for_output)
                 .await?;
             encode(view).await
         }

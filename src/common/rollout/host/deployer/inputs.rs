@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use oxetcd_fleet::report::CauseKind;
 use oxetcd_fleet::rollout::UntriedSteps;
 
 use super::Stop;
@@ -104,6 +105,7 @@ pub struct Fault {
     pub kind: FaultKind,
     /// The name under which the failed step is reported, such as `verify`.
     pub step: String,
+    pub cause: CauseKind,
     pub(crate) reason: String,
 }
 
@@ -124,6 +126,7 @@ impl Fault {
         Self {
             kind,
             step: String::new(),
+            cause: CauseKind::Other,
             reason: reason.to_owned(),
         }
     }

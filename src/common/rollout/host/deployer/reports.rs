@@ -1,5 +1,6 @@
 //! Derives what a hook tells the cluster, both in its rollout steps and in its host's report.
 
+use oxetcd_fleet::report::{CauseKind, legacy};
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
 use oxetcd_fleet::rollout::{Request, RolloutStep};
 
@@ -137,7 +138,12 @@ impl Deployer {
         // Replace a template's `fail(...)` message with a generic text, because the message may
         // contain a secret value.
         let mut failure = self.machine.find_failure()?;
-        if failure.reason.starts_with("template: ") {
+        let cause = match &self.history.fault {
+            Some(fault) if fault.reason == failure.reason => fault.cause,
+            // The state file keeps only the text of a failure from before a restart.
+            Some(_) | None => legacy::read_cause("", &failure.reason).kind,
+        };
+        if cause == CauseKind::FailCall {
             failure.reason = String::from("template not rendered");
         }
         Some(failure)

@@ -13,6 +13,7 @@ use oxetcd_base::util::user_file::excerpt;
 
 use super::inputs::Site;
 use super::language::{self, BACKENDS, Failure, Kind};
+use crate::engine::IN_VARIABLE;
 use crate::engine::code::Names;
 use crate::engine::{RenderError, backend, findings};
 use crate::host::has_host_read;
@@ -513,7 +514,7 @@ fn to_engine_error(failure: Failure) -> Error {
 }
 
 fn describe_variable(name: &str) -> String {
-    format!("in the variable `{}`", excerpt(name))
+    format!("{IN_VARIABLE}{}`", excerpt(name))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use oxetcd_fleet::report::{ANNOUNCED, Item};
+use oxetcd_fleet::report::{ANNOUNCED, Item, TurnStep};
 use oxetcd_fleet::rollout::{Group, Request, Response, TurnStage, TurnTerms};
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use oxetcd_hookfile::wanted::Rendered;
@@ -101,6 +101,22 @@ impl Activation {
             self.turn.phase(),
             TurnPhase::Verifying | TurnPhase::Returning
         )
+    }
+
+    /// Returns the step to report for the turn's phase, unless it is empty or names its own steps.
+    fn find_step(&self, has_verify: bool) -> Option<TurnStep> {
+        let has_withdrawn = !self.turn.list_withdrawn().is_empty();
+
+        match self.turn.phase() {
+            TurnPhase::Withdrawing if has_withdrawn => Some(TurnStep::Withdrawal),
+            TurnPhase::Verifying if has_verify => Some(TurnStep::Health),
+            TurnPhase::Returning if !self.terms.hold.is_zero() => Some(TurnStep::Hold),
+            TurnPhase::Returning => Some(TurnStep::Return),
+            TurnPhase::Withdrawing
+            | TurnPhase::Replacing
+            | TurnPhase::Command
+            | TurnPhase::Verifying => None,
+        }
     }
 
     /// Records the time of the process that has just succeeded.
@@ -363,6 +379,9 @@ impl Attempt {
             Box::pin(self.run_site_steps(activation)).await?;
             let action = activation.decide(self).await;
             self.log_delay(activation);
+            if let Some(step) = activation.find_step(self.plan.verify.is_some()) {
+                self.output.begin_step(step);
+            }
             if activation.is_after_command() && !activation.turn.is_withholding() {
                 self.release_services();
             }

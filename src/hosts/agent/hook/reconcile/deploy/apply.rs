@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use oxetcd_client::Client;
+use oxetcd_fleet::report::REFUSAL;
 use oxetcd_fleet::rollout::state::FollowerName;
-use oxetcd_fleet::site_names::REFUSAL;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::wanted::{Content, Rendered};

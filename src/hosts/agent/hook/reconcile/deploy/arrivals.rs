@@ -68,7 +68,7 @@ impl ArrivalWatch {
         let is_tracked = |item: &Item| tracked.iter().any(|service| service.name == item.label());
 
         for item in &matching {
-            if let Some(cause) = find_refusal(item)
+            if let Some(cause) = item.find_refusal()
                 && !self.ended_runs.contains(&to_run(item))
             {
                 return Some(Arrival::Refused(format!("{} is {cause}", item.label())));
@@ -132,14 +132,4 @@ impl ArrivalWatch {
 fn to_run(item: &Item) -> String {
     let facts = item.announcer.as_ref();
     facts.map(|facts| facts.run.clone()).unwrap_or_default()
-}
-
-/// Returns the last status of an announcer that the cluster has refused. Such an announcer exits,
-/// so the daemon soon moves that status into the detail.
-fn find_refusal(item: &Item) -> Option<String> {
-    let status = match item.detail.strip_prefix("last reported: ") {
-        Some(last) => last.to_owned(),
-        None => item.describe(),
-    };
-    status.starts_with("refused").then_some(status)
 }

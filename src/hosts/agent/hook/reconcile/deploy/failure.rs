@@ -23,6 +23,7 @@ impl Attempt {
         StepFailure {
             step: step.to_owned(),
             reason: error.summary(),
+            cause: Some(error.to_cause()),
             time: status::now(),
             index,
             api: self.plan.subject.api,

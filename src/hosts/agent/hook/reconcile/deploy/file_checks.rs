@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use oxetcd_base::util::digest::digest;
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
 
 use super::apply::{ApplyError, Attempt, Change, in_thread};
+use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::output::{NewFile, write_new};
 use crate::hook::reconcile::plan::FilePlan;
@@ -46,7 +48,7 @@ impl Attempt {
             let failed = |error| ApplyError::Write(file.error(error));
             let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
             let spec = Arc::new(self.plan.check_spec(check, &checked.path));
-            let outcome = self.execute(spec).await;
+            let outcome = self.run_check(spec).await;
             if !outcome.is_success() {
                 return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
             }
@@ -81,7 +83,7 @@ impl Attempt {
     /// Runs the hook's `check`, if it has one, against the files already on disk.
     pub(crate) async fn check_in_place(&self) -> Result<(), ApplyError> {
         if let Some(check) = self.plan.hook_check() {
-            let outcome = self.execute(Arc::new(check)).await;
+            let outcome = self.run_check(Arc::new(check)).await;
             if !outcome.is_success() {
                 return Err(ApplyError::HookCheck(outcome));
             }
@@ -119,7 +121,7 @@ impl Attempt {
         change.service_lock = self.lock_service().await?;
         let mut installed = self.install_provisionally(change).await?;
 
-        let outcome = self.execute(Arc::new(check)).await;
+        let outcome = self.run_check(Arc::new(check)).await;
         if outcome.is_success() {
             installed.mark_passed();
             change.installed = Some(installed);
@@ -131,6 +133,11 @@ impl Attempt {
             return Err(error);
         }
         Err(ApplyError::HookCheck(outcome))
+    }
+
+    async fn run_check(&self, spec: Arc<CommandSpec>) -> Outcome {
+        self.output.begin_step(TurnStep::Check);
+        self.execute(spec).await
     }
 
     /// Puts the new files in place. Dropping the result restores the old files.

@@ -16,7 +16,8 @@
 pub(crate) mod activate;
 pub(crate) mod apply;
 mod arrivals;
-pub(crate) mod deferred;
+pub(crate) mod cause;
+mod deferred;
 mod failure;
 pub(crate) mod file_checks;
 pub(crate) mod guard;

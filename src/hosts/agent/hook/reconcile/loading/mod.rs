@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
@@ -107,6 +108,11 @@ async fn load(
     stage: watch::Receiver<Stage>,
 ) -> Outcome {
     let turn = plan.unit_turn.as_deref();
+    let tail = input.tail.clone().unwrap_or_default();
+    if !spec.words.is_empty() {
+        tail.begin_step(name_step(plan));
+    }
+
     let timeout = turn.and(plan.spec.timeout);
     if !Path::new(SYSTEMD_MARKER).exists() {
         let spec = CommandSpec {
@@ -133,7 +139,6 @@ async fn load(
         return Outcome::Stopped;
     };
 
-    let tail = input.tail.clone().unwrap_or_default();
     let outcome = match turn {
         Some(turn) => Box::pin(activate(&turn.change, timeout, &input, &stage)).await,
         None => run_if_any(spec, input, stage.clone()).await,
@@ -145,7 +150,7 @@ async fn load(
     let confirming = async {
         units::confirm(&unread).await?;
         for reload in &reloads {
-            reload.confirm(&words).await?;
+            reload.confirm(&words, &tail.secrets()).await?;
         }
         Ok(())
     };
@@ -161,6 +166,15 @@ async fn load(
             Outcome::NotLoaded(reason)
         }
         None => Outcome::Stopped,
+    }
+}
+
+fn name_step(plan: &StatePlan) -> TurnStep {
+    match &plan.unit_turn {
+        Some(_) if plan.hook.site_units().is_empty() => TurnStep::Command,
+        Some(turn) if turn.describe_reload().is_some() => TurnStep::Reload,
+        Some(_) => TurnStep::Restart,
+        None => TurnStep::Command,
     }
 }
 

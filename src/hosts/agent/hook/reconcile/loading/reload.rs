@@ -8,6 +8,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
+use oxetcd_fleet::masking::Secrets;
+
 use super::NotLoaded;
 use super::master::{Master, Program, read_appended};
 use crate::hook::status;
@@ -82,7 +84,11 @@ impl ReloadWatch {
 
     /// Waits until the balancer has loaded or rejected its configuration. Returns at once if
     /// `command` has not reloaded it.
-    pub(super) async fn confirm(&self, command: &[String]) -> Result<(), NotLoaded> {
+    pub(super) async fn confirm(
+        &self,
+        command: &[String],
+        secrets: &Secrets,
+    ) -> Result<(), NotLoaded> {
         let mut idle_since = Instant::now();
         loop {
             while self.master.is_busy() {
@@ -98,7 +104,7 @@ impl ReloadWatch {
 
             match state {
                 Some(state) if state.main_pid != self.master.pid => {
-                    return self.judge_replacement(&state, command).await;
+                    return self.judge_replacement(&state, command, secrets).await;
                 }
                 None if Master::identify(self.master.pid).is_none() => return Ok(()),
                 Some(state) if !state.is_changing() && !self.master.is_busy() => {
@@ -108,7 +114,10 @@ impl ReloadWatch {
                     }
                     if is_final && workers == self.master.list_workers() {
                         return Err(self
-                            .explain("has rejected the reload, and keeps its old configuration")
+                            .explain(
+                                "has rejected the reload, and keeps its old configuration",
+                                secrets,
+                            )
                             .await);
                     }
                 }
@@ -124,12 +133,13 @@ impl ReloadWatch {
         &self,
         state: &UnitState,
         command: &[String],
+        secrets: &Secrets,
     ) -> Result<(), NotLoaded> {
         let is_down = state.has_failed() || state.is_stopped();
         let may_reload = command.iter().any(|word| is_reload_verb(word))
             || sends_reload_signal(command, self.master.program);
         if is_down && may_reload {
-            return Err(self.explain("has exited during the reload").await);
+            return Err(self.explain("has exited during the reload", secrets).await);
         }
         Ok(())
     }
@@ -154,10 +164,12 @@ impl ReloadWatch {
         }
     }
 
-    async fn explain(&self, event: &str) -> NotLoaded {
+    async fn explain(&self, event: &str, secrets: &Secrets) -> NotLoaded {
         let log = match &self.log {
             Some(log) => read_appended(log),
-            None => read_last_lines(&BTreeSet::from([self.unit.clone()]), self.since).await,
+            None => {
+                read_last_lines(&BTreeSet::from([self.unit.clone()]), self.since, secrets).await
+            }
         };
 
         // Quote only fatal errors, because the other lines may describe clients' requests.

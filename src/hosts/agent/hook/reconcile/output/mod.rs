@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
 use oxetcd_base::util::digest::digest;
+use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file::{
     self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
@@ -80,6 +81,21 @@ impl WriteError {
         // Compare the texts, because the error of a temporary file has no `raw_os_error`.
         let text = io::Error::from(errno).to_string();
         self.error.to_string().starts_with(&text)
+    }
+
+    pub(super) fn to_cause(&self) -> FailureCause {
+        use nix::errno::Errno::{EACCES, EDQUOT, EIO, ENOENT, ENOSPC, ENOTDIR, EPERM, EROFS};
+
+        let mut usual = [EROFS, ENOSPC, EDQUOT, EIO, EACCES, EPERM, ENOENT, ENOTDIR].into_iter();
+        let hidden = usual.find(|errno| self.has_errno(*errno));
+        FailureCause {
+            path: Some(self.path.display().to_string()),
+            errno: self
+                .error
+                .raw_os_error()
+                .or(hidden.map(|errno| errno as i32)),
+            ..FailureCause::new(CauseKind::Write, TurnStep::Files)
+        }
     }
 
     pub(super) fn reading(path: &Path, error: io::Error) -> Self {

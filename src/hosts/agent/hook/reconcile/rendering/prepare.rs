@@ -5,9 +5,11 @@ use std::sync::{Arc, PoisonError};
 
 use tokio::task::{JoinError, spawn_blocking};
 
+use oxetcd_base::access::site_layout::secrets_prefix;
 use oxetcd_base::util::digest::digest;
 use oxetcd_client::{Client, RecordError};
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_fleet::rollout::Gap;
 use oxetcd_hookfile::copies::list_wanted;
 use oxetcd_hookfile::render::{ClaimError, PrepareError};
@@ -65,6 +67,8 @@ pub(crate) struct Prepared {
     pub(crate) sources: SourceCheck,
     /// The rendering inputs, with which a balancer renders these files again when its backends change.
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
+    /// The secrets of a site's service, which are masked in the output of its commands.
+    pub(crate) secrets: Arc<Secrets>,
 }
 
 /// The result of rereading a hook's file and keys. `etcdctl rollout wait` requests this, to confirm
@@ -173,8 +177,19 @@ impl Prepared {
             signature,
             sources: SourceCheck::default(),
             inputs,
+            secrets: Arc::new(collect_secrets(plan, tree)),
         }
     }
+}
+
+fn collect_secrets(plan: &StatePlan, tree: &Tree) -> Secrets {
+    let mut secrets = Secrets::default();
+    if let Some(site) = &plan.hook.site {
+        for node in tree.below(&secrets_prefix(&site.name, &plan.name)) {
+            secrets.add_stored(node.bytes().unwrap_or_default());
+        }
+    }
+    secrets
 }
 
 /// Renders the hook's templates with the keys in `tree`. Dropping the future cancels the rendering.

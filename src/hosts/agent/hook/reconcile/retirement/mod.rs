@@ -87,6 +87,7 @@ impl Retirement {
             signature: Signature::new(),
             sources: SourceCheck::default(),
             inputs: None,
+            secrets: Arc::default(),
             removals: Default::default(),
         };
         target.removals.undone_since = undone_since;

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::SystemFile;
@@ -96,6 +97,9 @@ impl Runner<'_> {
         let spec = self.plan.to_spec(words);
         let mut input = self.input.clone();
         input.unit = unconfined::choose_unit(&self.plan.name, &self.plan.state);
+        if let Some(tail) = &input.tail {
+            tail.begin_step(TurnStep::of_command(name).unwrap_or_default());
+        }
 
         let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
         if outcome.is_success() {

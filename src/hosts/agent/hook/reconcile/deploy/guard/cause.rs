@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use oxetcd_client::report::read_own_report;
-use oxetcd_fleet::report::{StepFailure, StepOutput, bound_output};
+use oxetcd_fleet::report::{
+    CauseKind, FailureCause, StepFailure, StepOutput, TurnStep, bound_output,
+};
 use oxetcd_fleet::rollout::{ListedHalt, View, matches_service_name};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 
@@ -49,7 +51,8 @@ impl Guard {
     /// journal, so call this before a rollback adds its own lines there.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
         let (step, text) = error.explain(&self.attempt.output);
-        self.report_failure(step, error.summary(), text).await
+        self.report_failure(step, error.to_cause(), error.summary(), text)
+            .await
     }
 
     /// Records in the hook's status that applying the current keys has failed at `step`, such as
@@ -57,16 +60,21 @@ impl Guard {
     pub(super) async fn report_failure(
         &self,
         step: &str,
+        cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
-        let mut failure = self.capture_failure(step, reason, text).await;
+        let mut failure = self.capture_failure(step, cause, reason, text).await;
         if let Some(prepared) = &self.prepared {
             failure.index = prepared.index;
             failure.output.state.clone_from(&prepared.state);
         }
 
         self.update(|status| status.failure = Some(failure.clone()));
+        // A client asks for the cause as soon as the change has failed.
+        if self.attempt.plan.policy().follows_plans {
+            self.notify.report_soon();
+        }
         failure
     }
 
@@ -85,8 +93,9 @@ impl Guard {
         };
 
         let reason = String::from("a service went down after the host had passed");
+        let cause = FailureCause::new(CauseKind::Other, TurnStep::Other);
         let mut failure = self
-            .capture_failure(ListedHalt::OBSERVATION, reason, String::new())
+            .capture_failure(ListedHalt::OBSERVATION, cause, reason, String::new())
             .await;
         failure.index = passed.index;
         failure.output.state.clone_from(&passed.state);
@@ -108,7 +117,13 @@ impl Guard {
         });
     }
 
-    async fn capture_failure(&self, step: &str, reason: String, text: String) -> StepFailure {
+    async fn capture_failure(
+        &self,
+        step: &str,
+        cause: FailureCause,
+        reason: String,
+        text: String,
+    ) -> StepFailure {
         let plan = &self.attempt.plan;
         let audience = plan.hook.turn.show_output;
 
@@ -125,6 +140,7 @@ impl Guard {
         StepFailure {
             step: step.to_owned(),
             reason,
+            cause: Some(cause),
             time: status::now(),
             index: 0,
             api: plan.subject.api,
@@ -169,6 +185,7 @@ impl Guard {
         let units = units
             .iter()
             .map(|unit| unit.trim_end_matches(".service").to_owned());
-        read_last_lines(&BTreeSet::from_iter(units), self.cause.since).await
+        let secrets = self.attempt.output.secrets();
+        read_last_lines(&BTreeSet::from_iter(units), self.cause.since, &secrets).await
     }
 }

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
 use oxetcd_rollout::host::deployer::VerifyResult;
 
 use super::Guard;
@@ -34,7 +35,8 @@ impl Guard {
     /// Reports the failure of an edited `verify`, and returns the reason.
     async fn reject_verify(&self, outcome: &Outcome) -> String {
         let reason = format!("edited verify: {}", outcome.summary());
-        self.report_failure("verify", reason.clone(), self.attempt.output.take())
+        let cause = FailureCause::new(CauseKind::Other, TurnStep::Health);
+        self.report_failure("verify", cause, reason.clone(), self.attempt.output.take())
             .await;
         self.update(|status| status.fail(reason.clone(), status::now()));
 

@@ -128,6 +128,10 @@ impl Guard {
             code: None,
         };
 
+        let Attempt { plan, output, .. } = &guard.attempt;
+        guard
+            .notify
+            .report_steps(&plan.name, output, plan.hook.turn.show_output);
         guard.restrict_last_failure();
         guard.describe_hook();
         guard
@@ -283,6 +287,7 @@ impl Guard {
         let Some(prepared) = self.prepared.clone() else {
             return;
         };
+        self.attempt.output.learn_secrets(&prepared.secrets);
 
         // A site's files contain the host's name. Identify them by their keys, so that only the
         // first host has to stay healthy for the default time.

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Trial;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
@@ -120,7 +121,9 @@ impl Guard {
 
         // Give the commands of following another buffer, so that they leave the output alone.
         self.print(&format!("running {name}"));
-        let output = std::mem::take(&mut self.attempt.output);
+        let output = self.attempt.output.clone();
+        output.begin_step(TurnStep::of_command(name).unwrap_or_default());
+        self.attempt.output = output.fork();
         let running = Box::pin(command::run(Arc::new(plan.to_spec(words)), input, stage));
         let outcome = self.follow_during(running).await;
         self.attempt.output = output;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind};
 
@@ -13,6 +14,7 @@ use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::status;
+use crate::hook::step_log::TrialStyle;
 
 /// The intermediate results of the steps. Dropping it discards the files that are not yet in place.
 #[derive(Default)]
@@ -46,6 +48,11 @@ impl Guard {
             self.attempt.plan = present.for_rollback(&self.attempt.record);
         }
 
+        self.attempt.output.begin_trial(TrialStyle {
+            is_rollback: trial.kind == TrialKind::Rollback,
+            keeps_ended: present.policy().follows_plans,
+        });
+
         let mut work = Work::default();
         let mut result = Ok(());
         while result.is_ok()
@@ -62,8 +69,10 @@ impl Guard {
                 self.attempt.plan = plan;
             }
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
+            self.attempt.output.end_step();
         }
 
+        self.attempt.output.end_trial();
         self.attempt.plan = present;
         result
     }
@@ -129,6 +138,7 @@ impl Guard {
                     .await
             }
             Step::Restore => {
+                attempt.output.begin_step(TurnStep::Files);
                 Box::pin(attempt.stop_added_units()).await?;
                 let before = attempt.record.files.clone();
                 attempt.restore().await?;
@@ -214,6 +224,9 @@ impl Guard {
 
     async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {
         let staged = work.staged();
+        if staged.change.has_new_content() {
+            self.attempt.output.begin_step(TurnStep::Files);
+        }
         self.attempt.replace(&mut staged.change).await?;
         self.attempt.print_lines();
 

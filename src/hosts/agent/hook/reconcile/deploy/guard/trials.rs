@@ -207,5 +207,8 @@ fn to_fault(error: &ApplyError) -> Fault {
     } else {
         FaultKind::Failure
     };
-    Fault::new(kind, &error.summary())
+
+    let mut fault = Fault::new(kind, &error.summary());
+    fault.cause = error.to_cause().kind;
+    fault
 }

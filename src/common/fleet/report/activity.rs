@@ -1,0 +1,156 @@
+//! The steps that a hook is running, as its host reports them and as the API shows them.
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use super::{NAME_BYTES_MAX, clean};
+use crate::rollout::Group;
+
+/// The endpoint that lists the present steps of the hooks on all hosts.
+pub const ACTIVITY_PATH: &str = "/v2/fleet/activity";
+
+/// The header with which a caller asks for output that may quote a secret. It grants no permission.
+pub const SHOW_OUTPUT_HEADER: &str = "x-oxetcd-show-output";
+
+/// The maximum number of steps that a hook reports. It has room for a turn and its rollback.
+pub const STEPS_MAX: usize = 24;
+
+/// A part of a host's work on a change, in the order of a turn.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TurnStep {
+    Template,
+    Packages,
+    Users,
+    Prepare,
+    Check,
+    Withdrawal,
+    Files,
+    Tmpfiles,
+    Sysctl,
+    BeforeStart,
+    /// The `command` of a hook, or a call of `systemctl` whose verb is not known.
+    Command,
+    Restart,
+    Reload,
+    AfterStart,
+    Health,
+    Hold,
+    Return,
+    /// A step that this release does not know.
+    #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// One run of a step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TimedStep {
+    /// A number that distinguishes this run from the hook's others.
+    pub id: u64,
+    pub step: TurnStep,
+    /// The time that the step has taken so far. It is a duration, because the clocks of hosts differ.
+    pub elapsed_ms: u64,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_running: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_rollback: bool,
+}
+
+/// What a hook is doing. An idle hook reports none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Activity {
+    /// The recent steps, oldest first. Those that have ended let a client list steps between its polls.
+    pub steps: Vec<TimedStep>,
+    /// The last line that the running step has printed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
+    /// Whether the hook has `show-output: readers`.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub is_for_readers: bool,
+}
+
+/// The activity of one hook on one host, with its output only if the caller may read that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedActivity {
+    pub host: String,
+    #[serde(flatten)]
+    pub group: Group,
+    /// All keys that the hook watches.
+    pub keys: Vec<String>,
+    pub steps: Vec<TimedStep>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub output: Option<String>,
+    /// Whether the caller would get `output` with [`SHOW_OUTPUT_HEADER`].
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_output_on_request: bool,
+}
+
+impl TurnStep {
+    /// Returns the step that runs the command `name`, by which a failure's reason calls it too.
+    pub fn of_command(name: &str) -> Option<Self> {
+        match name {
+            "packages" => Some(Self::Packages),
+            "systemd-sysusers" => Some(Self::Users),
+            "prepare" => Some(Self::Prepare),
+            "check" => Some(Self::Check),
+            "systemd-tmpfiles" => Some(Self::Tmpfiles),
+            "systemd-sysctl" => Some(Self::Sysctl),
+            "before-start" => Some(Self::BeforeStart),
+            "after-start" => Some(Self::AfterStart),
+            _ => None,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Template => "templates",
+            Self::Packages => "packages",
+            Self::Users => "users",
+            Self::Prepare => "prepare",
+            Self::Check => "check",
+            Self::Withdrawal => "withdrawal",
+            Self::Files => "files",
+            Self::Tmpfiles => "tmpfiles",
+            Self::Sysctl => "sysctl",
+            Self::BeforeStart => "before-start",
+            Self::Command => "command",
+            Self::Restart => "restart",
+            Self::Reload => "reload",
+            Self::AfterStart => "after-start",
+            Self::Health => "health",
+            Self::Hold => "hold",
+            Self::Return => "return",
+            Self::Other => "another step",
+        }
+    }
+}
+
+impl Activity {
+    pub(super) fn bound(&mut self) {
+        let excess = self.steps.len().saturating_sub(STEPS_MAX);
+        self.steps.drain(..excess);
+
+        if let Some(output) = &mut self.output {
+            clean(output, NAME_BYTES_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_step_of_a_later_release_is_read() {
+        let json = r#"{"steps":[{"id":7,"step":"reboot","elapsedMs":20,"isRunning":true}]}"#;
+        let activity: Activity = serde_json::from_str(json).unwrap();
+
+        assert_eq!(activity.steps[0].step, TurnStep::Other);
+        assert!(activity.steps[0].is_running);
+    }
+}

@@ -1,0 +1,155 @@
+"""What `apply`, `undo` and `restart` show of the hosts' work, and who may read a command's output. Needs root."""
+
+import json
+import os
+import pty
+import re
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+from fixture.balanced import to_gate
+from fixture.fleet import connect, request
+from fixture.processes import wait_for
+from fixture.sites import FAILED, SiteFleet
+
+SECRET = 'hunter\'s "2/b" key'
+FORMS = {"/srv/db.env.j2": "A={{ password | quote }} B={{ password | to_json }} C={{ password | urlencode }}\n"}
+GROUPS = {"all-hosts": {"hosts": ["w1"], "services": ["web", "db"]}}
+
+
+@pytest.fixture(scope="module")
+def fleet(programs, shared_processes):
+    fleet = SiteFleet(programs, shared_processes)
+    fleet.start_site(["w1"])
+    fleet.write_groups(GROUPS)
+    return fleet
+
+
+@pytest.fixture(scope="module")
+def ci(fleet):
+    return fleet.add_client("ci", "production.apply")
+
+
+@pytest.fixture
+def site(fleet):
+    """The service `web`, which has a unit, and `db`, which has a secret."""
+    fleet.write_service("web", {"/srv/web.conf": "one\n"}, restart="web")
+    fleet.write_service("db", FORMS, secrets=["password"])
+    fleet.apply(secrets={"password": SECRET})
+    return fleet
+
+
+@contextmanager
+def closed_gate(site):
+    gate = site.hosts["w1"].root / "run/step.closed"
+    gate.touch()
+    try:
+        yield
+    finally:
+        gate.unlink()
+
+
+def read_as(client, path, **headers):
+    """Return the member's response to a client with a site's certificate."""
+    stream = connect(client.member.port, client.home / ".config/etcdctl/sites/production")
+    status, body = request(stream, "GET", path, headers=headers)
+    assert status == 200, body
+    return json.loads(body)
+
+
+def test_a_terminal_shows_the_step_its_clock_and_its_last_line(site):
+    prepare = r"printf 'first\n\033]0;title\007\033[31mfetching\033[0m 1.2\n'; " + to_gate("step")
+    site.write_service("web", {"/srv/web.conf": "two\n"}, restart="web", prepare=prepare)
+
+    screen, terminal = pty.openpty()
+    os.set_blocking(screen, False)
+    shown = bytearray()
+
+    def has_shown(pattern):
+        try:
+            shown.extend(os.read(screen, 1 << 16))
+        except BlockingIOError:
+            pass
+        return re.search(pattern, shown)
+
+    environment = {"PATH": os.environ["PATH"], "HOME": str(site.home), "TERM": "xterm"}
+    with closed_gate(site):
+        command = [site.etcdctl, "apply", ".", "--yes"]
+        job = subprocess.Popen(command, cwd=site.path, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=terminal)
+        wait_for(lambda: has_shown(rb"w1: web: prepare, [1-9]\d* s \| .*fetching 1\.2"), "the terminal shows the step")
+
+    wait_for(lambda: has_shown(rb"") and job.poll() is not None, "the apply ends")
+    os.close(screen)
+    os.close(terminal)
+    assert job.returncode == 0
+    assert b"\x1b]" not in shown and b"\x1b[31m" not in shown and b"\x07" not in shown
+
+
+def test_a_log_has_one_line_for_each_step(site):
+    def list_steps(*arguments):
+        printed = site.ctl(*arguments)
+        assert not re.search(r"[\x00-\x09\x0b-\x1f]", printed)
+        return re.findall(r"^w1: web: ([a-z-]+)", printed, re.MULTILINE)
+
+    # The slow first step ends only after the command has begun to follow the host.
+    commands = {"prepare": "sleep 1", "check": "true", "before-start": "true", "after-start": "true"}
+    site.write_service("web", {"/srv/web.conf": "three\n"}, restart="web", **commands)
+    steps = [step for step in list_steps("apply", ".") if step != "return"]
+    assert steps == ["prepare", "check", "files", "before-start", "restart", "after-start", "health"]
+
+    change = site.read_json("history", "web")["changes"][0]["id"]
+    assert "health" in list_steps("undo", str(change), "--wait")
+    assert "health" in list_steps("restart", "web")
+    assert site.attempt("-o", "json", "restart", "web").stderr == ""
+
+
+def test_only_the_apply_role_reads_a_running_command_and_asks_for_one_with_secrets(site, ci):
+    site.write_service("db", FORMS, secrets=["password"], prepare=f"cat /srv/db.env; {to_gate('step')}")
+    reviewer = site.add_client("reviewer", "production.plan")
+    site.start_site(["s1"], "staging")
+    stranger = site.add_client("stranger", "staging.apply")
+
+    def list_outputs(client, **headers):
+        hooks = read_as(client, "/v2/fleet/activity", **headers)
+        return [hook.get("output") for hook in hooks if hook["hook"] == "db" and hook["steps"][-1].get("isRunning")]
+
+    asking = {"X-Oxetcd-Show-Output": "true"}
+    with ThreadPoolExecutor() as pool:
+        with closed_gate(site):
+            job = pool.submit(ci.ctl, "apply", ".")
+            wait_for(lambda: any(list_outputs(ci, **asking)), "the host reports the output", interval=0.3)
+
+            assert list_outputs(ci, **asking) == ["A='***' B=\"***\" C=***"]
+            assert list_outputs(ci) == list_outputs(reviewer, **asking) == [None]
+            assert list_outputs(stranger, **asking) == []
+            assert "A=" not in request(site.member.as_root(), "GET", "/v2/fleet")[1]
+        assert "A='" not in job.result()
+
+
+def test_a_failure_has_its_type_and_its_masked_output(site, ci):
+    site.write_service("web", {"/srv/web.conf": "four\n"}, restart="web", check="echo bad $((40 + 2)); exit 1")
+    assert "| bad 42\n" in ci.ctl("apply", ".", status=FAILED)
+
+    auditor = site.add_client("auditor", "production.plan")
+    [failure] = [failure for failure in read_as(auditor, "/v2/fleet/failures?host=w1") if failure["hook"] == "web"]
+    assert failure["cause"] == {"kind": "other", "step": "check"}
+    assert failure["isOutputWithheld"] and failure["output"] is None
+
+    site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web")
+    site.write_service("db", FORMS, secrets=["password"], check="cat /srv/db.env; exit 1")
+    withheld = ci.ctl("apply", ".", status=FAILED)
+    assert "--show-output" in withheld and "| A=" not in withheld
+
+    # Only the host knows the new secret once the change is undone.
+    masked = "| A='***' B=\"***\" C=***\n"
+    assert masked in ci.ctl("apply", ".", "--show-output", secrets={"password": f"new {SECRET}"}, status=FAILED)
+    assert masked in site.ctl("host", "show", "w1")
+    assert "hunter" not in site.attempt("status", ".").stdout
+
+
+def test_a_plan_omits_a_service_on_which_the_change_has_no_effect(site):
+    site.write("services/db/files/srv/db.env.j2", "{# A comment. #}" + FORMS["/srv/db.env.j2"])
+    assert site.attempt("plan", ".").stdout == "the stored site changes, without an effect on any host\n"
+    assert site.plan()["storedOnly"] == ["db"]

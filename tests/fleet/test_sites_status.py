@@ -201,9 +201,12 @@ def test_a_failed_health_check_has_that_name(site, page):
 
 
 def test_a_dead_backend(site, page):
+    site.write("services/shop/files/srv/shop", "leaks")
+    change = site.read_json("apply", ".")["change"]["id"]
+    suspicion = f"change {change} (commit {site.commit}+dirty) may be the cause"
     hang(site, "w2")
-    commands = check_screens(site, page, "dead", "shop degraded 1/2", "the instance on w2 is down")
-    assert commands == ["journalctl -n 50 -u shop.service", "etcdctl restart shop"]
+    commands = check_screens(site, page, "dead", "shop degraded 1/2", "the instance on w2 is down", suspicion)
+    assert commands == ["journalctl -n 50 -u shop.service", "etcdctl restart shop", f"etcdctl undo {change} --wait"]
 
     # From another directory, the command names the site.
     outside = site.ctl("status", site.path, status=FAILED, wrapper=["env", "-C", "/"])

@@ -321,7 +321,7 @@ fn to_row(change: &HistoryEntry, key: Option<&str>, site: Option<&str>) -> [Stri
 /// Returns a short description of a change's outcome, such as `failed, undone by 8`.
 fn name_outcome(change: &HistoryEntry) -> Option<String> {
     let outcome = change.outcome.as_ref()?;
-    let mut text = outcome.name().to_owned();
+    let mut text = to_safe(&outcome.describe(&change.except_on));
 
     if let Some(undo) = change.undone_by {
         text += &format!(", undone by {undo}");

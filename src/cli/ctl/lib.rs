@@ -42,7 +42,6 @@ mod security;
 mod session;
 mod site;
 mod site_history;
-mod site_instances;
 mod site_names;
 mod steps;
 mod terminal;

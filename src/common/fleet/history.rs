@@ -223,6 +223,9 @@ pub struct HistoryEntry {
     /// hook watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<ChangeOutcome>,
+    /// The faulty hosts, if the change has failed only there, and is in force on all other hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_on: Vec<String>,
     /// The ID of the change that undid this change. Set only for recent changes whose keys a hook watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undone_by: Option<u64>,

@@ -7,13 +7,14 @@ use tokio::time::timeout;
 
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
+use super::applied_file::{AppliedFile, ReportPolicy};
 use super::check::{CheckedChange, ShownWarnings, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
+use super::interruption::explain_interruptions;
 use super::queue::QueueWait;
 use super::report::ChangeReport;
 use super::unused_hooks::UnusedHooks;
 use super::wait::{Awaited, ChangeWait, Verb};
-use super::whole_file::AppliedFile;
 use super::write::PendingWrite;
 use super::{ChangeFlags, legacy_wait};
 use crate::rollout::explain::RESPONSE_TIMEOUT;
@@ -88,6 +89,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     global.hides_values = keys.hides_values();
 
     let mut report = ChangeReport::new(global.output);
+    explain_interruptions(global.output);
     let outcome = session::run_v3(&global, async |session| {
         apply(session, &flags, &mut keys, limit, &mut report).await
     });
@@ -134,24 +136,25 @@ async fn apply(
         wanted,
         plan: &plan,
         index: change.index,
+        policy: ReportPolicy::KEYS,
     };
     let mut wait = ChangeWait {
         session,
         verb: Verb::Apply {
-            undo_on_failure: flags.undo_on_failure,
+            undo_on_failure: flags.undo_on_failure && !queue.is_revert(),
         },
         change: &change,
         file: Some(&file),
         limit,
         report,
     };
-    let result = match awaited {
+    let result = match &awaited {
         Some(Awaited::Hooks(hooks)) => {
-            let following = Box::pin(wait.follow(&hooks, queue.deadline()));
+            let following = Box::pin(wait.follow(hooks, queue.deadline()));
             unused.guard_wait(session, following).await
         }
         Some(Awaited::Rollouts(rollouts)) => {
-            Box::pin(legacy_wait::run(&mut wait, &rollouts, &plan)).await
+            Box::pin(legacy_wait::run(&mut wait, rollouts, &plan)).await
         }
         None => return Ok(()),
     };

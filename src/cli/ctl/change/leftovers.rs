@@ -1,45 +1,13 @@
 //! Names the paths that an undo has neither removed nor restored.
 
-use std::time::Duration;
-
-use tokio::time::{sleep, timeout};
-
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::rollout::{ChangeProgress, UndoLeftover};
 
 use super::report::ChangeReport;
 use crate::Exit;
 use crate::rollout::explain::to_line;
-use crate::rollout::{AwaitedHooks, FollowedChange, print_progress};
+use crate::rollout::print_progress;
 use crate::session::Session;
-
-/// The longest wait for the reports with the leftovers. A host normally reports within two seconds.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Waits until the hosts have reported the leftovers of `undo`, and adds them to its progress.
-pub(super) async fn await_leftovers(
-    session: &Session,
-    hooks: &AwaitedHooks,
-    undo: &mut FollowedChange,
-) {
-    let polling = async {
-        while undo.progress.awaits_leftovers {
-            sleep(POLL_INTERVAL).await;
-            let Ok(present) = hooks.fetch_ended(session, undo.id).await else {
-                break;
-            };
-
-            undo.progress.leftovers = present.leftovers;
-            undo.progress.lacks_leftovers = present.lacks_leftovers;
-            undo.progress.awaits_leftovers = present.awaits_leftovers;
-        }
-    };
-
-    // The outcome of the undo stands either way. `report_leftovers` warns of a missing report.
-    let _ = timeout(REPORT_TIMEOUT, polling).await;
-}
 
 /// Warns of the leftovers of an undo. Hosts and members before release 0.6.0 report none.
 pub(super) fn report_leftovers(

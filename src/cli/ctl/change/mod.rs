@@ -1,32 +1,38 @@
 //! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes.
 
+mod applied_file;
 pub(super) mod apply;
 mod check;
 pub(super) mod diff;
 mod file;
 mod hook_keys;
-mod later_jobs;
+mod instances;
+mod interruption;
 mod leftovers;
 mod legacy_queue;
 mod legacy_wait;
+mod observer;
 mod queue;
 mod report;
+mod revert;
 mod running_units;
 mod site_undo;
 pub(super) mod undo;
 mod unused_hooks;
 mod wait;
-mod whole_file;
 mod write;
 
 use std::time::Duration;
 
 use clap::Args;
 
+pub(super) use self::applied_file::{AppliedFile, ReportPolicy};
+pub(super) use self::instances::{Bystanders, report_doubts};
+pub(super) use self::interruption::explain_interruptions;
 pub(super) use self::queue::QueueWait;
 pub(super) use self::report::ChangeReport;
+pub(super) use self::revert::list_reverted;
 pub(super) use self::wait::{ChangeWait, Verb};
-pub(super) use self::whole_file::AppliedFile;
 pub(super) use self::write::PendingWrite;
 use super::{GlobalOptions, global};
 

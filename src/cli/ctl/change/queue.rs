@@ -14,6 +14,7 @@ use oxetcd_fleet::history::{PlannedChange, WantedKeys};
 use oxetcd_fleet::rollout::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 
 use super::report::ChangeReport;
+use super::revert::list_reverted;
 use crate::Exit;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
 use crate::rollout::{POLL_INTERVAL, WaitDeadline, print_progress};
@@ -34,7 +35,9 @@ const NOT_EXCLUSIVE: &str = "below cluster version 7, two waiting jobs may start
 #[derive(Default)]
 pub(crate) struct QueueWait {
     /// Whether the job has `--now`.
-    pub(super) is_urgent: bool,
+    is_urgent: bool,
+    /// The open changes that the job takes back.
+    reverted: Vec<u64>,
     /// The number of the job's writes that were refused because another write came first.
     pub(super) conflicts: usize,
     limit: Option<Duration>,
@@ -55,6 +58,21 @@ impl QueueWait {
             limit,
             ..Self::default()
         }
+    }
+
+    /// Returns whether the job restores the state before an open change.
+    pub(crate) fn is_revert(&self) -> bool {
+        !self.reverted.is_empty()
+    }
+
+    /// Returns false once the job has had to wait. It must not cancel a job that came before it, and
+    /// that has only written its change since.
+    pub(crate) fn may_revert(&self) -> bool {
+        self.deadline.is_none()
+    }
+
+    pub(super) fn skips_queue(&self) -> bool {
+        self.is_urgent || self.is_revert()
     }
 
     /// Waits until no open change blocks the job. If none did, returns the queue, and the job may
@@ -89,8 +107,12 @@ impl QueueWait {
                 queue.ahead.clear();
             }
 
+            if self.may_revert() {
+                self.reverted = Box::pin(list_reverted(session, &queue.ahead, &plan.keys)).await;
+            }
+
             let blocking = self.list_blocking(&queue, Instant::now());
-            let awaits_job = queue.earlier_jobs > 0 && !self.is_urgent;
+            let awaits_job = queue.earlier_jobs > 0 && !self.skips_queue();
             let obstacle = match blocking.first() {
                 Some(change) => format!("change {}", change.id),
                 None if awaits_job => "another job".to_owned(),
@@ -158,7 +180,14 @@ impl QueueWait {
         passed: &ChangeQueue,
         report: &mut ChangeReport,
     ) -> Result<(), Exit> {
-        let mut warnings = Vec::from_iter(passed.ahead.iter().map(describe_skip));
+        for id in &self.reverted {
+            let line = format!("reverting change {id}, so that it reaches no further host");
+            print_progress(session, &line);
+        }
+
+        let others = passed.ahead.iter();
+        let others = others.filter(|change| !self.reverted.contains(&change.id));
+        let mut warnings = Vec::from_iter(others.map(describe_skip));
         if !passed.is_exclusive && !self.awaited.is_empty() {
             warnings.push(NOT_EXCLUSIVE.to_owned());
         }
@@ -189,7 +218,7 @@ impl QueueWait {
                 }
             };
             let is_endless = change.is_write && self.write_waits > WRITE_WAITS_MAX;
-            if may_end && !is_endless && !self.is_urgent {
+            if may_end && !is_endless && !self.skips_queue() {
                 blocking.push(change);
             }
         }

@@ -10,12 +10,12 @@ use oxetcd_fleet::history::{HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
 use oxetcd_site::keys_file::list_parents;
 
 use super::ChangeFlags;
+use super::instances::Bystanders;
 use super::report::ChangeReport;
 use super::site_undo::refuse_retirement;
 use super::wait::{Awaited, ChangeWait, Verb, add_note};
 use crate::rollout::{AwaitedHooks, WaitDeadline};
 use crate::session::{self, Session};
-use crate::site_instances::Bystanders;
 use crate::site_names::{find_site, name_keys_in_error};
 use crate::steps::show_output_option;
 use crate::{Exit, GlobalOptions};
@@ -106,19 +106,21 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             report: &mut report,
         };
         let deadline = WaitDeadline::new(limit);
-        let waited = match awaited {
-            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, deadline.clone())).await,
+        let hooks = match &awaited {
+            Some(Awaited::Hooks(hooks)) => hooks,
             Some(Awaited::Rollouts(rollouts)) => {
-                return wait.wait_for_keys(&rollouts, deadline).await?.to_result();
+                return wait.wait_for_keys(rollouts, deadline).await?.to_result();
             }
-            None => Ok(()),
+            None => return Ok(()),
         };
+        let waited = Box::pin(wait.follow(hooks, deadline.clone())).await;
 
         let Some(bystanders) = bystanders else {
             return waited;
         };
         let remaining = limit.and(Some(deadline.remaining()));
-        let Some(losses) = Box::pin(bystanders.explain_losses(session, remaining)).await else {
+        let Some(losses) = Box::pin(bystanders.explain_losses(session, hooks, remaining)).await
+        else {
             return waited;
         };
         report.mark_incomplete();

@@ -1,30 +1,38 @@
 //! The `--wait` option of `apply` and `undo`.
 //!
-//! From cluster version 6 on, the leader decides whether a change has succeeded, and performs any
-//! automatic undo. The client only polls for the result.
+//! From cluster version 6 on, the leader records the outcome of each change, and performs any
+//! automatic undo. `observer` polls until the job has a verdict, and this module reports it.
 
 use std::time::Duration;
 
 use serde_json::json;
 
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::AppliedChange;
+use oxetcd_fleet::history::{AppliedChange, ByteString};
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, KeyScope,
 };
+use oxetcd_fleet::services::view::ServiceView;
+use oxetcd_rollout::verdict::{
+    AwaitedInstances, ChangeRole, ChangeVerdict, Fault, Goal, Job, Question, ValueLoss,
+    find_decisive_change, find_lost_value,
+};
 
-use super::later_jobs::LaterJobs;
-use super::leftovers::{await_leftovers, report_leftovers};
+use super::applied_file::{AppliedFile, ReportPolicy};
+use super::instances::explain_down;
+use super::interruption::{PendingWork, set_pending};
+use super::leftovers::report_leftovers;
+use super::observer::Observer;
 use super::report::ChangeReport;
 use super::running_units::report_running_units;
-use super::whole_file::AppliedFile;
 use crate::rollout::explain::{describe, to_line};
 use crate::rollout::{
-    AwaitedHooks, AwaitedRollouts, FollowedChange, WaitDeadline, WaitReport, find_overlapping,
-    print_progress,
+    AwaitedHooks, AwaitedRollouts, FollowedChange, WaitDeadline, WaitReport, explain_lagging,
+    find_overlapping, print_progress,
 };
 use crate::session::Session;
+use crate::terminal::diff::to_safe_line;
 use crate::{Exit, Output};
 
 pub(super) const NO_CHANGE: &str =
@@ -54,6 +62,15 @@ pub(crate) struct ChangeWait<'a> {
     pub(crate) report: &'a mut ChangeReport,
 }
 
+/// The state of a site whose keys are in force.
+pub(crate) struct AppliedSite {
+    /// The results of the job's change, and of the services that have caught up with earlier ones.
+    pub(crate) results: Vec<HookResult>,
+    pub(crate) view: ServiceView,
+    /// The error for the instances that stay down.
+    pub(crate) health: Result<(), Exit>,
+}
+
 impl Awaited {
     /// Finds the hooks that watch `prefixes`, and fails if there are none. Call this before writing
     /// the change, because the error tells the user that nothing was changed.
@@ -80,121 +97,66 @@ impl Awaited {
     }
 }
 
-impl ChangeWait<'_> {
-    /// Waits for the change to succeed or fail on the hosts.
-    ///
-    /// The cluster has no outcome to report if, for example, nothing changed or no hook watches the
-    /// changed keys. In that case, waits until `hooks` have applied the latest values of their
-    /// keys.
-    pub(crate) async fn follow(
+impl<'a> ChangeWait<'a> {
+    /// Waits until the keys are in force on the hosts. Fails with an explanation if they are not.
+    pub(super) async fn follow(
         &mut self,
-        hooks: &AwaitedHooks,
+        hooks: &'a AwaitedHooks,
         deadline: WaitDeadline,
     ) -> Result<(), Exit> {
-        let display = hooks.to_display(self.session);
-        display
-            .during(Box::pin(self.await_result(hooks, deadline)))
-            .await
+        let job = self.to_job(hooks);
+        let mut observer = Observer::new(self.session, hooks, self.file, job, deadline);
+
+        match self.await_fault(hooks, &mut observer).await? {
+            Some(fault) => Err(self.explain_fault(hooks, &observer, fault).await),
+            None => Ok(()),
+        }
     }
 
-    async fn await_result(
+    /// Does the same as [`Self::follow`], and also waits for the instances of `site`.
+    pub(crate) async fn follow_site(
         &mut self,
-        hooks: &AwaitedHooks,
-        mut deadline: WaitDeadline,
-    ) -> Result<(), Exit> {
-        let followed = self.find_decisive_change(hooks, &mut deadline).await;
+        site: &str,
+        hooks: &'a AwaitedHooks,
+        deadline: WaitDeadline,
+    ) -> Result<AppliedSite, Exit> {
+        let job = Job {
+            lists_effects: true,
+            instances: Some(AwaitedInstances {
+                site: site.to_owned(),
+                only: None,
+            }),
+            ..self.to_job(hooks)
+        };
+        let mut observer = Observer::new(self.session, hooks, self.file, job, deadline);
 
-        let Some(mut followed) = followed.map_err(|exit| self.explain_error(exit))? else {
-            // A site may have no service on any host, as before the first host of a role boots.
-            if hooks.is_site {
-                let present = hooks.fetch_present(self.session, &deadline).await;
-                if present.is_ok_and(|present| present.hooks.is_empty() && !present.lacks_reports) {
-                    return self.confirm_values().await;
-                }
+        let health = match self.await_fault(hooks, &mut observer).await? {
+            Some(fault @ Fault::Instances) => {
+                Err(self.explain_fault(hooks, &observer, fault).await)
             }
-
-            let note = match self.change.id {
-                Some(id) => {
-                    format!("change {id} was not undone, because the failure is about other keys")
-                }
-                None => NO_CHANGE.to_owned(),
-            };
-
-            let waited = Box::pin(self.wait_past_later_jobs(hooks, deadline)).await?;
-            waited.to_result().map_err(|exit| add_note(exit, &note))?;
-            if waited.has_skipped_all() {
-                return Err(Exit::incomplete(
-                    "no host has confirmed the keys: start or resume a host",
-                ));
-            }
-            return self.confirm_values().await;
+            Some(fault) => return Err(self.explain_fault(hooks, &observer, fault).await),
+            None => Ok(()),
         };
-
-        let is_undo = self.verb == Verb::Undo;
-        if is_undo {
-            Box::pin(await_leftovers(self.session, hooks, &mut followed)).await;
-        }
-
-        let Err(exit) = self
-            .report_outcome("wait", is_undo, &followed, &deadline)
-            .await
-        else {
-            return Box::pin(self.confirm_success(hooks, &followed, &mut deadline)).await;
-        };
-
-        let note = if followed.is_undone_by_cluster() {
-            self.describe_undo(hooks, &followed).await
-        } else if followed.is_in_effect() {
-            self.describe_standing(&followed)
-        } else {
-            return Err(exit);
-        };
-        Err(add_note(exit, &note))
-    }
-
-    /// Fails unless all of the command's values are in force, given that its change has succeeded.
-    async fn confirm_success(
-        &mut self,
-        hooks: &AwaitedHooks,
-        own: &FollowedChange,
-        deadline: &mut WaitDeadline,
-    ) -> Result<(), Exit> {
-        let Some(file) = self.file else {
-            let Some(undo) = own.progress.undone_by else {
-                return Ok(());
-            };
-            self.report.mark_incomplete();
-            return Err(Exit::incomplete(format!(
-                "change {} was undone by change {undo}",
-                own.id
-            )));
-        };
-
-        let waited = file.wait_for_rest(hooks, own, deadline).await;
-        if let Err(exit) = self.fail_unless_in_force(waited) {
-            let note = format!("change {} has succeeded, and was not undone", own.id);
-            return Err(add_note(exit, &note));
-        }
-        self.confirm_values().await
+        Ok(AppliedSite {
+            results: observer.seen.list_results(),
+            view: observer.seen.instances().cloned().unwrap_or_default(),
+            health,
+        })
     }
 
     /// Fails if a value of the file was undone during the wait, or was replaced by a failed change.
+    /// Only a wait below cluster version 6 needs this, because it has no verdict.
     pub(super) async fn confirm_values(&mut self) -> Result<(), Exit> {
         let Some(file) = self.file else {
             return Ok(());
         };
-        let compared = Box::pin(file.find_lost_value()).await;
-        self.fail_unless_in_force(compared)
-    }
 
-    fn fail_unless_in_force(&mut self, checked: Result<Option<String>, Exit>) -> Result<(), Exit> {
-        let noun = self.noun();
-        let exit = match checked {
-            Ok(None) => return Ok(()),
-            Ok(Some(reason)) => Exit::incomplete(format!(
-                "not all of the {noun} is in force\n{reason}\ncorrect the cause, and apply the {noun} again"
-            )),
-            Err(exit) => self.explain_error(exit),
+        let exit = match Box::pin(file.compare_again()).await {
+            Ok((differing, later)) => match find_lost_value(&differing, &later) {
+                Some((key, loss)) => self.explain_missing(&describe_loss(key, loss)),
+                None => return Ok(()),
+            },
+            Err(error) => self.explain_error(error.into()),
         };
         self.report.mark_incomplete();
         Err(exit)
@@ -208,95 +170,210 @@ impl ChangeWait<'_> {
         deadline: WaitDeadline,
     ) -> Result<WaitReport, Exit> {
         let waited = rollouts.wait(self.session, deadline).await;
-        self.report_wait(waited)
-    }
-
-    /// Waits as [`Self::wait_for_keys`] does, but starts again if another job may have caused the
-    /// failure.
-    async fn wait_past_later_jobs(
-        &mut self,
-        hooks: &AwaitedHooks,
-        mut deadline: WaitDeadline,
-    ) -> Result<WaitReport, Exit> {
-        let mut later_jobs = LaterJobs::default();
-
-        loop {
-            let waited = hooks.rollouts.wait(self.session, deadline.clone()).await;
-            let has_failed = waited
-                .as_ref()
-                .is_ok_and(|report| report.to_result().is_err());
-
-            // If the other jobs cannot be read, report the failure that is known.
-            let should_repeat = match self.file {
-                Some(file) if has_failed => {
-                    later_jobs.wait(file, &mut deadline).await.unwrap_or(false)
-                }
-                Some(_) | None => false,
-            };
-            if !should_repeat {
-                return self.report_wait(waited);
-            }
-            print_progress(
-                self.session,
-                "another job has run; checking the hosts again",
-            );
-        }
-    }
-
-    fn report_wait(&mut self, waited: Result<WaitReport, Exit>) -> Result<WaitReport, Exit> {
         let waited = waited.map_err(|exit| self.explain_error(exit))?;
-
-        let has_succeeded = waited.to_result().is_ok();
-        let hosts = self.select_hosts(waited.format_hosts(), has_succeeded);
-        self.report.add("wait", &hosts, waited.to_json())?;
+        self.report_keys(&waited)?;
         Ok(waited)
     }
 
-    /// Drops the states of the hosts after a site's success, which has a summary of its own.
+    fn to_job(&self, hooks: &AwaitedHooks) -> Job {
+        Job {
+            goal: match self.verb {
+                Verb::Apply { .. } => Goal::File,
+                Verb::Undo => Goal::Undo,
+            },
+            change: self.change.id,
+            start: hooks.start.clone(),
+            allows_no_hooks: hooks.policy.allows_no_hooks,
+            ..Job::default()
+        }
+    }
+
+    fn policy(&self) -> ReportPolicy {
+        self.file.map_or(ReportPolicy::KEYS, |file| file.policy)
+    }
+
+    /// Waits for the verdict, and reports the state of the hosts. Returns the fault unless the keys are in force.
+    async fn await_fault(
+        &mut self,
+        hooks: &AwaitedHooks,
+        observer: &mut Observer<'_>,
+    ) -> Result<Option<Fault>, Exit> {
+        let display = hooks.to_display(self.session);
+        let ended = display.during(Box::pin(observer.await_verdict())).await;
+        set_pending(None);
+
+        let find = |id: Option<u64>| observer.find_change(id?);
+        if let Some(own) = find(self.change.id)
+            && let Some(applied) = find(observer.seen.find_own_change())
+        {
+            let mut unwatched = own.progress.unwatched.clone();
+            if hooks.policy.allows_unwatched_keys {
+                unwatched.clear();
+            }
+            self.report_gaps(&applied.progress, unwatched)?;
+        }
+
+        if let Some(decisive) = find(find_decisive_change(&observer.seen)) {
+            let is_undo = self.verb == Verb::Undo;
+            self.report_change("wait", is_undo, decisive).await?;
+        } else if let Some(keys) = &observer.keys {
+            self.report_keys(keys)?;
+        }
+
+        match ended {
+            Ok(verdict) => Ok(verdict.into_fault()),
+            Err((question, exit)) => Err(self.explain_unanswered(observer, question, exit)),
+        }
+    }
+
+    /// Builds the error for a fault. If the cluster has undone the change, first waits for that undo.
+    async fn explain_fault(
+        &mut self,
+        hooks: &AwaitedHooks,
+        observer: &Observer<'_>,
+        fault: Fault,
+    ) -> Exit {
+        let exit = match fault {
+            Fault::Change(id) => return Box::pin(self.explain_change(hooks, observer, id)).await,
+            Fault::Keys => return self.explain_keys(observer),
+            Fault::Unconfirmed => {
+                return Exit::incomplete("no host has confirmed the keys: start or resume a host");
+            }
+            Fault::Undone { id, by } => {
+                Exit::incomplete(format!("change {id} was undone by change {by}"))
+            }
+            Fault::OtherChange(id) => {
+                let reason = Box::pin(self.describe_other_change(observer, id)).await;
+                note_success(observer, self.explain_missing(&reason))
+            }
+            Fault::Lagging { is_overdue } => {
+                let summary = if is_overdue {
+                    let state = observer.deadline.describe();
+                    format!("the rollout of its other keys is {state}")
+                } else {
+                    "not all hooks have applied its other keys".to_owned()
+                };
+                let lagging = observer.seen.lagging_results();
+                let reason = Box::pin(explain_lagging(self.session, summary, lagging)).await;
+                note_success(observer, self.explain_missing(&reason))
+            }
+            Fault::LostValue(key, loss) => self.explain_missing(&describe_loss(&key, loss)),
+            Fault::Instances => {
+                let view = observer.seen.instances();
+                Exit::incomplete(view.map(explain_down).unwrap_or_default())
+            }
+        };
+
+        // These faults come after a success, which the report already has.
+        self.report.mark_incomplete();
+        exit
+    }
+
+    async fn explain_change(
+        &mut self,
+        hooks: &AwaitedHooks,
+        observer: &Observer<'_>,
+        id: u64,
+    ) -> Exit {
+        let exit = Exit::incomplete(self.describe_change(observer, id).await);
+
+        match observer.find_change(id) {
+            Some(failed) if failed.is_undone_by_cluster() => {
+                add_note(exit, &self.describe_undo(hooks, failed).await)
+            }
+            Some(failed) if failed.is_in_effect() => {
+                add_note(exit, &self.describe_standing(failed))
+            }
+            Some(_) | None => exit,
+        }
+    }
+
+    /// Says why change `id` has not succeeded.
+    async fn describe_change(&self, observer: &Observer<'_>, id: u64) -> String {
+        match observer.find_change(id) {
+            Some(change) => change.explain(self.session, &observer.deadline).await,
+            None => format!("change {id} has not succeeded"),
+        }
+    }
+
+    async fn describe_other_change(&self, observer: &Observer<'_>, id: u64) -> String {
+        let state = match observer.find_change(id) {
+            Some(other) if other.progress.is_undone() => "was undone",
+            Some(other) if other.progress.is_in_progress() => "is still in progress",
+            Some(_) | None => "has not succeeded",
+        };
+        let cause = self.describe_change(observer, id).await;
+        let noun = self.policy().noun;
+        format!("{cause}\nchange {id} {state}, and it has keys of this {noun}")
+    }
+
+    fn explain_keys(&self, observer: &Observer<'_>) -> Exit {
+        let note = match self.change.id {
+            Some(id) => {
+                format!("change {id} was not undone, because the failure is about other keys")
+            }
+            None => NO_CHANGE.to_owned(),
+        };
+
+        match observer.keys.as_ref().map(WaitReport::to_result) {
+            Some(Err(exit)) => add_note(exit, &note),
+            Some(Ok(())) | None => Exit::incomplete(note),
+        }
+    }
+
+    /// Builds the error for values that are not in force, although the job's change has not failed.
+    fn explain_missing(&self, reason: &str) -> Exit {
+        let noun = self.policy().noun;
+        Exit::incomplete(format!(
+            "not all of the {noun} is in force\n{reason}\ncorrect the cause, and apply the {noun} again"
+        ))
+    }
+
+    /// Adds to the error of a request what is known about the change.
+    fn explain_unanswered(
+        &mut self,
+        observer: &Observer<'_>,
+        question: Question,
+        exit: Exit,
+    ) -> Exit {
+        self.report.mark_incomplete();
+
+        match question {
+            Question::Effects | Question::Instances => exit,
+            Question::Change(_, ChangeRole::OtherKeys)
+            | Question::Overlap(_)
+            | Question::Present
+            | Question::Lagging => note_success(observer, self.explain_error(exit)),
+            Question::Change(..)
+            | Question::Leftovers(_)
+            | Question::Keys
+            | Question::OtherJobs
+            | Question::Values => self.explain_error(exit),
+        }
+    }
+
+    fn report_keys(&mut self, waited: &WaitReport) -> Result<(), Exit> {
+        let has_succeeded = waited.to_result().is_ok();
+        let hosts = self.select_hosts(waited.format_hosts(), has_succeeded);
+        self.report.add("wait", &hosts, waited.to_json())
+    }
+
+    /// Drops the states of the hosts after a success that has a summary of its own.
     fn select_hosts(&self, lines: String, has_succeeded: bool) -> String {
-        if has_succeeded && self.is_site() {
+        if has_succeeded && self.policy().has_host_summary {
             return String::new();
         }
         lines
     }
 
-    fn is_site(&self) -> bool {
-        self.file.is_some_and(AppliedFile::is_site)
-    }
-
-    fn noun(&self) -> &'static str {
-        self.file.map_or("file", AppliedFile::noun)
-    }
-
-    /// Waits for the change whose outcome determines the exit status, and returns that change.
-    /// Normally it is this command's own change.
-    async fn find_decisive_change(
-        &mut self,
-        hooks: &AwaitedHooks,
-        deadline: &mut WaitDeadline,
-    ) -> Result<Option<FollowedChange>, Exit> {
-        if let Some(id) = self.change.id {
-            let mut followed = hooks.follow(self.session, id, deadline).await?;
-            // A site has keys that no hook watches, such as its list of hosts.
-            if hooks.is_site {
-                followed.progress.unwatched.clear();
-            }
-            self.report_gaps(&followed.progress)?;
-
-            if followed.progress.outcome.is_some() {
-                return Ok(Some(followed));
-            }
-        }
-        // This command changed nothing, or no hook watches the changed keys. Wait for the changes
-        // that were already in progress, and return the first that does not succeed.
-        hooks.adopt_earlier_changes(self.session, deadline).await
-    }
-
     /// Warns about the parts of the change that `--wait` cannot verify: hooks that could not be
     /// checked (for example on an older release), and changed prefixes that no hook watches.
-    fn report_gaps(&mut self, progress: &ChangeProgress) -> Result<(), Exit> {
+    fn report_gaps(
+        &mut self,
+        progress: &ChangeProgress,
+        mut unwatched: Vec<String>,
+    ) -> Result<(), Exit> {
         let mut warnings = Vec::new();
-        let mut unwatched = progress.unwatched.clone();
 
         for HookResult {
             host, group, stage, ..
@@ -335,13 +412,12 @@ impl ChangeWait<'_> {
         self.report.add("unwatched", "", json!(unwatched))
     }
 
-    /// Adds the states of a change's hooks to the report. Fails with an explanation unless the change has succeeded.
-    async fn report_outcome(
+    /// Adds the states of a change's hooks to the report, and warns of what the change has left behind.
+    async fn report_change(
         &mut self,
         field: &str,
         is_undo: bool,
         followed: &FollowedChange,
-        deadline: &WaitDeadline,
     ) -> Result<(), Exit> {
         let mut json = json!(null);
         if self.session.output == Output::Json {
@@ -361,9 +437,7 @@ impl ChangeWait<'_> {
             ))
             .await;
         }
-        Err(Exit::incomplete(
-            followed.explain(self.session, deadline).await,
-        ))
+        Ok(())
     }
 
     /// Waits until the hosts have applied the automatic undo of a failed change. Returns a message
@@ -387,14 +461,30 @@ impl ChangeWait<'_> {
         failed: u64,
         undo: u64,
     ) -> Result<(), Exit> {
+        set_pending(Some(PendingWork::Undo(failed)));
         let counts = count_keys(self.session, undo).await?;
         self.report.add_change("undo", &counts, Some(failed))?;
 
-        let mut deadline = WaitDeadline::new(self.limit);
-        let mut followed = hooks.follow(self.session, undo, &mut deadline).await?;
-        Box::pin(await_leftovers(self.session, hooks, &mut followed)).await;
-        self.report_outcome("undoWait", true, &followed, &deadline)
-            .await
+        let job = Job {
+            goal: Goal::Outcome,
+            change: Some(undo),
+            ..Job::default()
+        };
+        let deadline = WaitDeadline::new(self.limit);
+        let mut observer = Observer::new(self.session, hooks, None, job, deadline);
+        let display = hooks.to_display(self.session);
+        let ended = display.during(Box::pin(observer.await_verdict())).await;
+        set_pending(None);
+
+        let verdict = ended.map_err(|(_, exit)| exit)?;
+        let id = find_decisive_change(&observer.seen).unwrap_or(undo);
+        if let Some(followed) = observer.find_change(id) {
+            self.report_change("undoWait", true, followed).await?;
+        }
+        if verdict == ChangeVerdict::InForce {
+            return Ok(());
+        }
+        Err(Exit::incomplete(self.describe_change(&observer, id).await))
     }
 
     /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.
@@ -410,8 +500,10 @@ impl ChangeWait<'_> {
             return format!("the keys stay as change {id} has restored them");
         }
 
-        // After a rebuild or a restore, an undo would retire running services.
-        if self.is_site() && !wants_undo {
+        // An undo would retire running services after a rebuild or a restore, and would bring back
+        // the abandoned change after a revert.
+        let policy = self.policy();
+        if policy.undoes_by_default && !wants_undo {
             return format!(
                 "change {id} stays in effect; correct the cause, and apply the site again"
             );
@@ -426,14 +518,14 @@ impl ChangeWait<'_> {
                 // manual undo.
                 return format!(
                     "change {id} was not undone, because {reason}; correct the cause, and apply the {} again",
-                    self.noun()
+                    policy.noun
                 );
             }
-            Some(ChangeOutcome::Failed { .. }) if wants_undo && !self.is_site() => {
+            Some(ChangeOutcome::Failed { .. }) if wants_undo && !policy.undoes_by_default => {
                 "was not undone, because it was made without --undo-on-failure"
             }
             Some(ChangeOutcome::Failed { .. }) => "was not undone",
-            Some(_) | None if is_own && wants_undo && self.is_site() => {
+            Some(_) | None if is_own && wants_undo && policy.undoes_by_default => {
                 "is still in progress, and will be undone if it fails"
             }
             Some(_) | None if is_own && wants_undo => {
@@ -447,8 +539,7 @@ impl ChangeWait<'_> {
     /// Appends a note to `exit` that the change was written, and that only the wait has failed.
     fn explain_error(&self, exit: Exit) -> Exit {
         let done = match self.verb {
-            Verb::Apply { .. } if self.is_site() => "the site is stored",
-            Verb::Apply { .. } => "the keys are applied",
+            Verb::Apply { .. } => self.policy().stored,
             Verb::Undo => "the change is undone",
         };
         add_note(
@@ -461,6 +552,28 @@ impl ChangeWait<'_> {
 pub(super) fn add_note(mut exit: Exit, note: &str) -> Exit {
     exit.message += &format!("\n{note}");
     exit
+}
+
+/// Adds a note if the job's change has succeeded, so that `exit` is about the other keys of its file.
+fn note_success(observer: &Observer<'_>, exit: Exit) -> Exit {
+    match find_decisive_change(&observer.seen) {
+        Some(id) => add_note(
+            exit,
+            &format!("change {id} has succeeded, and was not undone"),
+        ),
+        None => exit,
+    }
+}
+
+fn describe_loss(key: &ByteString, loss: ValueLoss) -> String {
+    let reason = match loss {
+        ValueLoss::Unrecorded => "a write that the history lacks has replaced its value".to_owned(),
+        ValueLoss::Undone(id) => format!("its value is from change {id}, which was undone"),
+        ValueLoss::Replaced(id) => {
+            format!("change {id} has replaced its value, and has not succeeded")
+        }
+    };
+    format!("{}: {reason}", to_safe_line(key))
 }
 
 /// Counts the keys that a recorded change has added, changed and removed.

@@ -3,6 +3,7 @@
 use oxetcd_client::HistoryError;
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, ChangeRefusal, PlannedChange};
 
+use super::interruption::{PendingWork, set_pending};
 use super::queue::QueueWait;
 use super::report::ChangeReport;
 use crate::Exit;
@@ -48,16 +49,26 @@ impl PendingWrite<'_> {
                 let Some(open) = display.during_queue(waiting).await? else {
                     return Ok(None);
                 };
-                request.after = if queue.is_urgent {
+                request.after = if queue.skips_queue() {
                     None
                 } else {
                     open.last_change
                 };
                 passed = Some(open);
+
+                // The undo of a revert would bring the abandoned change to all hosts.
+                request.undo_on_failure = !queue.is_revert();
             }
 
             let may_retry = is_guarded && queue.conflicts < CONFLICTS_MAX;
-            match session.client.apply_keys(&request).await {
+            if !plan.keys.is_empty() {
+                set_pending(Some(PendingWork::Write));
+            }
+            let sent = session.client.apply_keys(&request).await;
+            let id = sent.as_ref().ok().and_then(|change| change.id);
+            set_pending(id.map(PendingWork::Change));
+
+            match sent {
                 Ok(change) => {
                     if let Some(passed) = &passed {
                         queue.report(session, passed, report)?;

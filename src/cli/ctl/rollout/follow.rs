@@ -1,22 +1,21 @@
-//! Polls the cluster until the leader has decided the outcome of a change. `apply --wait` and `undo
-//! --wait` use this module from cluster version 6 on.
+//! Finds the hooks that `apply --wait` and `undo --wait` wait for, and reads their progress. Needs
+//! cluster version 6.
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_client::{Fault, RecordError};
-use oxetcd_fleet::rollout::{
-    ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ProgressQuery, Supersession,
-};
+use oxetcd_fleet::rollout::{ChangeProgress, Group, HookResult, HookStage, ProgressQuery};
+use oxetcd_rollout::verdict::list_lagging_at_start;
 
 use super::deadline::WaitDeadline;
-use super::explain::{RESPONSE_TIMEOUT, describe, to_line};
+use super::explain::{RESPONSE_TIMEOUT, describe, indent, to_line};
 use super::followed::FollowedChange;
-use super::lagging::LaggingHooks;
-use super::progress::{WaitProgress, print_progress};
+use super::hooks::{DETAILED_FAILURES_MAX, detail_hook, summarize_hook};
+use super::progress::WaitProgress;
 use super::selection::RolloutSelection;
 use super::wait::{AwaitedRollouts, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
 use crate::Exit;
@@ -26,10 +25,7 @@ use crate::steps::StepDisplay;
 /// The time limit for finding out which hooks to wait for, which is done before the change is
 /// written. It is long enough for a leader election, and for a newly started member to receive its
 /// first host reports.
-pub(super) const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
-
-/// The first interval at which the change of a site is polled.
-const SITE_POLL_MIN: Duration = Duration::from_millis(50);
+const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The state hooks that `apply --wait` or `undo --wait` waits for. They are selected by the key
 /// prefixes that they watch.
@@ -38,16 +34,39 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts whose hooks are asked to reread their keys at once.
     groups: Vec<Group>,
-    /// The IDs of the changes that were already rolling out when this command started.
-    ///
-    /// They are saved at the start, because a change that fails and is undone is no longer listed
-    /// as in progress.
-    pub(crate) earlier_changes: Vec<u64>,
-    /// The hooks that had not applied the keys when this command started.
-    pub(crate) lagging: LaggingHooks,
-    /// The services of a site that had an earlier change to catch up with when this command started.
-    pub(crate) behind: LaggingHooks,
-    pub(crate) is_site: bool,
+    /// The state of the hooks when this command started.
+    pub(crate) start: ChangeProgress,
+    pub(crate) policy: HookPolicy,
+}
+
+/// What differs between hand-written hooks and the services of a site.
+#[derive(Clone, Copy)]
+pub(crate) struct HookPolicy {
+    /// Whether there may be no hook, because a change creates and retires the hooks themselves.
+    pub(crate) allows_no_hooks: bool,
+    /// Whether some keys are meant for no hook, such as the list of a site's hosts.
+    pub(crate) allows_unwatched_keys: bool,
+    /// The first interval between polls, if a change can end within the usual one.
+    first_pause: Option<Duration>,
+}
+
+impl HookPolicy {
+    const HAND_WRITTEN: Self = Self {
+        allows_no_hooks: false,
+        allows_unwatched_keys: false,
+        first_pause: None,
+    };
+    const SITE: Self = Self {
+        allows_no_hooks: true,
+        allows_unwatched_keys: true,
+        first_pause: Some(Duration::from_millis(50)),
+    };
+}
+
+/// The last state of one change, and the progress lines that were printed for it.
+pub(crate) struct ChangePoller {
+    pub(crate) followed: FollowedChange,
+    steps: WaitProgress,
 }
 
 impl AwaitedHooks {
@@ -61,7 +80,7 @@ impl AwaitedHooks {
         api: Api,
         prefixes: &[String],
     ) -> Result<Self, Exit> {
-        Self::discover(session, api, prefixes, false).await
+        Self::discover(session, api, prefixes, HookPolicy::HAND_WRITTEN).await
     }
 
     /// Finds the hooks of a site. There may be none yet, because the change itself creates them.
@@ -70,7 +89,7 @@ impl AwaitedHooks {
             session,
             Api::V2,
             &layout::list_prefixes(site),
-            true,
+            HookPolicy::SITE,
         ))
         .await
     }
@@ -79,7 +98,7 @@ impl AwaitedHooks {
         session: &Session,
         api: Api,
         prefixes: &[String],
-        is_site: bool,
+        policy: HookPolicy,
     ) -> Result<Self, Exit> {
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
         let query = ProgressQuery {
@@ -101,7 +120,7 @@ impl AwaitedHooks {
             }
 
             if !progress.lacks_reports || deadline.remaining().is_zero() {
-                if is_site {
+                if policy.allows_no_hooks {
                     break progress;
                 }
                 return Err(refuse_unwatched(session, query, &progress).await);
@@ -115,29 +134,19 @@ impl AwaitedHooks {
                 prefixes: prefixes.to_vec(),
             },
             has_shared_queue: true,
-            may_end_empty: is_site,
+            may_end_empty: policy.allows_no_hooks,
         };
         let overview = deadline
             .retry(session, || rollouts.fetch(session, &[]))
             .await?;
         let selected = rollouts.selection.filter(overview)?.rollouts;
 
-        let mut lagging = LaggingHooks::default();
-        lagging.add_unfinished(progress.list_lagging());
-        lagging.add_absent(&progress.behind);
-
-        let mut behind = LaggingHooks::default();
-        behind.add_unfinished(&progress.behind);
-        behind.add_absent(&progress.behind);
-
         Ok(Self {
             rollouts,
             query,
             groups: selected.into_iter().map(|rollout| rollout.group).collect(),
-            earlier_changes: progress.in_progress,
-            lagging,
-            behind,
-            is_site,
+            start: progress,
+            policy,
         })
     }
 
@@ -152,9 +161,16 @@ impl AwaitedHooks {
     /// Stops asking a site's services to reread their keys, unless they lag. They have no debounce
     /// delay, so only those that await a retry would gain time.
     pub(crate) fn spare_current_services(&mut self) {
-        let lagging = &self.lagging;
+        let lagging = list_lagging_at_start(&self.start);
+        let is_lagging = |group: &Group| lagging.iter().any(|(other, _)| other == group);
         self.groups
-            .retain(|group| group.to_site().is_none() || lagging.has_rollout(group));
+            .retain(|group| group.to_site().is_none() || is_lagging(group));
+    }
+
+    /// Asks the hooks to reread their keys without waiting for the debounce delay. Ignores an
+    /// error, because the request only saves time.
+    pub(crate) async fn skip_debounce(&self, session: &Session) {
+        let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
     }
 
     /// Fetches the present state of the hooks, and the changes in progress.
@@ -165,6 +181,15 @@ impl AwaitedHooks {
     ) -> Result<ChangeProgress, RecordError> {
         let read = || session.client.fetch_progress(&self.query);
         deadline.retry(session, read).await
+    }
+
+    /// Does the same as [`Self::fetch_present`] after a success, even if `--timeout` has run out since.
+    pub(crate) async fn fetch_effects(
+        &self,
+        session: &Session,
+    ) -> Result<ChangeProgress, RecordError> {
+        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
+        self.fetch_present(session, &deadline).await
     }
 
     /// Fetches each hook's result for change `id`, which has ended.
@@ -191,132 +216,98 @@ impl AwaitedHooks {
         deadline.retry(session, read).await
     }
 
-    /// Waits for the outcome of change `id`. If the hooks apply a later change instead, returns the
-    /// outcome of the later change.
-    pub(crate) async fn follow(
+    /// Returns whether the time for the `lagging` hooks is over. A running turn extends it.
+    pub(crate) async fn is_overdue(
         &self,
         session: &Session,
-        id: u64,
+        lagging: &[HookResult],
         deadline: &mut WaitDeadline,
-    ) -> Result<FollowedChange, Exit> {
-        // Call `fetch` for its side effect: the hooks reread their keys without waiting for the
-        // debounce delay. Ignore errors, because this request only saves time.
-        let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
+    ) -> Result<bool, Exit> {
+        let read = || self.rollouts.fetch(session, &[]);
+        let overview = deadline.retry(session, read).await?;
+        let overview = self.rollouts.selection.filter(overview)?;
+        Ok(deadline.check(session, &overview, lagging).await)
+    }
+}
 
-        let mut followed = self.poll(session, id, deadline).await?;
-        while let Some(ChangeOutcome::Superseded {
-            by,
-            result: Supersession::LaterApplied,
-        }) = followed.progress.outcome
-        {
-            let line = format!(
-                "following change {by}, which has replaced values of change {}",
-                followed.id
-            );
-            print_progress(session, &line);
-
-            let replaced = followed;
-            followed = self.poll(session, by, deadline).await?;
-            followed.progress.unwatched = replaced.progress.unwatched;
-            followed.last_concurrent = followed.last_concurrent.max(replaced.last_concurrent);
+impl ChangePoller {
+    pub(crate) fn new(id: u64) -> Self {
+        Self {
+            followed: FollowedChange::new(id),
+            steps: WaitProgress::default(),
         }
-        Ok(followed)
     }
 
-    /// Waits for the changes that were already rolling out when this command started. Returns the
-    /// first change that does not succeed, if any.
-    pub(crate) async fn adopt_earlier_changes(
-        &self,
-        session: &Session,
-        deadline: &mut WaitDeadline,
-    ) -> Result<Option<FollowedChange>, Exit> {
-        for &id in &self.earlier_changes {
-            print_progress(
-                session,
-                &format!("following change {id}, which is still in progress"),
-            );
-            let followed = self.follow(session, id, deadline).await?;
-
-            match &followed.progress.outcome {
-                None | Some(ChangeOutcome::Succeeded) => {}
-                // Skip a change that was superseded by another change in `earlier_changes`. This
-                // loop waits for that other change too.
-                Some(ChangeOutcome::Superseded { by, .. }) if self.earlier_changes.contains(by) => {
-                }
-                Some(_) => return Ok(Some(followed)),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Polls change `id` and prints its progress, until the change ends or the deadline passes.
+    /// Reads the change once, and prints its progress. `waited` is the time since the first poll.
+    /// Returns the pause before the next poll, or `None` if the time is over.
     pub(crate) async fn poll(
-        &self,
+        &mut self,
         session: &Session,
-        id: u64,
+        hooks: &AwaitedHooks,
         deadline: &mut WaitDeadline,
-    ) -> Result<FollowedChange, Exit> {
-        let start = Instant::now();
-        let mut steps = WaitProgress::default();
-        let mut followed = FollowedChange::new(id);
+        waited: Duration,
+    ) -> Result<Option<Duration>, Exit> {
+        let followed = &mut self.followed;
+        let previous = followed.progress.hooks.clone();
         let query = ProgressQuery {
-            change: Some(id),
-            ..self.query.clone()
+            change: Some(followed.id),
+            ..hooks.query.clone()
         };
 
         // Read the progress first and the rollouts second. If the progress shows a failure, the
         // rollouts then already include the resulting halt.
         let read = || async {
             let progress = session.client.fetch_progress(&query).await?;
-            Ok::<_, RecordError>((progress, self.rollouts.fetch(session, &[]).await?))
+            Ok::<_, RecordError>((progress, hooks.rollouts.fetch(session, &[]).await?))
         };
+        match deadline.retry(session, read).await {
+            Ok((progress, overview)) => {
+                followed.progress = progress;
+                followed.overview = hooks.rollouts.selection.filter(overview)?;
+            }
+            Err(error) if error.fault() == Fault::Refused => return Err(error.into()),
+            Err(error) => {
+                followed.last_error = Some(error.to_string());
+                return Ok(None);
+            }
+        }
 
-        loop {
-            let previous = followed.progress.hooks.clone();
-            match deadline.retry(session, read).await {
-                Ok((progress, overview)) => {
-                    followed.progress = progress;
-                    followed.overview = self.rollouts.selection.filter(overview)?;
-                }
-                Err(error) if error.fault() == Fault::Refused => return Err(error.into()),
-                Err(error) => {
-                    followed.last_error = Some(error.to_string());
-                    return Ok(followed);
-                }
-            }
+        let overview = &followed.overview;
+        let steps = followed.list_live_steps(&previous);
+        if self.steps.print(session, overview, steps) {
+            deadline.note_progress();
+        }
 
-            if followed.is_in_progress() {
-                followed.last_concurrent = followed.progress.last_change;
-            }
+        let results = &followed.progress.hooks;
+        let is_overdue = deadline.check(session, overview, results).await;
+        let is_early = waited < CONFIRMATION_MIN && followed.awaits_confirmation();
+        if is_overdue && !is_early {
+            return Ok(None);
+        }
 
-            let has_advanced = steps.print(
-                session,
-                &followed.overview,
-                followed.list_live_steps(&previous),
-            );
-            if has_advanced {
-                deadline.note_progress();
-            }
-            if followed.has_ended() {
-                return Ok(followed);
-            }
+        let usual = choose_pause(overview, waited, deadline.remaining());
+        Ok(Some(match hooks.policy.first_pause {
+            Some(first) => usual.min(first.max(waited / 10)),
+            None => usual,
+        }))
+    }
+}
 
-            let is_overdue = deadline
-                .check(session, &followed.overview, &followed.progress.hooks)
-                .await;
-            let is_early = start.elapsed() < CONFIRMATION_MIN && followed.awaits_confirmation();
-            if is_overdue && !is_early {
-                return Ok(followed);
-            }
+/// Describes each of the hooks that have not caught up, below the line `summary`.
+pub(crate) async fn explain_lagging(
+    session: &Session,
+    summary: String,
+    hooks: &[HookResult],
+) -> String {
+    let mut lines = vec![summary];
 
-            let mut pause = choose_pause(&followed.overview, start.elapsed(), deadline.remaining());
-            if self.is_site {
-                // Poll often at first, because a change without holds can end within one usual pause.
-                pause = pause.min(SITE_POLL_MIN.max(start.elapsed() / 10));
-            }
-            sleep(pause).await;
+    for (position, hook) in hooks.iter().enumerate() {
+        lines.push(summarize_hook(hook));
+        if position < DETAILED_FAILURES_MAX {
+            lines.extend(indent(detail_hook(session, hook, 0).await));
         }
     }
+    lines.join("\n")
 }
 
 /// Builds the error to report when no state hook watches `query.prefixes`. The message includes the

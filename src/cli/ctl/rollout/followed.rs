@@ -24,8 +24,6 @@ use crate::site_names::find_service;
 pub(crate) struct FollowedChange {
     pub(crate) id: u64,
     pub(crate) progress: ChangeProgress,
-    /// The ID of the last change of any keys that was seen while this change was in progress.
-    pub(crate) last_concurrent: u64,
     pub(super) overview: Overview,
     /// The error of the last poll, if the wait timed out without a response from the cluster.
     pub(super) last_error: Option<String>,
@@ -39,7 +37,6 @@ impl FollowedChange {
                 outcome: Some(ChangeOutcome::InProgress),
                 ..ChangeProgress::default()
             },
-            last_concurrent: 0,
             overview: Overview::default(),
             last_error: None,
         }
@@ -49,18 +46,9 @@ impl FollowedChange {
         self.progress.outcome == Some(ChangeOutcome::Succeeded)
     }
 
-    pub(crate) fn is_undone(&self) -> bool {
-        self.is_undone_by_cluster() || self.progress.undone_by.is_some()
-    }
-
     pub(crate) fn is_undone_by_cluster(&self) -> bool {
-        matches!(
-            self.progress.outcome,
-            Some(ChangeOutcome::Failed {
-                undo: AutomaticUndo::Done,
-                ..
-            })
-        )
+        let outcome = self.progress.outcome.as_ref();
+        outcome.is_some_and(ChangeOutcome::is_undone_automatically)
     }
 
     /// Returns whether this change has halted a rollout, even if an undo or a later change has since ended the halt.
@@ -69,18 +57,6 @@ impl FollowedChange {
             .hooks
             .iter()
             .any(|hook| self.find_halt(hook).is_some())
-    }
-
-    /// Returns whether polling can stop: the outcome is final, all rollbacks have finished, and any automatic undo is recorded.
-    pub(super) fn has_ended(&self) -> bool {
-        match self.progress.outcome {
-            None | Some(ChangeOutcome::Succeeded) => true,
-            Some(ChangeOutcome::InProgress) => false,
-            Some(ChangeOutcome::Failed { .. } | ChangeOutcome::Superseded { .. }) => {
-                let awaits_undo = self.is_undone_by_cluster() && self.progress.undone_by.is_none();
-                !awaits_undo && !self.progress.is_rolling_back
-            }
-        }
     }
 
     /// Returns whether it is too early to know which hooks the change affects.
@@ -107,7 +83,7 @@ impl FollowedChange {
     /// preceding poll, which are used to confirm a failure before it is shown.
     pub(super) fn list_live_steps(&self, previous: &[HookResult]) -> Vec<HookLine<'_>> {
         let mut steps = self.list_steps();
-        if !self.is_in_progress() {
+        if !self.progress.is_in_progress() {
             return steps;
         }
 
@@ -224,7 +200,7 @@ impl FollowedChange {
     /// Returns whether the change is neither undone nor superseded. Only then does the current
     /// state of the rollouts describe this change.
     pub(crate) fn is_in_effect(&self) -> bool {
-        !self.is_superseded() && !self.is_undone()
+        !self.is_superseded() && !self.progress.is_undone()
     }
 
     fn is_undo_declined(&self) -> bool {
@@ -242,10 +218,6 @@ impl FollowedChange {
             self.progress.outcome,
             Some(ChangeOutcome::Superseded { .. })
         )
-    }
-
-    pub(crate) fn is_in_progress(&self) -> bool {
-        self.progress.outcome == Some(ChangeOutcome::InProgress)
     }
 
     fn suspects(&self) -> &[Suspect] {
@@ -348,7 +320,7 @@ impl FollowedChange {
         let faulty = list_hosts_at(&self.progress.hooks, HookStage::is_failure);
         let is_halted = self.list_rollouts().any(|rollout| rollout.halt.is_some());
 
-        if self.is_in_progress() {
+        if self.progress.is_in_progress() {
             format!("the rollout is {}", deadline.describe())
         } else if self.is_superseded() {
             "the rollout is superseded".to_owned()
@@ -373,7 +345,7 @@ impl FollowedChange {
         let is_cause = |hook: &&HookResult| {
             let is_queued =
                 find_participant(&self.overview, hook).is_some_and(|host| host.waits_for.is_some());
-            let is_late = self.is_in_progress() && hook.stage.is_pending() && !is_queued;
+            let is_late = self.progress.is_in_progress() && hook.stage.is_pending() && !is_queued;
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 

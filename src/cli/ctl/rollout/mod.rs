@@ -1,14 +1,12 @@
 //! `etcdctl rollout`: shows, pauses, resumes and waits for the changes that hosts apply in turns.
 
 pub(super) mod blockers;
-mod catch_up;
 mod deadline;
 pub(super) mod explain;
 pub(super) mod faults;
 mod follow;
 mod followed;
 mod hooks;
-mod lagging;
 mod operator;
 mod outcome;
 mod progress;
@@ -25,7 +23,7 @@ use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
 
 pub(crate) use self::deadline::WaitDeadline;
-pub(crate) use self::follow::AwaitedHooks;
+pub(crate) use self::follow::{AwaitedHooks, ChangePoller, explain_lagging};
 pub(crate) use self::followed::FollowedChange;
 pub(crate) use self::outcome::{WaitOutcome, WaitReport};
 pub(crate) use self::progress::print_progress;

@@ -143,7 +143,7 @@ async fn format_rollout(
         notes.push(format!(
             "last change: {}{undone}, {}",
             change.id,
-            change.outcome.name()
+            explain::to_line(&change.outcome.describe(&change.except_on))
         ));
     }
     if let Some(time) = rollout.paused_at.and_then(explain::format_time) {

@@ -12,6 +12,7 @@ use oxetcd_client::RecordError;
 use oxetcd_fleet::rollout::{
     ChangeProgress, Group, HookStage, ListedRollout, Overview, Phase, ProgressQuery, RolloutQuery,
 };
+use oxetcd_rollout::verdict::{RESTART_GRACE, RETRY_GRACE};
 use oxetcd_system::host::stderr;
 use oxetcd_template::watched::subject::Subject;
 
@@ -37,14 +38,6 @@ pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 /// A hook file that was just corrected may end the halt. The wait needs a limit, because the host
 /// may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
-
-/// How long `etcdctl` waits before it reports a host as failed and skipped. The host may be about
-/// to retry, and the cluster does not say whether it will.
-pub(super) const RETRY_GRACE: Duration = Duration::from_secs(3);
-
-/// How long `etcdctl` waits before it reports a failure, when a hook cannot start applying a
-/// change. This gives the hook time to restart or reconnect.
-pub(super) const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 /// The minimum time to wait for a member that has just started to collect the hosts' reports. It
 /// applies even if `--timeout` is shorter.

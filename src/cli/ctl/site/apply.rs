@@ -17,15 +17,15 @@ use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
 use super::output::fold_repeats;
 use super::print::report_plan;
-use super::{adoption, consent, failure, health, results};
+use super::{adoption, consent, failure, results};
 use crate::change::{
-    AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
+    AppliedFile, Bystanders, ChangeReport, ChangeWait, PendingWrite, QueueWait, ReportPolicy, Verb,
+    apply as keys_apply, explain_interruptions, report_doubts,
 };
 use crate::global::SHOW_OUTPUT;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AwaitedHooks, WaitDeadline, print_progress};
+use crate::rollout::{AwaitedHooks, print_progress};
 use crate::session::{self, Session};
-use crate::site_instances::Bystanders;
 use crate::site_names::name_keys_in_error;
 use crate::steps::show_output_option;
 use crate::{Exit, GlobalOptions, Output, args};
@@ -117,6 +117,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ..connect_options(global, &job.site.compiled.header)?
     };
 
+    explain_interruptions(global.output);
     let outcome = session::run(&global, async |session| {
         let written = Box::pin(job.write(&session.with_secrecy(true))).await?;
         Box::pin(job.follow(session, &written)).await
@@ -162,7 +163,9 @@ impl<'a> SiteJob<'a> {
     /// Plans and writes the site. Returns `None` if the plan must be repeated, because another job went first.
     async fn try_write(&mut self, session: &Session) -> Result<Option<WrittenSite>, Exit> {
         let patience = self.limit.unwrap_or(JOIN_TIMEOUT).min(JOIN_TIMEOUT);
-        let comparison = compare(session, &self.site, &self.allowed_missing, patience).await?;
+        let may_revert = self.queue.may_revert();
+        let missing = &self.allowed_missing;
+        let comparison = compare(session, &self.site, missing, patience, may_revert).await?;
         self.approve(session, &comparison).await?;
 
         let mut hooks = AwaitedHooks::find_in_site(session, self.site.name()).await?;
@@ -292,11 +295,12 @@ impl<'a> SiteJob<'a> {
             wanted: &comparison.wanted,
             plan: &comparison.difference,
             index: change.index,
+            policy: ReportPolicy::SITE,
         };
         let mut wait = ChangeWait {
             session: &session.with_secrecy(hides_output),
             verb: Verb::Apply {
-                undo_on_failure: comparison.allows_undo(),
+                undo_on_failure: comparison.allows_undo() && !self.queue.is_revert(),
             },
             change,
             file: Some(&file),
@@ -304,31 +308,35 @@ impl<'a> SiteJob<'a> {
             report: &mut self.report,
         };
         let deadline = self.queue.deadline();
-        if let Err(mut exit) = wait.follow(hooks, deadline.clone()).await {
-            let masked = results::mask_output(&exit.message, &secret_lines);
-            exit.message = fold_repeats(&masked).join("\n");
-            if let Some(id) = change.id {
-                let locating = Box::pin(failure::locate(
-                    session,
-                    &self.site.compiled,
-                    &comparison.plan,
-                    hooks,
-                    id,
-                ));
-                if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await {
-                    exit.message.push_str(&places);
-                }
+        let following = Box::pin(wait.follow_site(self.site.name(), hooks, deadline.clone()));
+        let applied = match following.await {
+            Ok(applied) => applied,
+            Err(mut exit) => {
+                let masked = results::mask_output(&exit.message, &secret_lines);
+                exit.message = fold_repeats(&masked).join("\n");
+                if let Some(id) = change.id {
+                    let locating = Box::pin(failure::locate(
+                        session,
+                        &self.site.compiled,
+                        &comparison.plan,
+                        hooks,
+                        id,
+                    ));
+                    if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await
+                    {
+                        exit.message.push_str(&places);
+                    }
 
-                let remaining = self.limit.and(Some(deadline.remaining()));
-                let explaining = Box::pin(bystanders.explain_losses(session, remaining));
-                if let Some(losses) = explaining.await {
-                    exit.message += &format!("\n{losses}");
+                    let remaining = self.limit.and(Some(deadline.remaining()));
+                    let explaining = Box::pin(bystanders.explain_losses(session, hooks, remaining));
+                    if let Some(losses) = explaining.await {
+                        exit.message += &format!("\n{losses}");
+                    }
                 }
+                return Err(exit);
             }
-            return Err(exit);
-        }
+        };
 
-        let outcome = Box::pin(results::fetch_outcome(session, hooks, change.id)).await?;
         Box::pin(adoption::report_modes(
             session,
             &self.site,
@@ -336,21 +344,8 @@ impl<'a> SiteJob<'a> {
             &mut self.report,
         ))
         .await?;
-        results::report_hosts(comparison, &outcome, &mut self.report)?;
-        Box::pin(self.check_health(session, &deadline)).await
-    }
-
-    async fn check_health(
-        &mut self,
-        session: &Session,
-        deadline: &WaitDeadline,
-    ) -> Result<(), Exit> {
-        let remaining = self.limit.and(Some(deadline.remaining()));
-        let checked =
-            health::check_instances(session, self.site.name(), remaining, &mut self.report).await;
-        if checked.is_err() {
-            self.report.mark_incomplete();
-        }
-        checked
+        results::report_hosts(comparison, &applied.results, &mut self.report)?;
+        report_doubts(session, &applied.view, &mut self.report)?;
+        applied.health
     }
 }

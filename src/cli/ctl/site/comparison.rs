@@ -50,11 +50,13 @@ pub(super) struct Comparison {
 }
 
 /// Plans `site`, and waits up to `patience` for hosts that have not joined. `session` must hide values.
+/// `may_revert` is whether the apply would skip the queue if it reverts an open change.
 pub(super) async fn compare(
     session: &Session,
     site: &LoadedSite,
     allowed_missing: &[String],
     patience: Duration,
+    may_revert: bool,
 ) -> Result<Comparison, Exit> {
     let join_deadline = Instant::now() + patience;
 
@@ -86,7 +88,8 @@ pub(super) async fn compare(
             plan.notes.push(NO_UNDO.to_owned());
         }
         mark_undone_prepares(session, site.name(), &mut plan).await?;
-        add_cluster_waits(session, site.name(), &mut plan).await?;
+        let reverting: &[KeyDiff] = if may_revert { &difference.keys } else { &[] };
+        add_cluster_waits(session, site.name(), reverting, &mut plan).await?;
         return Ok(Comparison {
             plan,
             wanted,

@@ -4,7 +4,6 @@
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
 //! - `holder` connects with the fleet's secret, and `trusted` lists the hosts that outlast its replacement.
-//! - `health` checks the services after an apply.
 
 mod adoption;
 pub(super) mod apply;
@@ -14,7 +13,6 @@ mod consent;
 mod credentials;
 mod diff;
 mod failure;
-mod health;
 mod holder;
 pub(super) mod init;
 mod input;

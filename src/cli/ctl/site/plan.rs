@@ -61,7 +61,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run(&global, async |session| {
-        let comparison = compare(session, &site, &allowed_missing, Duration::ZERO).await?;
+        let comparison = compare(session, &site, &allowed_missing, Duration::ZERO, true).await?;
         report_plan(session, site.name(), &comparison, &mut report)?;
 
         if matches.get_flag("hooks") {

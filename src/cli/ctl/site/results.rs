@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_client::RecordError;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_fleet::rollout::{HookResult, HookStage};
@@ -13,36 +12,10 @@ use oxetcd_fleet::rollout::{HookResult, HookStage};
 use super::comparison::Comparison;
 use crate::Exit;
 use crate::change::ChangeReport;
-use crate::rollout::AwaitedHooks;
 use crate::rollout::explain::to_line;
-use crate::session::Session;
 
 /// Whether each service of one host has changed. `None` means that the host has not confirmed it.
 type Services<'a> = BTreeMap<&'a str, Option<bool>>;
-
-/// Fetches the results of the apply's own change, and of the hosts that have caught up with earlier ones.
-pub(super) async fn fetch_outcome(
-    session: &Session,
-    hooks: &AwaitedHooks,
-    change: Option<u64>,
-) -> Result<Vec<HookResult>, Exit> {
-    let explain = |error: RecordError| {
-        Exit::incomplete(format!(
-            "the site is applied, but its hosts cannot be listed: {error}"
-        ))
-    };
-
-    let mut outcome = Vec::new();
-    if let Some(id) = change {
-        outcome = hooks.fetch_results(session, id).await.map_err(explain)?;
-    }
-
-    let mut behind = hooks.behind.clone();
-    behind.remove_applied(&outcome);
-    let caught_up = behind.fetch_results(session, hooks).await;
-    outcome.extend(caught_up.map_err(explain)?);
-    Ok(outcome)
-}
 
 /// Prints a line for each host. Fails if the outcome lacks a reachable host on which the plan has an effect.
 pub(super) fn report_hosts(

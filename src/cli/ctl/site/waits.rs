@@ -2,17 +2,21 @@
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
+use oxetcd_fleet::history::KeyDiff;
 use oxetcd_fleet::rollout::advice::format_unpause;
 use oxetcd_fleet::rollout::{ChangeQueueQuery, OpenChange, OpenState};
 use oxetcd_site::plan::Plan;
 
 use crate::Exit;
+use crate::change::list_reverted;
 use crate::session::Session;
 
-/// Adds the site's open changes to `plan`, and the pauses and halts of its services.
+/// Adds the site's open changes to `plan`, and the pauses and halts of its services. `planned`
+/// has the keys that the plan changes, if the apply may revert an open change with them.
 pub(super) async fn add_cluster_waits(
     session: &Session,
     site: &str,
+    planned: &[KeyDiff],
     plan: &mut Plan,
 ) -> Result<(), Exit> {
     let query = ChangeQueueQuery {
@@ -20,8 +24,10 @@ pub(super) async fn add_cluster_waits(
         keys: layout::list_prefixes(site),
         job: None,
     };
-    for change in session.client.fetch_change_queue(&query).await?.ahead {
-        add_open_change(&change, plan);
+    let open = session.client.fetch_change_queue(&query).await?.ahead;
+    let reverted = Box::pin(list_reverted(session, &open, planned)).await;
+    for change in &open {
+        add_open_change(change, &reverted, plan);
     }
 
     for rollout in session.client.fetch_rollouts().await?.rollouts {
@@ -49,9 +55,17 @@ pub(super) async fn add_cluster_waits(
     Ok(())
 }
 
-fn add_open_change(change: &OpenChange, plan: &mut Plan) {
+fn add_open_change(change: &OpenChange, reverted: &[u64], plan: &mut Plan) {
     let id = change.id;
+    if reverted.contains(&id) {
+        plan.notes.push(format!(
+            "this reverts change {id}, which is still in progress: only the hosts that have begun it will change, and a failure will not be undone"
+        ));
+        return;
+    }
+
     let state = match change.state {
+        OpenState::Running | OpenState::Waiting if !reverted.is_empty() => "is still in progress",
         OpenState::Running | OpenState::Waiting => {
             plan.waits
                 .push(format!("change {id} is still in progress, and goes first"));

@@ -12,10 +12,12 @@
 
 /**
  * Describes what has become of a change. The text is empty if no hook watches its keys.
- * @type {(change: {id: number, outcome?: Outcome, undoneBy?: number}) => string}
+ * @type {(change: {id: number, outcome?: Outcome, exceptOn?: string[], undoneBy?: number}) => string}
  */
-export function describeOutcome({ id, outcome, undoneBy }) {
+export function describeOutcome({ id, outcome, exceptOn, undoneBy }) {
   if (!outcome) return '';
+  if (exceptOn) return `in force except on ${exceptOn.join(', ')}`;
+
   const parts = [outcome.by ? `superseded by change ${outcome.by}` : outcome.kind.replace('-', ' ')];
 
   if (undoneBy) parts.push(`undone by change ${undoneBy}`);

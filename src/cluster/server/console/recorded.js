@@ -22,6 +22,7 @@ import { showDifference } from './value.js';
  * @property {string} [file]
  * @property {number} [undoes]
  * @property {import('./outcome.js').Outcome} [outcome]
+ * @property {string[]} [exceptOn] The faulty hosts, if the change is in force on all others.
  * @property {number} [undoneBy]
  * @property {boolean} [isSecret]
  * @property {number} keyCount

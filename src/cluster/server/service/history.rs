@@ -27,6 +27,7 @@ use oxetcd_system::net::tls::Connector;
 
 use super::Service;
 use super::observations::observe_hooks;
+use super::outcomes::add_exceptions;
 use super::rollout_rights::{may_follow, may_use_key};
 
 /// The maximum number of times that a command is proposed to Raft. The store can change while a
@@ -64,8 +65,11 @@ impl Service {
         hides_v2: bool,
     ) -> Result<HistoryPage, HistoryFailure> {
         self.applied().store.check_audit_log()?;
-        self.search(move |store| Ok(store.read_history(&caller, &query, hides_v2)))
-            .await
+        self.search(move |store| {
+            let page = store.read_history(&caller, &query, hides_v2);
+            Ok(add_exceptions(store, page))
+        })
+        .await
     }
 
     /// Returns the changes needed to make the stored keys match `wanted`, without applying them.

@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use oxetcd_base::access::Principal;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
+use oxetcd_fleet::history::HistoryPage;
 use oxetcd_fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use oxetcd_fleet::report::Leftover;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState};
+use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{
     ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, KeyScope, Overview, ProgressQuery,
     UndoLeftover,
 };
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_rollout::coordinator::{FleetHooks, list_halt_suspects};
+use oxetcd_rollout::verdict::list_exceptions;
 use oxetcd_store::Store;
 
 use super::Service;
@@ -128,15 +130,7 @@ impl Survey<'_> {
         let mut progress = ChangeProgress::default();
 
         if let Some(record) = self.state.changes.get(&change.id) {
-            let present = self.fleet.rate_covered(record);
-            progress.is_rolling_back = present
-                .iter()
-                .any(|hook| hook.stage == HookStage::RollingBack);
-            progress.hooks = if record.is_in_progress() {
-                present
-            } else {
-                list_final_results(record)
-            };
+            progress = self.fleet.report_change(record);
             hide_redundant_loads(&mut progress.hooks);
 
             // If this change has removed a hook, still count that hook's keys as watched. Otherwise
@@ -149,9 +143,6 @@ impl Survey<'_> {
                     .is_empty()
             });
             scopes.extend(removed.map(|hook| to_scope(hook.group.api, &hook.group.key)));
-
-            progress.outcome = Some(record.outcome.clone());
-            progress.undone_by = record.undone_by;
 
             // A success ends the client's wait, so include an undo that the leader has yet to process.
             if record.outcome == ChangeOutcome::Succeeded && record.undone_by.is_none() {
@@ -446,6 +437,20 @@ impl Survey<'_> {
     }
 }
 
+/// Names the faulty hosts of each change in `page` that is in force on all other hosts.
+pub(super) fn add_exceptions(store: &Store, mut page: HistoryPage) -> HistoryPage {
+    for change in &mut page.changes {
+        change.except_on = find_exceptions(store, change.id);
+    }
+    page
+}
+
+pub(super) fn find_exceptions(store: &Store, id: u64) -> Vec<String> {
+    let table = store.records().table();
+    let record = table.and_then(|table| table.state().changes.get(&id));
+    record.map_or_else(Vec::new, |record| list_exceptions(id, record))
+}
+
 /// Looks up a change by id. As in the history API, the caller must be able to read at least one of its keys.
 fn find_readable_change(
     store: &Store,
@@ -465,30 +470,6 @@ fn find_readable_change(
             "the history has no change {id} that the caller may read: etcdctl history lists them"
         ))
     })
-}
-
-/// Lists each hook's result for a key change, as recorded when the change's outcome became final.
-fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
-    let mut results = BTreeMap::new();
-
-    for covered in &record.covered {
-        let group = &covered.group;
-        for host in &covered.hosts {
-            let applied = HookResult {
-                host: host.clone(),
-                group: group.clone(),
-                stage: HookStage::Applied,
-                phase: None,
-                reason: None,
-                changed: covered.changed.get(host).copied(),
-            };
-            results.insert((group, host), applied);
-        }
-    }
-    for exception in &record.exceptions {
-        results.insert((&exception.group, &exception.host), exception.clone());
-    }
-    results.into_values().collect()
 }
 
 /// Removes results that would list the same hook twice for a host.

@@ -14,7 +14,7 @@ use oxetcd_fleet::rollout::{
     Cause, Group, HookStage, KeyScope, Overview, Phase, name_service, to_service_keys,
 };
 use oxetcd_fleet::services::facts::{
-    ChangeFacts, Contact, HookState, HostFacts, InstanceFacts, ServiceFacts,
+    ChangeFacts, Contact, HookState, HostFacts, InstanceFacts, LastChangeFacts, ServiceFacts,
 };
 use oxetcd_fleet::services::summarize;
 use oxetcd_fleet::services::view::{ServiceView, Version};
@@ -24,14 +24,15 @@ use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_rollout::coordinator::{FleetHooks, HookReports};
 use oxetcd_store::Store;
 
-use super::Service;
 use super::history::HistoryFailure;
 use super::observations::{has_key, observe_hooks, rank, to_state};
+use super::outcomes::find_exceptions;
 use super::output::to_text;
 use super::output_rights::{OutputReader, OutputSource, to_group};
 use super::rollout_rights::{
     identify_sender, list_visible, mask_instances, may_follow, may_read_drains, may_read_instance,
 };
+use super::{Service, unix_time};
 
 /// The site of a service, if it has one, and its name.
 type ServiceId = (Option<String>, String);
@@ -298,6 +299,12 @@ impl Survey<'_> {
         let changes = history
             .iter()
             .filter(|(change, _)| last_changes.keys().any(|scope| change.is_watched_by(scope)));
+        let readable =
+            Vec::from_iter(changes.filter_map(|(change, facts)| Some((change, facts.as_ref()?))));
+        let last_change = readable
+            .first()
+            .map(|(change, _)| self.describe_last_change(id, change, history));
+
         ServiceFacts {
             name: name.clone(),
             site: site.clone(),
@@ -311,7 +318,34 @@ impl Survey<'_> {
             is_removed: placement.is_some_and(|placement| !placement.services.contains_key(name)),
             hosts,
             rollouts: rollouts.cloned().collect(),
-            changes: changes.filter_map(|(_, facts)| facts.clone()).collect(),
+            changes: Vec::from_iter(readable.into_iter().map(|(_, facts)| facts.clone())),
+            last_change: last_change.unwrap_or_default(),
+        }
+    }
+
+    fn describe_last_change(
+        &self,
+        (site, name): &ServiceId,
+        change: &KeyChange,
+        history: &[(KeyChange, Option<ChangeFacts>)],
+    ) -> LastChangeFacts {
+        let hook_key = site.as_ref().map(|site| layout::hook_key(site, name));
+        let definition = hook_key.and_then(|key| change.keys.get(&key));
+
+        // A change can cover several services, and a later change of any of them prevents its undo.
+        let later = history.iter().map(|(later, _)| later);
+        let later = later.take_while(|later| later.id > change.id);
+        let later = Vec::from_iter(later.filter(|later| later.api == change.api));
+        let is_intact = change.keys.iter().all(|(key, written)| {
+            let newest = later.iter().find_map(|later| later.keys.get(key));
+            newest.is_none_or(|newest| newest.after == written.after)
+        });
+
+        LastChangeFacts {
+            time: change.time,
+            except_on: find_exceptions(self.store, change.id),
+            has_added_service: definition.is_some_and(|values| values.before.is_none()),
+            can_undo: is_intact && !self.store.is_undo_futile(change.id),
         }
     }
 
@@ -492,6 +526,10 @@ impl Survey<'_> {
                 && record.is_none_or(|record| participant.hook.affects(key, record))
         };
 
+        // A unit in a crash loop may pass every check, so that no failure is recorded. It has just crashed.
+        let is_recovering = announcer.is_some_and(|announcer| announcer.is_recovering);
+        let recorded_failure = record.and_then(|record| record.failing_since);
+
         let path = format!("/{key}");
         let spellings = [
             (Api::V2, path.as_str()),
@@ -503,7 +541,8 @@ impl Survey<'_> {
             has_key: spellings
                 .into_iter()
                 .any(|(api, key)| has_key(self.store, api, key)),
-            is_recovering: announcer.is_some_and(|announcer| announcer.is_recovering),
+            is_recovering,
+            failing_since: recorded_failure.or_else(|| is_recovering.then(unix_time)),
             is_in_turn: self
                 .state
                 .hooks_of(host)

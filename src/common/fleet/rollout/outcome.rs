@@ -6,6 +6,7 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::plural::join_names;
 
 use super::{Group, Phase};
 
@@ -202,9 +203,22 @@ pub struct ListedChange {
     pub outcome: ChangeOutcome,
     /// The ID of the earlier change that this change undoes.
     pub undoes: Option<u64>,
+    /// The faulty hosts, if the change has failed only there, and is in force on all other hosts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except_on: Vec<String>,
 }
 
 impl ChangeProgress {
+    pub fn is_in_progress(&self) -> bool {
+        self.outcome == Some(ChangeOutcome::InProgress)
+    }
+
+    /// Returns whether the cluster or a user has undone the queried change.
+    pub fn is_undone(&self) -> bool {
+        let outcome = self.outcome.as_ref();
+        outcome.is_some_and(ChangeOutcome::is_undone_automatically) || self.undone_by.is_some()
+    }
+
     /// Counts the pending hooks without `rollout` as applied, if they lack only changes after
     /// `index`. Otherwise a key that keeps changing would prolong a wait forever.
     pub fn ignore_changes_after(&mut self, index: u64) {
@@ -228,6 +242,25 @@ impl ChangeProgress {
 }
 
 impl ChangeOutcome {
+    pub fn is_undone_automatically(&self) -> bool {
+        matches!(
+            self,
+            Self::Failed {
+                undo: AutomaticUndo::Done,
+                ..
+            }
+        )
+    }
+
+    /// Returns the name of the outcome, unless the change is in force on all hosts but `except_on`.
+    pub fn describe(&self, except_on: &[String]) -> String {
+        if except_on.is_empty() {
+            return self.name().to_owned();
+        }
+        let hosts = join_names(except_on.iter().map(String::as_str));
+        format!("in force except on {hosts}")
+    }
+
     pub fn name(&self) -> &'static str {
         match self {
             Self::InProgress => "in progress",

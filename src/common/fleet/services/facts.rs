@@ -19,6 +19,21 @@ pub struct ServiceFacts {
     pub rollouts: Vec<ListedRollout>,
     /// The recorded changes of its keys, newest first.
     pub changes: Vec<ChangeFacts>,
+    /// More about the first of `changes`.
+    pub last_change: LastChangeFacts,
+}
+
+/// The facts that connect a service's faults with its last change.
+#[derive(Clone, Debug, Default)]
+pub struct LastChangeFacts {
+    /// The time of the change, in seconds since 1970.
+    pub time: u64,
+    /// The faulty hosts, if the change has failed only there, and is in force on all other hosts.
+    pub except_on: Vec<String>,
+    /// Whether the change has added the service, so that there is no earlier version.
+    pub has_added_service: bool,
+    /// Whether the history has the earlier values, and no later change has replaced the new ones.
+    pub can_undo: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -70,6 +85,8 @@ pub struct InstanceFacts {
     pub has_key: bool,
     /// Whether its unit has just crashed. A unit in a crash loop may pass every health check.
     pub is_recovering: bool,
+    /// The time at which its present failure began, in seconds since 1970.
+    pub failing_since: Option<u64>,
     /// Whether a running turn affects the instance.
     pub is_in_turn: bool,
     /// Whether the cluster does not count on the instance, as on the standby of a primary.

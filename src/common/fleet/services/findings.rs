@@ -1,7 +1,9 @@
 //! Names the cause of each fault of a service, and the commands that help.
 
+use std::collections::BTreeMap;
+
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_base::util::plural::counted;
+use oxetcd_base::util::plural::{counted, join_names};
 
 use super::facts::{Condition, Contact, HookState, HostFacts, InstanceFacts, ServiceFacts};
 use super::view::{Advice, Finding};
@@ -14,6 +16,9 @@ use crate::rollout::advice::{
 };
 use crate::rollout::presence::AnnouncerState;
 use crate::rollout::{HookStage, ListedBlocker, ListedHalt, ListedRollout};
+
+/// The time after a change, in seconds, within which the failure of an instance makes the change a suspect.
+const LATE_FAULT_SECONDS_MAX: u64 = 3600;
 
 /// The order among findings of one level. A cause comes before the waits that it leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +61,13 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
     }
     for (name, blocker) in list_stuck_waits(service) {
         findings.push((Topic::Wait, explain_wait(name, blocker)));
+    }
+
+    // A halt already names its change.
+    if !service.is_halted() {
+        let of_change = [explain_late_fault(service), explain_exceptions(service)];
+        let of_change = of_change.into_iter().flatten();
+        findings.extend(of_change.map(|finding| (Topic::Change, finding)));
     }
 
     // Beside a present fault, an old failure would be mistaken for its cause.
@@ -137,6 +149,72 @@ fn explain_undo(service: &ServiceFacts, rollout: &ListedRollout) -> Option<Findi
     let mut finding = Finding::new(Level::Warning, text);
     finding.output.clone_from(&halt.output);
     Some(finding.advise_details(&halt.host))
+}
+
+/// Names the last change if instances have failed soon after it, and says how to take it back.
+fn explain_late_fault(service: &ServiceFacts) -> Option<Finding> {
+    let change = service.changes.first()?;
+    let last = &service.last_change;
+    // The state before an undo has failed too, and a new service has no earlier state.
+    if change.undoes.is_some() || last.has_added_service {
+        return None;
+    }
+
+    let mut delays = BTreeMap::new();
+    for (name, host) in &service.hosts {
+        let hook = host.hook.as_ref();
+        let has_change = hook.is_some_and(|hook| hook.applied > change.since);
+        if !has_change || last.except_on.contains(name) {
+            continue;
+        }
+
+        for instance in &host.instances {
+            if host.rate_instance(instance) == Condition::Down
+                && let Some(failed) = instance.failing_since
+                && (last.time..=last.time + LATE_FAULT_SECONDS_MAX).contains(&failed)
+            {
+                delays.insert(name.as_str(), failed - last.time);
+            }
+        }
+    }
+
+    let text = format!(
+        "{} may be the cause: {} after it, the service failed on {}",
+        change.version.describe(),
+        format_age(*delays.values().min()?),
+        join_names(delays.keys().copied())
+    );
+    let finding = Finding::new(Level::Problem, text);
+
+    Some(if last.can_undo {
+        let command = format_undo(change.version.change);
+        finding.advise("to take the change back", command)
+    } else if service.site.is_some() {
+        let purpose = "to go back, restore the service's earlier version, and run";
+        finding.advise(purpose, Advice::APPLY.to_owned())
+    } else {
+        finding
+    })
+}
+
+/// Names the hosts that the last change has left out, for as long as they stay faulty.
+fn explain_exceptions(service: &ServiceFacts) -> Option<Finding> {
+    let change = service.changes.first()?;
+    let is_faulty = |name: &&String| {
+        let condition = service.hosts.get(*name).map(HostFacts::rate);
+        matches!(condition, Some(Condition::Failed | Condition::Down))
+    };
+    let faulty = Vec::from_iter(service.last_change.except_on.iter().filter(is_faulty));
+    if faulty.is_empty() {
+        return None;
+    }
+
+    let text = format!(
+        "{} is in force except on {}",
+        change.version.describe(),
+        join_names(faulty.into_iter().map(String::as_str))
+    );
+    Some(Finding::new(Level::Warning, text))
 }
 
 fn explain_host(service: &ServiceFacts, name: &str, host: &HostFacts) -> Vec<Finding> {

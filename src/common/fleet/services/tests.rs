@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::facts::{ChangeFacts, Contact, HookState, HostFacts, InstanceFacts, ServiceFacts};
+use super::facts::{
+    ChangeFacts, Contact, HookState, HostFacts, InstanceFacts, LastChangeFacts, ServiceFacts,
+};
 use super::summarize;
 use super::view::{ServiceView, Version};
 use crate::report::Level;
@@ -283,4 +285,74 @@ fn a_silent_host_is_one_finding_for_all_its_services() {
 
     assert_eq!(view.findings.len(), 1);
     assert_eq!(view.findings[0].services, ["shop", "live.shop"]);
+}
+
+/// Returns the service after change 2 at the time 1000, with an instance on h1 that is down since `failed`.
+fn fail_after_change(failed: u64) -> ServiceFacts {
+    let mut service = shop(|host| {
+        kill(host);
+        host.instances[0].failing_since = Some(failed);
+    });
+    for host in service.hosts.values_mut() {
+        host.hook = Some(hook(HookStage::Applied, 21));
+    }
+
+    service.changes.insert(0, change(2, None));
+    service.last_change = LastChangeFacts {
+        time: 1000,
+        can_undo: true,
+        ..LastChangeFacts::default()
+    };
+    service
+}
+
+/// Lists the findings that name change 2, each with its commands.
+fn list_mentions(service: ServiceFacts) -> Vec<String> {
+    let mut mentions = Vec::new();
+    for finding in summarize(&[service]).findings {
+        if let Some(rest) = finding.text.strip_prefix("change 2 (commit c2) ") {
+            mentions.push(rest.to_owned());
+            mentions.extend(finding.advice.into_iter().map(|advice| advice.command));
+        }
+    }
+    mentions
+}
+
+#[test]
+fn a_fault_within_an_hour_of_a_change_names_that_change_and_its_undo() {
+    assert_eq!(
+        list_mentions(fail_after_change(1040)),
+        [
+            "may be the cause: 40 s after it, the service failed on h1",
+            "etcdctl undo 2 --wait"
+        ]
+    );
+    assert_eq!(list_mentions(fail_after_change(4600)).len(), 2);
+
+    let mut overwritten = fail_after_change(1040);
+    overwritten.last_change.can_undo = false;
+    assert_eq!(list_mentions(overwritten)[1], "etcdctl apply DIR");
+}
+
+#[test]
+fn a_change_that_cannot_have_caused_a_fault_is_not_named() {
+    let mut undo = fail_after_change(1040);
+    undo.changes[0].undoes = Some(1);
+    let mut addition = fail_after_change(1040);
+    addition.last_change.has_added_service = true;
+    let mut unapplied = fail_after_change(1040);
+    unapplied.hosts.get_mut("h1").expect("a host").hook = Some(hook(HookStage::Applied, 11));
+
+    let outside = [999, 4601].map(fail_after_change);
+    for service in outside.into_iter().chain([undo, addition, unapplied]) {
+        let mentions = list_mentions(service);
+        assert!(mentions.is_empty(), "{mentions:?}");
+    }
+}
+
+#[test]
+fn a_host_that_a_change_has_left_out_is_named_until_it_recovers() {
+    let mut service = fail_after_change(1040);
+    service.last_change.except_on = vec!["h1".to_owned(), "h2".to_owned()];
+    assert_eq!(list_mentions(service), ["is in force except on h1"]);
 }

@@ -14,6 +14,7 @@ use oxetcd_fleet::rollout::{Cause, Group, ListedChange};
 
 use super::queue::{Queue, describe_health, describe_set_aside};
 use super::watch::find_doubt;
+use crate::verdict::list_exceptions;
 
 impl Queue<'_> {
     /// Lists all rollouts, drains, reboots and instances, with the cause of each wait.
@@ -103,6 +104,7 @@ impl Queue<'_> {
                 id,
                 outcome: record.outcome.clone(),
                 undoes: record.undoes,
+                except_on: list_exceptions(id, record),
             }),
         }
     }

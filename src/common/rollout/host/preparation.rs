@@ -1,6 +1,7 @@
 //! Decides whether a hook's `prepare` must run. Each text of that command is known by its digest.
 
 use std::iter::successors;
+use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,9 @@ pub struct Preparation {
     passed: Option<String>,
     /// The commands that have succeeded, newest first, even if their change failed afterwards.
     done: Vec<String>,
+    /// Whether no change has passed since the newest of `done` ran.
+    #[serde(skip_serializing_if = "Not::not")]
+    is_unfinished: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +97,11 @@ impl Preparation {
         self.passed.as_deref() == Some(command)
     }
 
+    /// Returns whether another command has run since `command` passed, in a change that has not passed.
+    pub fn has_unfinished_successor(&self, command: &str) -> bool {
+        self.has_passed(command) && self.is_unfinished
+    }
+
     pub fn find_need(&self, command: &str) -> PrepareNeed {
         if self.has_passed(command) {
             return PrepareNeed::None;
@@ -111,11 +120,18 @@ impl Preparation {
         self.done.retain(|done| done != command);
         self.done.insert(0, command.to_owned());
         self.done.truncate(DONE_MAX);
+        self.is_unfinished = true;
     }
 
     /// Records that a change has passed, while the hook had `command`.
     pub fn note_pass(&mut self, command: String) {
         self.passed = Some(command);
+        self.is_unfinished = false;
+    }
+
+    /// Records that the service can no longer rely on what the command that last passed has prepared.
+    pub fn forget_pass(&mut self) {
+        self.passed = None;
     }
 }
 
@@ -141,6 +157,22 @@ mod tests {
         assert_eq!(preparation.find_need("1"), PrepareNeed::None);
         assert_eq!(preparation.find_need("2"), PrepareNeed::None);
         assert!(!preparation.has_passed("2"));
+    }
+
+    #[test]
+    fn the_revert_of_a_begun_change_runs_the_earlier_command_again() {
+        let mut preparation = after(&["1"]);
+        assert!(!preparation.has_unfinished_successor("1"));
+        preparation.note_run("2");
+        assert!(preparation.has_unfinished_successor("1"));
+
+        preparation.forget_pass();
+        let edits = [3, 2, 1].map(|id| HookEdit {
+            id,
+            undoes: None,
+            is_new: id > 1,
+        });
+        assert!(preparation.find_need("1").is_due(&edits));
     }
 
     #[test]

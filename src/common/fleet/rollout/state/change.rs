@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::rollout::{ChangeOutcome, Group, HookResult};
+use crate::rollout::{ChangeOutcome, ChangeProgress, Group, HookResult, HookStage};
 
 /// The progress and outcome of a change to keys. Recorded only if some hook watches those keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,6 +105,36 @@ impl ChangeRecord {
         self.covered
             .iter()
             .flat_map(|hooks| hooks.hosts.iter().map(|host| (&hooks.group, host)))
+    }
+
+    /// Returns the outcome, with each hook's result as it was when the outcome became final.
+    pub fn to_final_progress(&self) -> ChangeProgress {
+        let mut results = BTreeMap::new();
+
+        for covered in &self.covered {
+            let group = &covered.group;
+            for host in &covered.hosts {
+                let applied = HookResult {
+                    host: host.clone(),
+                    group: group.clone(),
+                    stage: HookStage::Applied,
+                    phase: None,
+                    reason: None,
+                    changed: covered.changed.get(host).copied(),
+                };
+                results.insert((group, host), applied);
+            }
+        }
+        for exception in &self.exceptions {
+            results.insert((&exception.group, &exception.host), exception.clone());
+        }
+
+        ChangeProgress {
+            outcome: Some(self.outcome.clone()),
+            undone_by: self.undone_by,
+            hooks: results.into_values().collect(),
+            ..ChangeProgress::default()
+        }
     }
 
     /// Adds a hook on `host` to the hooks that must apply this change. `group` identifies the hook

@@ -11,7 +11,8 @@ use oxetcd_fleet::rollout::state::{
     Availability, ChangeRecord, FleetState, Halt, Health, Participant, ParticipantState, Rollout,
 };
 use oxetcd_fleet::rollout::{
-    Cause, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase, View,
+    Cause, ChangeProgress, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase,
+    View,
 };
 
 use super::results::{HostResult, merge};
@@ -77,8 +78,29 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
+    /// Returns the outcome of `change` and the results of its hooks, as a client gets them.
+    pub fn report_change(self, change: &'a ChangeRecord) -> ChangeProgress {
+        let present = self.rate_covered(change);
+        let mut stages = present.iter().map(|hook| hook.stage);
+        let is_rolling_back = stages.any(|stage| stage == HookStage::RollingBack);
+
+        if !change.is_in_progress() {
+            return ChangeProgress {
+                is_rolling_back,
+                ..change.to_final_progress()
+            };
+        }
+        ChangeProgress {
+            outcome: Some(change.outcome.clone()),
+            undone_by: change.undone_by,
+            hooks: present,
+            is_rolling_back,
+            ..ChangeProgress::default()
+        }
+    }
+
     /// Returns the current progress of each hook that must apply `change`.
-    pub fn rate_covered(self, change: &'a ChangeRecord) -> Vec<HookResult> {
+    pub(crate) fn rate_covered(self, change: &'a ChangeRecord) -> Vec<HookResult> {
         change
             .list_hooks()
             .map(|(group, host)| self.find(group, host).rate(change.since))

@@ -38,6 +38,7 @@ mod plan;
 mod plan_warnings;
 pub(super) mod rendering;
 mod retirement;
+mod revert;
 mod run;
 mod schedule;
 mod secrecy_cache;

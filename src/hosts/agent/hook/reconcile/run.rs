@@ -29,6 +29,7 @@ use super::plan::StatePlan;
 use super::rendering::empty_source::wait_for_sources;
 use super::rendering::latest::HookRenderer;
 use super::rendering::prepare::{Prepared, SourceCheck};
+use super::revert::note_revert;
 use super::schedule::Schedule;
 use super::site::balancer::Balancer;
 use super::storage::backup;
@@ -130,6 +131,8 @@ pub(in crate::hook) async fn run(
     Box::pin(wait_for_release(&plan, &stage)).await;
     inherit_preparation(&plan, &file, &mut record).map_err(RunError::State)?;
     inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
+    let noting = Box::pin(note_revert(&client, &plan, &file, &mut record));
+    noting.await.map_err(RunError::State)?;
 
     let registration = if plan.at_once.is_some() {
         let group = to_group(&plan.name, &plan.rollout_subject);

@@ -1,6 +1,6 @@
 //! The keys of the hooks, and their history. Each hook reads two tracked keys and an untracked one.
 //!
-//! No client follows its change, so every outcome and every automatic undo is that of a job which has been killed.
+//! A job only reads the cluster while it waits, so every outcome and every automatic undo is also that of a killed job.
 
 use oxetcd_fleet::rollout::history::KeyChange;
 

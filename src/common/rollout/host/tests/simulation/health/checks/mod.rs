@@ -9,6 +9,7 @@ mod history;
 mod outcomes;
 mod refusals;
 mod spread;
+mod verdicts;
 mod waits;
 
 use std::collections::BTreeSet;
@@ -57,6 +58,8 @@ pub(super) enum Promise {
     Finishes,
     /// When a change succeeds, all hooks have passed with it, and it has killed no service.
     SucceedsTruly,
+    /// A job reports a change as in force only on hosts that run it, and as failed only if a working host lacks it or is harmed.
+    JudgesTruly,
     /// A good change is undone only if a hook has failed with it, and with nothing else that was untried.
     UndoesOnlySuspects,
     /// In a healthy fleet, a lone bad change is undone exactly once, and a good one succeeds.

@@ -8,26 +8,29 @@ use super::super::config::{Config, Effect, Version};
 use super::super::keys::{Command, KEYS_PER_HOOK, Quality, Write};
 use super::super::{Millis, World};
 use super::Promise;
+use crate::verdict::{Goal, Job, JobObservations};
 
 /// The true history of the changes since cluster version 6, by their IDs. A backup has it too.
 pub(crate) type ChangeHistories = BTreeMap<u64, ChangeHistory>;
 
 #[derive(Clone)]
 pub(crate) struct ChangeHistory {
-    write: Write,
-    time: Millis,
+    pub(super) write: Write,
+    pub(super) time: Millis,
     /// The hosts on which the hook with `rollout` has passed with its value.
-    passed: BTreeSet<usize>,
+    pub(super) passed: BTreeSet<usize>,
     /// The same for the hook without `rollout`.
     passed_plainly: BTreeSet<usize>,
     /// Whether a hook has failed with its value, and with nothing else that was untried.
     has_failed_alone: bool,
     /// The outcome that `etcdctl history` shows.
     shown: Option<ChangeOutcome>,
+    /// What a job that waits for the change has seen, until it has a verdict.
+    pub(super) job: Option<JobObservations>,
 }
 
 impl Write {
-    fn is_in(self, version: Version) -> bool {
+    pub(super) fn is_in(self, version: Version) -> bool {
         version.keys[self.key] == self.after
     }
 
@@ -55,6 +58,11 @@ impl World {
             passed_plainly: BTreeSet::new(),
             has_failed_alone: false,
             shown: None,
+            job: Some(JobObservations::new(Job {
+                goal: Goal::Outcome,
+                change: Some(write.id),
+                ..Job::default()
+            })),
         };
         self.judge.changes.insert(write.id, history);
     }
@@ -180,6 +188,8 @@ impl World {
                 .insert(id, ChangeHistory { shown, ..change });
         }
 
+        self.check_verdicts();
+
         if shown_as_undone != undone.as_slice() {
             self.fail(
                 Promise::UndoesLoneBadChange,
@@ -278,7 +288,11 @@ impl World {
         }
     }
 
-    fn find_false_success(&self, change: &ChangeHistory, host: usize) -> Option<&'static str> {
+    pub(super) fn find_false_success(
+        &self,
+        change: &ChangeHistory,
+        host: usize,
+    ) -> Option<&'static str> {
         let write = change.write;
         let id = self.hosts[host].hooks.start + write.deployment;
         let has_plain_hook = write.deployment == 0 && self.hosts[host].plain_hook.is_some();

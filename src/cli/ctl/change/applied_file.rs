@@ -1,0 +1,153 @@
+//! The keys file or site that a job has applied, and its comparison with later states of the cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use oxetcd_client::RecordError;
+use oxetcd_fleet::history::{ByteString, HistoryEntry, HistoryQuery, PlannedChange, WantedKeys};
+use oxetcd_fleet::rollout::{ChangeOutcome, ChangeQueueQuery, OpenChange, OpenState};
+use oxetcd_template::watched::tree::is_within;
+
+use super::queue::fetch_queue;
+use crate::rollout::WaitDeadline;
+use crate::session::Session;
+
+/// The number of changes in one request for the history. It is low, because they include values.
+const PAGE_SIZE: usize = 8;
+
+/// The time limit for the final comparison. It applies even if `--timeout` has just run out.
+const COMPARISON_LIMIT: Duration = Duration::from_secs(60);
+
+/// A keys file or a site that the cluster's keys were made equal to.
+pub(crate) struct AppliedFile<'a> {
+    pub(crate) session: &'a Session,
+    pub(crate) wanted: &'a WantedKeys,
+    pub(crate) plan: &'a PlannedChange,
+    /// The index at which the keys equalled the file.
+    pub(crate) index: u64,
+    pub(crate) policy: ReportPolicy,
+}
+
+/// What differs between the reports on a keys file and on a site.
+#[derive(Clone, Copy)]
+pub(crate) struct ReportPolicy {
+    /// The word for what was applied.
+    pub(super) noun: &'static str,
+    /// The statement that the write has succeeded.
+    pub(super) stored: &'static str,
+    /// Whether a success has a summary of its own, in place of the state of each hook.
+    pub(super) has_host_summary: bool,
+    /// Whether a failure is undone without `--undo-on-failure`, unless that would be harmful.
+    pub(super) undoes_by_default: bool,
+}
+
+impl ReportPolicy {
+    pub(crate) const KEYS: Self = Self {
+        noun: "file",
+        stored: "the keys are applied",
+        has_host_summary: false,
+        undoes_by_default: false,
+    };
+    pub(crate) const SITE: Self = Self {
+        noun: "site",
+        stored: "the site is stored",
+        has_host_summary: true,
+        undoes_by_default: true,
+    };
+}
+
+impl AppliedFile<'_> {
+    /// Returns whether change `id` has written a key of the file that the job has left as it was.
+    pub(super) async fn has_value_of(
+        &self,
+        id: u64,
+        deadline: &WaitDeadline,
+    ) -> Result<bool, RecordError> {
+        let read = || async { Ok(self.session.client.fetch_change(id).await?) };
+        let change = deadline.retry(self.session, read).await?;
+        let written = BTreeSet::from_iter(self.plan.keys.iter().map(|diff| &diff.key));
+
+        Ok(change.keys.iter().any(|diff| {
+            let key = diff.key.to_text();
+            let mut prefixes = self.wanted.prefixes.iter();
+            !written.contains(&diff.key) && prefixes.any(|prefix| is_within(&key, prefix))
+        }))
+    }
+
+    /// Returns the keys that differ from the file now, and the changes of their prefixes since the job's write.
+    pub(super) async fn compare_again(
+        &self,
+    ) -> Result<(Vec<ByteString>, Vec<HistoryEntry>), RecordError> {
+        let deadline = WaitDeadline::new(Some(COMPARISON_LIMIT));
+        let compare = || async { Ok(self.session.client.diff_keys(self.wanted).await?) };
+        let mut differences = deadline.retry(self.session, compare).await?.keys;
+        differences.retain(|diff| !diff.is_rewrite());
+        let keys = Vec::from_iter(differences.into_iter().map(|diff| diff.key));
+
+        let mut later = Vec::new();
+        for prefix in &self.wanted.prefixes {
+            if keys.iter().any(|key| is_within(&key.to_text(), prefix)) {
+                let list = || self.list_later_changes(prefix);
+                later.extend(deadline.retry(self.session, list).await?);
+            }
+        }
+        Ok((keys, later))
+    }
+
+    /// Lists the changes with which other jobs are at work on the hooks of the file.
+    pub(super) async fn list_open_jobs(&self) -> Result<Vec<OpenChange>, RecordError> {
+        let query = ChangeQueueQuery {
+            api: self.wanted.api,
+            keys: self.wanted.prefixes.clone(),
+            job: None,
+        };
+        let mut open = fetch_queue(self.session, self.wanted, &query).await?.ahead;
+        open.retain(|change| {
+            !change.is_write && matches!(change.state, OpenState::Running | OpenState::Waiting)
+        });
+        Ok(open)
+    }
+
+    /// Lists the recent changes that were written after the file, and that the cluster has undone.
+    pub(super) async fn list_undone(&self) -> Result<Vec<u64>, RecordError> {
+        let query = HistoryQuery {
+            api: Some(self.wanted.api),
+            ..HistoryQuery::default()
+        };
+        let mut changes = self.session.client.fetch_history(&query).await?.changes;
+
+        changes.retain(|change| {
+            let outcome = change.outcome.as_ref();
+            outcome.is_some_and(ChangeOutcome::is_undone_automatically) && change.index > self.index
+        });
+        Ok(changes.iter().map(|change| change.id).collect())
+    }
+
+    /// Lists the changes below `prefix` since the job's write, newest first.
+    async fn list_later_changes(&self, prefix: &str) -> Result<Vec<HistoryEntry>, RecordError> {
+        let mut later: Vec<HistoryEntry> = Vec::new();
+
+        loop {
+            let query = HistoryQuery {
+                key: Some(prefix.to_owned()),
+                api: Some(self.wanted.api),
+                before: later.last().map(|change| change.id),
+                limit: Some(PAGE_SIZE),
+                // Without the values, the history lists only the first keys of each change.
+                values: true,
+                ..HistoryQuery::default()
+            };
+            let page = self.session.client.fetch_history(&query).await?;
+
+            for change in page.changes {
+                if change.index <= self.index {
+                    return Ok(later);
+                }
+                later.push(change);
+            }
+            if !page.more {
+                return Ok(later);
+            }
+        }
+    }
+}

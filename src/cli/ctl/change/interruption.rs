@@ -1,0 +1,87 @@
+//! Tells an operator who interrupts `apply` that the cluster carries the change on, and how to stop it.
+
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+
+use nix::sys::signal::{SigSet, Signal, raise};
+
+use oxetcd_system::host::stderr;
+
+use crate::{Exit, Output};
+
+/// The exit status that a shell reports for a signal is this plus the number of the signal.
+const SIGNALLED: u8 = 128;
+
+/// What an interruption would leave behind at this moment. `None` before the write, and after the verdict.
+static PENDING: Mutex<Option<PendingWork>> = Mutex::new(None);
+
+/// The work that continues without this process.
+#[derive(Clone, Copy)]
+pub(super) enum PendingWork {
+    /// The request has been sent, and has no response yet.
+    Write,
+    Change(u64),
+    /// The automatic undo of the change with this ID.
+    Undo(u64),
+}
+
+/// Makes SIGINT and SIGTERM print the pending work before they end the process.
+///
+/// Call this before the runtime starts, because only later threads inherit the blocked signals.
+/// A handler would not do: the process must still die by the signal, or a shell would go on with its script.
+pub(crate) fn explain_interruptions(output: Output) {
+    let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    if signals.thread_block().is_err() {
+        return;
+    }
+
+    let listener = thread::Builder::new().spawn(move || {
+        while let Ok(signal) = signals.wait() {
+            print_pending(signal, output);
+
+            // These calls return only if the parent process has set the signal to be ignored.
+            let _ = signals.thread_unblock().and_then(|()| raise(signal));
+            let _ = signals.thread_block();
+        }
+    });
+    if listener.is_err() {
+        // Without a listener, the signals must keep their default action.
+        let _ = signals.thread_unblock();
+    }
+}
+
+pub(super) fn set_pending(work: Option<PendingWork>) {
+    *PENDING.lock().unwrap_or_else(PoisonError::into_inner) = work;
+}
+
+fn print_pending(signal: Signal, output: Output) {
+    let pending = *PENDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(work) = pending else {
+        return;
+    };
+
+    let text = describe(work);
+    if output == Output::Json {
+        stderr::line(Exit::plain(SIGNALLED + signal as u8, text).to_json());
+    } else {
+        // Begin a new line, because a terminal has echoed `^C`.
+        stderr::line(format_args!("\netcdctl: {text}"));
+    }
+}
+
+fn describe(work: PendingWork) -> String {
+    match work {
+        PendingWork::Write => String::from(
+            "interrupted while the change was being sent; if etcdctl history lists it, it continues on the hosts",
+        ),
+        PendingWork::Change(id) => format!(
+            "interrupted, but change {id} continues on the hosts\n  \
+             to stop it and take it back: etcdctl undo {id} --wait, or apply the previous version\n  \
+             to follow it again: repeat this command"
+        ),
+        PendingWork::Undo(id) => format!(
+            "interrupted; change {id} has failed, and its undo continues on the hosts\n  \
+             to see the result: etcdctl history"
+        ),
+    }
+}

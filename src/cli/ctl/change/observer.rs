@@ -1,0 +1,303 @@
+//! Makes the observations that the verdict of a job needs. The rules are in `oxetcd_rollout::verdict`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use oxetcd_client::RecordError;
+use oxetcd_fleet::rollout::OpenState;
+use oxetcd_fleet::services::view::ServiceView;
+use oxetcd_rollout::verdict::{
+    ChangeRole, ChangeVerdict, INSTANCE_GRACE, Job, JobObservations, KeysResult, Question,
+    REPORT_DELAY, decide, list_down,
+};
+
+use super::applied_file::AppliedFile;
+use crate::Exit;
+use crate::rollout::explain::{RESPONSE_TIMEOUT, to_line};
+use crate::rollout::{
+    AwaitedHooks, ChangePoller, FollowedChange, POLL_INTERVAL, WaitDeadline, WaitReport,
+    print_progress,
+};
+use crate::session::Session;
+
+pub(super) struct Observer<'a> {
+    session: &'a Session,
+    hooks: &'a AwaitedHooks,
+    file: Option<&'a AppliedFile<'a>>,
+    pub(super) deadline: WaitDeadline,
+    pub(super) seen: JobObservations,
+    pollers: BTreeMap<u64, ChangePoller>,
+    /// The result of the last request that the hosts confirm the present keys.
+    pub(super) keys: Option<WaitReport>,
+    has_named_down_instances: bool,
+}
+
+/// One attempt to answer a question.
+#[derive(Clone, Copy)]
+struct Attempt {
+    question: Question,
+    /// Whether the previous attempt was about another question.
+    is_new: bool,
+    /// The time since the question was first asked.
+    waited: Duration,
+}
+
+impl<'a> Observer<'a> {
+    /// `file` is needed for a job whose goal is the whole file.
+    pub(super) fn new(
+        session: &'a Session,
+        hooks: &'a AwaitedHooks,
+        file: Option<&'a AppliedFile<'a>>,
+        job: Job,
+        deadline: WaitDeadline,
+    ) -> Self {
+        Self {
+            session,
+            hooks,
+            file,
+            deadline,
+            seen: JobObservations::new(job),
+            pollers: BTreeMap::new(),
+            keys: None,
+            has_named_down_instances: false,
+        }
+    }
+
+    /// Observes the cluster until the job has a verdict. Fails with the question that the cluster has not answered.
+    pub(super) async fn await_verdict(&mut self) -> Result<ChangeVerdict, (Question, Exit)> {
+        let start = Instant::now();
+        let mut previous = None;
+        let mut pause = Duration::ZERO;
+
+        loop {
+            let verdict = decide(&self.seen);
+            let ChangeVerdict::Waiting(question) = verdict else {
+                return Ok(verdict);
+            };
+
+            let is_new = previous.replace(question) != Some(question);
+            if !is_new {
+                sleep(pause).await;
+            }
+
+            let attempt = Attempt {
+                question,
+                is_new,
+                waited: self.seen.begin_attempt(question, start.elapsed()),
+            };
+            let answered = Box::pin(self.answer(attempt)).await;
+            pause = answered.map_err(|exit| (question, exit))?;
+        }
+    }
+
+    /// Returns the last state of a change that the job has followed.
+    pub(super) fn find_change(&self, id: u64) -> Option<&FollowedChange> {
+        Some(&self.pollers.get(&id)?.followed)
+    }
+
+    /// Records one answer. Returns the pause before the same question is asked again.
+    async fn answer(&mut self, attempt: Attempt) -> Result<Duration, Exit> {
+        match attempt.question {
+            Question::Change(id, role) => return self.poll_change(id, role, attempt).await,
+            Question::Leftovers(id) => self.read_leftovers(id).await,
+            Question::Overlap(id) => {
+                let has_other_key = match self.file {
+                    Some(file) => file.has_value_of(id, &self.deadline).await?,
+                    None => false,
+                };
+                self.seen.record_overlap(id, has_other_key);
+            }
+            Question::Present => {
+                let present = self.hooks.fetch_present(self.session, &self.deadline);
+                self.seen.record_present(present.await?);
+            }
+            Question::Lagging => self.poll_lagging().await?,
+            Question::Keys => self.confirm_keys().await?,
+            Question::OtherJobs => {
+                // If the other jobs cannot be read, report the failure that is known.
+                if self.poll_other_jobs(attempt).await.is_err() {
+                    self.seen.give_up(attempt.question);
+                }
+            }
+            Question::Values => {
+                let (differing, later) = match self.file {
+                    Some(file) => file.compare_again().await?,
+                    None => Default::default(),
+                };
+                self.seen.record_values(differing, later);
+            }
+            Question::Effects => {
+                let present = self.hooks.fetch_effects(self.session).await;
+                let present = present.map_err(|error| explain("its hosts", "listed", &error))?;
+                self.seen.record_effects(&present);
+            }
+            Question::Instances => self.poll_instances(attempt).await?,
+        }
+        Ok(POLL_INTERVAL)
+    }
+
+    async fn poll_change(
+        &mut self,
+        id: u64,
+        role: ChangeRole,
+        attempt: Attempt,
+    ) -> Result<Duration, Exit> {
+        if attempt.is_new {
+            self.begin_following(id, role).await;
+        }
+
+        let poller = self.pollers.entry(id);
+        let poller = poller.or_insert_with(|| ChangePoller::new(id));
+        let polling = poller.poll(self.session, self.hooks, &mut self.deadline, attempt.waited);
+        let pause = polling.await?;
+
+        let progress = poller.followed.progress.clone();
+        self.seen.record_change(id, progress);
+        if pause.is_none() {
+            self.seen.give_up(attempt.question);
+        }
+        Ok(pause.unwrap_or_default())
+    }
+
+    async fn begin_following(&self, id: u64, role: ChangeRole) {
+        let reason = match role {
+            ChangeRole::Own => None,
+            ChangeRole::Replaces(other) => Some(format!("has replaced values of change {other}")),
+            ChangeRole::Adopted => Some("is still in progress".to_owned()),
+            ChangeRole::OtherKeys => self
+                .file
+                .map(|file| format!("has written other keys of the {}", file.policy.noun)),
+        };
+        if let Some(reason) = reason {
+            let line = format!("following change {id}, which {reason}");
+            print_progress(self.session, &line);
+        }
+
+        if matches!(role, ChangeRole::Own | ChangeRole::Adopted) {
+            self.hooks.skip_debounce(self.session).await;
+        }
+    }
+
+    async fn read_leftovers(&mut self, id: u64) {
+        let reading = timeout(RESPONSE_TIMEOUT, self.hooks.fetch_ended(self.session, id));
+
+        // The outcome of the undo stands either way, and its report warns of the missing leftovers.
+        if let Ok(Ok(present)) = reading.await
+            && let Some(poller) = self.pollers.get_mut(&id)
+        {
+            let progress = &mut poller.followed.progress;
+            progress.leftovers = present.leftovers;
+            progress.lacks_leftovers = present.lacks_leftovers;
+            progress.awaits_leftovers = present.awaits_leftovers;
+            self.seen.record_change(id, progress.clone());
+        }
+    }
+
+    async fn poll_lagging(&mut self) -> Result<(), Exit> {
+        let present = self.hooks.fetch_present(self.session, &self.deadline);
+        if self.seen.record_lagging(&present.await?) {
+            self.deadline.note_progress();
+            return Ok(());
+        }
+
+        let lagging = self.seen.lagging_results();
+        let checking = self
+            .hooks
+            .is_overdue(self.session, lagging, &mut self.deadline);
+        if checking.await? {
+            self.seen.give_up(Question::Lagging);
+        }
+        Ok(())
+    }
+
+    async fn confirm_keys(&mut self) -> Result<(), Exit> {
+        if self.keys.take().is_some() {
+            let line = "another job has run; checking the hosts again";
+            print_progress(self.session, line);
+        }
+
+        let rollouts = &self.hooks.rollouts;
+        let waited = rollouts.wait(self.session, self.deadline.clone()).await?;
+        self.seen.record_keys(if waited.to_result().is_err() {
+            KeysResult::Failed
+        } else if waited.has_skipped_all() {
+            KeysResult::Unconfirmed
+        } else {
+            KeysResult::Confirmed
+        });
+        self.keys = Some(waited);
+        Ok(())
+    }
+
+    async fn poll_other_jobs(&mut self, attempt: Attempt) -> Result<(), RecordError> {
+        if attempt.is_new {
+            self.deadline.note_progress();
+        }
+        let (Some(file), false) = (self.file, self.deadline.remaining().is_zero()) else {
+            self.seen.give_up(attempt.question);
+            return Ok(());
+        };
+
+        let open = file.list_open_jobs().await?;
+        if open.is_empty() {
+            self.seen.record_ended_jobs(file.list_undone().await?);
+            return Ok(());
+        }
+
+        if open.iter().any(|change| change.state == OpenState::Running) {
+            self.deadline.note_progress();
+        }
+        let ids = open.iter().map(|change| change.id);
+        self.seen.record_open_jobs(ids);
+        Ok(())
+    }
+
+    async fn poll_instances(&mut self, attempt: Attempt) -> Result<(), Exit> {
+        // Only `--timeout` may shorten the time that the instances get.
+        self.deadline.note_progress();
+        let remaining = INSTANCE_GRACE.saturating_sub(attempt.waited);
+        let remaining = remaining.min(self.deadline.remaining());
+
+        let awaited = self.seen.job().instances.as_ref();
+        let site = awaited.map_or("", |awaited| &awaited.site);
+        let read = || self.session.client.fetch_service_view(site);
+        let limit = WaitDeadline::new(Some(remaining.max(REPORT_DELAY)));
+        let view = limit.retry(self.session, read).await;
+        let view = view.map_err(|error| explain("the health of its services", "read", &error))?;
+
+        self.seen.record_instances(view);
+        if self.deadline.remaining().is_zero() {
+            self.seen.give_up(attempt.question);
+        }
+
+        let down = self.seen.instances().and_then(describe_down);
+        let is_due = attempt.waited > REPORT_DELAY && !remaining.is_zero();
+        if let Some(down) = down
+            && is_due
+            && !self.has_named_down_instances
+        {
+            let line = format!("{down}; waiting up to {} s", remaining.as_secs());
+            print_progress(self.session, &to_line(&line));
+            self.has_named_down_instances = true;
+        }
+        Ok(())
+    }
+}
+
+/// Returns a text such as `shop is down on h2`, unless no instance is down.
+pub(super) fn describe_down(view: &ServiceView) -> Option<String> {
+    let down = list_down(view).into_iter();
+    let parts = Vec::from_iter(down.map(|(service, host)| format!("{service} is down on {host}")));
+    if parts.is_empty() {
+        return None;
+    }
+    Some(parts.join(", "))
+}
+
+fn explain(subject: &str, verb: &str, error: &RecordError) -> Exit {
+    Exit::incomplete(format!(
+        "the site is applied, but {subject} cannot be {verb}: {error}"
+    ))
+}

@@ -1,0 +1,102 @@
+//! What a command waits for, and the questions that it puts to the cluster meanwhile.
+
+use std::collections::BTreeSet;
+
+use oxetcd_fleet::rollout::{ChangeProgress, Group, HookResult, HookStage};
+
+use super::instances::AwaitedInstances;
+
+/// A hook, and the name of its host.
+pub(super) type HookId = (Group, String);
+
+/// A command that waits for the hosts.
+#[derive(Clone, Debug, Default)]
+pub struct Job {
+    pub goal: Goal,
+    /// The ID of the change that the command has written, if any key differed.
+    pub change: Option<u64>,
+    /// The state of the hooks just before the write. It lists the changes that were in progress,
+    /// which the cluster no longer does once they have failed.
+    pub start: ChangeProgress,
+    /// Whether the keys can be in force without any hook, as before the first host of a role boots.
+    pub allows_no_hooks: bool,
+    /// Whether the command reports which hosts it has altered, and so must wait for them to tell.
+    pub lists_effects: bool,
+    pub instances: Option<AwaitedInstances>,
+}
+
+/// The keys that must be in force for a job to succeed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Goal {
+    /// No keys: the job only checks instances.
+    #[default]
+    Instances,
+    /// The keys of the change, for which the leader must have recorded a success.
+    Outcome,
+    /// The keys of an undo, which must not be undone itself.
+    Undo,
+    /// All keys of a file or a site, including those that already had their values.
+    File,
+}
+
+/// An observation that a verdict lacks. Each has a `record_` method in `JobObservations`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Question {
+    /// How far have the hooks got with this change?
+    Change(u64, ChangeRole),
+    /// Which paths has this undo left behind?
+    Leftovers(u64),
+    /// Has this change written a key of the file that the job has left as it was?
+    Overlap(u64),
+    /// Which hooks are there, and which changes are in progress?
+    Present,
+    /// Have the lagging hooks caught up?
+    Lagging,
+    /// Do the hosts confirm the present keys?
+    Keys,
+    /// Have other jobs run, which may have failed the confirmation of the keys?
+    OtherJobs,
+    /// Which keys differ from the file now, and which changes have written them?
+    Values,
+    /// Which hosts were altered when they caught up with earlier changes?
+    Effects,
+    /// Which instances are healthy?
+    Instances,
+}
+
+/// The reason why a job follows a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ChangeRole {
+    Own,
+    /// The change has replaced values of the change with this ID, and the hooks have applied it instead.
+    Replaces(u64),
+    /// The change was in progress, and the job has no change with an outcome of its own.
+    Adopted,
+    /// The change has written other keys of the job's file.
+    OtherKeys,
+}
+
+/// Lists the hooks that may have lacked values when a job began.
+pub fn list_lagging_at_start(start: &ChangeProgress) -> BTreeSet<(Group, String)> {
+    let absent = start.behind.iter().filter(|hook| is_absent(hook));
+    list_unfinished(start.list_lagging())
+        .chain(absent.map(to_id))
+        .collect()
+}
+
+pub(super) fn list_unfinished(hooks: &[HookResult]) -> impl Iterator<Item = HookId> {
+    hooks.iter().filter(|hook| is_unfinished(hook)).map(to_id)
+}
+
+pub(super) fn is_unfinished(hook: &HookResult) -> bool {
+    hook.stage.is_pending() || hook.stage.is_failure()
+}
+
+/// Returns whether the hook counts only if its host returns.
+pub(super) fn is_absent(hook: &HookResult) -> bool {
+    matches!(hook.stage, HookStage::Silent | HookStage::Drained)
+}
+
+pub(super) fn to_id(hook: &HookResult) -> HookId {
+    (hook.group.clone(), hook.host.clone())
+}

@@ -1,0 +1,28 @@
+//! Decides whether a change is in force.
+//!
+//! The leader records an outcome for each change. A job, such as `etcdctl apply`, needs more than
+//! that: its file has values from other changes too, and its site has services that it does not
+//! touch. [`decide`] turns the job's observations into a verdict, or names the observation that it
+//! lacks. The client makes that observation, records it, and asks again. So the rules run in the
+//! client, and work with the members of earlier releases.
+//!
+//! - `job` says what a command waits for, and `observations` holds what it has seen so far.
+//! - `rules` decides the verdict of a job.
+//! - `change` has the verdicts, and the rule for one change, which the history and the status use too.
+//! - `values` and `instances` have the rules for replaced values and for the instances of a site.
+
+mod change;
+mod instances;
+mod job;
+mod observations;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod values;
+
+pub use self::change::{ChangeVerdict, Fault, list_exceptions};
+pub use self::instances::{AwaitedInstances, INSTANCE_GRACE, REPORT_DELAY, list_down};
+pub use self::job::{ChangeRole, Goal, Job, Question, list_lagging_at_start};
+pub use self::observations::{JobObservations, KeysResult};
+pub use self::rules::{RESTART_GRACE, RETRY_GRACE, decide, find_decisive_change};
+pub use self::values::{ValueLoss, find_lost_value};

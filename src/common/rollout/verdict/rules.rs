@@ -1,0 +1,229 @@
+//! Decides the verdict of a job.
+//!
+//! Each check returns `Ok` if it has passed, and otherwise the verdict. So the first check that
+//! lacks an observation, or that fails, decides.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use oxetcd_fleet::rollout::{ChangeOutcome, ChangeProgress, HookStage, Supersession};
+
+use super::change::{ChangeVerdict, Fault, judge_change};
+use super::instances::{choose_grace, list_down};
+use super::job::{ChangeRole, Goal, Question};
+use super::observations::{JobObservations, KeysResult};
+use super::values::find_lost_value;
+
+/// The time that a failed hook gets to retry. The cluster does not say whether it will.
+pub const RETRY_GRACE: Duration = Duration::from_secs(3);
+
+/// The time that a hook which cannot begin gets to restart or reconnect.
+pub const RESTART_GRACE: Duration = Duration::from_secs(20);
+
+/// The longest wait for the reports with the leftovers of an undo. A host normally reports within two seconds.
+const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest wait for the report that says whether a finished turn has altered its host.
+const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Check = Result<(), ChangeVerdict>;
+
+impl From<Question> for ChangeVerdict {
+    fn from(question: Question) -> Self {
+        Self::Waiting(question)
+    }
+}
+
+impl From<Fault> for ChangeVerdict {
+    fn from(fault: Fault) -> Self {
+        Self::Failed(fault)
+    }
+}
+
+/// Returns the verdict that follows from what a job has seen.
+pub fn decide(seen: &JobObservations) -> ChangeVerdict {
+    let checked = check_keys(seen)
+        .and_then(|()| check_effects(seen))
+        .and_then(|()| check_instances(seen));
+    checked.err().unwrap_or(ChangeVerdict::InForce)
+}
+
+/// Returns the change whose outcome decides the job, once that change has ended or is overdue.
+pub fn find_decisive_change(seen: &JobObservations) -> Option<u64> {
+    let (id, _) = find_decisive(seen).ok()??;
+    Some(id)
+}
+
+fn check_keys(seen: &JobObservations) -> Check {
+    let goal = seen.job.goal;
+    if goal == Goal::Instances {
+        return Ok(());
+    }
+
+    match find_decisive(seen)? {
+        Some((id, progress)) => {
+            check_change(seen, id, progress)?;
+            if goal == Goal::File {
+                check_other_changes(seen, id)?;
+                check_lagging(seen)?;
+            }
+        }
+        None => check_present_keys(seen)?,
+    }
+
+    if goal == Goal::File {
+        check_values(seen)?;
+    }
+    Ok(())
+}
+
+/// Returns the job's own change if that has an outcome. It has none if no key differed, or if no
+/// hook watches the changed keys. The first earlier change that does not succeed then takes its place.
+fn find_decisive(seen: &JobObservations) -> Result<Option<(u64, &ChangeProgress)>, Question> {
+    if let Some(own) = seen.job.change {
+        let (id, progress) = seen.follow(own, ChangeRole::Own)?;
+        if progress.outcome.is_some() || seen.job.goal == Goal::Outcome {
+            return Ok(Some((id, progress)));
+        }
+    }
+
+    let earlier = &seen.job.start.in_progress;
+    for &adopted in earlier {
+        let (id, progress) = seen.follow(adopted, ChangeRole::Adopted)?;
+        match &progress.outcome {
+            None | Some(ChangeOutcome::Succeeded) => {}
+            // This loop comes to the superseding change too.
+            Some(ChangeOutcome::Superseded { by, .. }) if earlier.contains(by) => {}
+            Some(_) => return Ok(Some((id, progress))),
+        }
+    }
+    Ok(None)
+}
+
+fn check_change(seen: &JobObservations, id: u64, progress: &ChangeProgress) -> Check {
+    let leftovers = Question::Leftovers(id);
+    if progress.awaits_leftovers && seen.measure_wait(leftovers) < LEFTOVERS_TIMEOUT {
+        return Err(leftovers.into());
+    }
+
+    match judge_change(id, progress) {
+        ChangeVerdict::InForce => match progress.undone_by {
+            Some(by) if seen.job.goal == Goal::Undo => Err(Fault::Undone { id, by }.into()),
+            Some(_) | None => Ok(()),
+        },
+        // The change is overdue.
+        ChangeVerdict::Waiting(_) => Err(Fault::Change(id).into()),
+        verdict @ (ChangeVerdict::InForceExcept(..) | ChangeVerdict::Failed(_)) => Err(verdict),
+    }
+}
+
+/// Checks the changes from which the file has the values that the change `own` did not write.
+fn check_other_changes(seen: &JobObservations, own: u64) -> Check {
+    for &id in &seen.job.start.in_progress {
+        if !*seen.overlaps.get(&id).ok_or(Question::Overlap(id))? {
+            continue;
+        }
+
+        let earlier = seen.find_ended(id, ChangeRole::OtherKeys)?;
+        let was_withdrawn = matches!(
+            earlier.outcome,
+            Some(ChangeOutcome::Superseded {
+                by,
+                result: Supersession::Reverted | Supersession::NeverPassed,
+            }) if by > own
+        );
+        if earlier.is_in_progress() || earlier.is_undone() || was_withdrawn {
+            return Err(Fault::OtherChange(id).into());
+        }
+    }
+
+    let present = seen.present.as_ref().ok_or(Question::Present)?;
+    for id in seen.list_concurrent(present) {
+        if seen.find_ended(id, ChangeRole::OtherKeys)?.is_in_progress() {
+            return Err(Fault::OtherChange(id).into());
+        }
+    }
+    Ok(())
+}
+
+/// Checks that each hook which has lacked a value of the file has caught up once.
+fn check_lagging(seen: &JobObservations) -> Check {
+    if seen.list_lagging().is_empty() {
+        return Ok(());
+    }
+    let lag = seen.lag.as_ref().ok_or(Question::Lagging)?;
+
+    let mut stages = lag.results.iter().map(|hook| hook.stage);
+    let grace = if stages.any(|stage| stage == HookStage::Unable) {
+        RESTART_GRACE
+    } else {
+        RETRY_GRACE
+    };
+
+    if seen.measure_since(lag.pending_at) >= grace {
+        Err(Fault::Lagging { is_overdue: false }.into())
+    } else if seen.is_overdue(Question::Lagging) {
+        Err(Fault::Lagging { is_overdue: true }.into())
+    } else {
+        Err(Question::Lagging.into())
+    }
+}
+
+/// Checks that the hosts confirm the present keys, for a job that has no outcome to go by.
+fn check_present_keys(seen: &JobObservations) -> Check {
+    if seen.job.allows_no_hooks {
+        let present = seen.present.as_ref().ok_or(Question::Present)?;
+        if present.hooks.is_empty() && !present.lacks_reports {
+            return Ok(());
+        }
+    }
+
+    let may_blame_other_job = seen.job.goal == Goal::File && !seen.is_overdue(Question::OtherJobs);
+    match seen.keys.ok_or(Question::Keys)? {
+        KeysResult::Confirmed => Ok(()),
+        KeysResult::Unconfirmed => Err(Fault::Unconfirmed.into()),
+        KeysResult::Failed if may_blame_other_job => Err(Question::OtherJobs.into()),
+        KeysResult::Failed => Err(Fault::Keys.into()),
+    }
+}
+
+/// Checks that no value of the file was undone during the job, or replaced by a failed change.
+fn check_values(seen: &JobObservations) -> Check {
+    let (differing, later) = seen.values.as_ref().ok_or(Question::Values)?;
+    match find_lost_value(differing, later) {
+        Some((key, loss)) => Err(Fault::LostValue(key.clone(), loss).into()),
+        None => Ok(()),
+    }
+}
+
+fn check_effects(seen: &JobObservations) -> Check {
+    if !seen.job.lists_effects || seen.list_behind().is_empty() {
+        return Ok(());
+    }
+
+    let effects = seen.effects.as_ref().ok_or(Question::Effects)?;
+    let are_known = effects.iter().all(|hook| hook.changed.is_some());
+    if !are_known && seen.measure_wait(Question::Effects) < EFFECTS_TIMEOUT {
+        return Err(Question::Effects.into());
+    }
+    Ok(())
+}
+
+fn check_instances(seen: &JobObservations) -> Check {
+    if seen.job.instances.is_none() {
+        return Ok(());
+    }
+
+    let question = Question::Instances;
+    let view = seen.instances.as_ref().ok_or(question)?;
+    if seen.measure_wait(question) < choose_grace(view, seen.is_overdue(question)) {
+        return Err(question.into());
+    }
+
+    let down = list_down(view).into_iter();
+    let hosts = BTreeSet::from_iter(down.map(|(_, host)| host.to_owned()));
+    if hosts.is_empty() {
+        return Ok(());
+    }
+    Err(ChangeVerdict::InForceExcept(hosts, Fault::Instances))
+}

@@ -25,9 +25,9 @@ class Limit(Enum):
     """A result that the manual describes, with its place there. It is counted and listed, and fails no run."""
 
     DETECTION_DELAY = "requests that failed after a backend had died (rollouts.md#the-detection-delay)"
-    SILENT_HOST = "successes without a host that was away (keys-and-locks.md#outcomes)"
-    SET_ASIDE = "good changes with exit status 5 beside a broken backend (rollouts.md#2-down-hosts-go-first)"
-    DOWN_HOST_RETRY = "restarts for the second try of a host that was down (rollouts.md#2-down-hosts-go-first)"
+    SILENT_HOST = "successes without a host that was away (outcomes.md#outcomes)"
+    SET_ASIDE = "good changes with exit status 5 beside a broken backend (rollouts.md#2-a-broken-host-delays-no-other)"
+    DOWN_HOST_RETRY = "restarts for the second try of a down host (rollouts.md#2-a-broken-host-delays-no-other)"
     HOST_FAILED = "good changes that failed with a host's power (rollouts.md#rollbacks-and-failed-hooks)"
     REPEATED_COMMAND = "commands repeated after an interrupted turn (rollouts.md#restarts-and-restores)"
 

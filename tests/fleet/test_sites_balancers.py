@@ -60,6 +60,27 @@ def test_a_balancer_follows_during_prepare_and_after_a_crash_in_a_failing_edit(p
     assert "# edited" not in w3.read("/srv/edge.conf")
 
 
+def test_an_instance_gets_no_request_while_its_new_files_are_checked(programs, processes):
+    site, w1, _, w3 = start_shop(programs, processes)
+
+    with site.under_traffic("w3"):
+        w1.close_gate("check")
+        site.place("two", **PLACES)
+        site.write_shop(prepare=to_gate("shop"), check=f"{to_gate('check')}; false")
+        output = site.start_apply("--first", "w1", status=FAILED)
+
+        w1.wait_at_gate("check")
+        assert "two" in w1.read("/srv/shop.conf")
+        assert w3.list_backends() == ["w2"]
+        units = w1.list_units()
+        w1.open_gate("check")
+        assert "was undone" in output.result()
+
+    assert w1.list_units() == units
+    w3.wait_for_backends("w1", "w2")
+    check_backends(site, "one", ["w1", "w2"])
+
+
 def test_an_edit_of_a_balancers_health_runs_only_the_planned_check(programs, processes):
     site, _, _, w3 = start_shop(programs, processes)
 

@@ -13,6 +13,9 @@ pub struct Policy {
     /// The hook replaces only files that it has written, or that `prepare` has installed. It looks for
     /// other files before its turn, and waits for a file that another hook is handing over.
     pub guards_foreign_files: bool,
+    /// An instance leaves its balancers before `check` puts the new files in place, because a program
+    /// may read its files for each request.
+    pub withdraws_before_check: bool,
     /// A read-only or full disk counts as a fault of the host, and not of the change.
     pub blames_broken_disk: bool,
     /// The host chooses the calls of `systemctl` from the changed paths and the declared units.
@@ -42,6 +45,7 @@ impl Policy {
         Self {
             follows_plans: is_service,
             guards_foreign_files: is_service,
+            withdraws_before_check: is_service,
             blames_broken_disk: is_service,
             manages_units: is_service,
             owns_announcer: is_service,

@@ -2,9 +2,19 @@
 //! several attempts.
 
 use std::io;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
 
 use super::apply::{Attempt, Withheld};
 use crate::announce::withhold::{self, Selection, Withholding};
+use crate::hook::shutdown::Stage;
+use crate::services::list_announced;
+
+/// The longest wait for the announcement of an instance that a turn has left unchanged.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
+
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Attempt {
     /// Writes the file that tells this host's announcers not to announce the services in
@@ -37,6 +47,28 @@ impl Attempt {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
+    }
+
+    /// Ends a withdrawal that has changed nothing, and waits for the announcements. The failure that is
+    /// reported next is then not mistaken for an outage.
+    pub(crate) async fn return_unchanged(&mut self) {
+        if self.record.is_command_pending {
+            return;
+        }
+        self.release_services();
+
+        let returning = async {
+            while *self.stage.borrow() == Stage::Running {
+                let announced = list_announced(&self.client).await;
+                let mut services = self.record.services.iter();
+                if services.all(|service| announced.contains(service)) {
+                    return;
+                }
+                sleep(RETURN_POLL_INTERVAL).await;
+            }
+        };
+        // After the timeout, `status` reports the missing instance.
+        let _ = timeout(RETURN_TIMEOUT, returning).await;
     }
 
     /// Takes over the lease file when the hook restarts. That file keeps the hook's services

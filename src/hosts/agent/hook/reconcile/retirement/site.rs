@@ -49,7 +49,9 @@ impl Attempt {
         };
         let is_stopped =
             has_any_property(unit, &["ActiveState=inactive", "ActiveState=failed"]).await?;
-        Ok(is_stopped && run_systemctl(&["is-enabled", "--", unit]).await.is_none())
+        // `is-enabled` also succeeds for a static unit, which has nothing to enable.
+        let file_state = run_systemctl(&["is-enabled", "--", unit]).await;
+        Ok(is_stopped && file_state.is_none_or(|state| state.trim() == "static"))
     }
 
     /// Returns whether the main unit of a site's service is not running.

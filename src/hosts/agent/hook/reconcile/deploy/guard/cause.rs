@@ -15,6 +15,9 @@ use crate::hook::reconcile::deploy::apply::ApplyError;
 use crate::hook::status;
 use crate::journal::read_last_lines;
 use crate::services::to_unit;
+use crate::unit::UnitState;
+
+const NEVER_STARTED: &str = "note: the new package's daemon has never run; if `check` needs something that its first start creates, create that in `prepare`";
 
 /// The steps whose failure report includes the service's systemd journal. The other steps run
 /// before the service reads the new files, so its journal would not explain their failure.
@@ -50,7 +53,11 @@ impl Guard {
     /// Reports why applying the current keys failed. The report quotes the end of the systemd
     /// journal, so call this before a rollback adds its own lines there.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
-        let (step, text) = error.explain(&self.attempt.output);
+        let (step, mut text) = error.explain(&self.attempt.output);
+        let has_new_package = self.attempt.plan.has_untried_packages(&self.attempt.record);
+        if has_new_package && matches!(error, ApplyError::HookCheck(_)) {
+            text = format!("{}\n{NEVER_STARTED}\n", text.trim_end());
+        }
         self.report_failure(step, error.to_cause(), error.summary(), text)
             .await
     }
@@ -156,22 +163,30 @@ impl Guard {
     /// Reads recent systemd journal lines of the hook's services, for a failure report.
     ///
     /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
-    /// announced service, that service's unit is read too.
+    /// announced service, that service's unit is read too. If some of a site's units have failed,
+    /// only those are read.
     async fn read_journal(&self) -> String {
-        let names = self
-            .attempt
-            .plan
-            .hook
-            .turn
-            .services
-            .as_deref()
-            .unwrap_or_default();
-        if names.is_empty() {
+        let hook = &self.attempt.plan.hook;
+        let mut units = Vec::new();
+        for unit in hook.site_units() {
+            if UnitState::query(unit)
+                .await
+                .is_some_and(|state| state.has_failed())
+            {
+                units.push(unit.as_str());
+            }
+        }
+
+        let names = match &hook.turn.services {
+            Some(names) if units.is_empty() => &names[..],
+            Some(_) | None => &[],
+        };
+        if names.is_empty() && units.is_empty() {
             return String::new();
         }
 
         let report = read_own_report(&self.attempt.client).await;
-        let mut units = Vec::from_iter(names.iter().map(String::as_str));
+        units.extend(names.iter().map(String::as_str));
         for announcer in report.iter().flat_map(|report| &report.items.services) {
             let key = announcer.key_or_name();
             if names

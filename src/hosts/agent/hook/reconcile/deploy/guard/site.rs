@@ -56,7 +56,7 @@ impl Guard {
         } else if step == Step::Withdraw {
             self.attempt.forget_ending_announcements(&[]);
         } else if matches!(step, Step::Prepare | Step::Stage)
-            && self.attempt.plan.policy().always_follows_backends
+            && self.attempt.plan.policy().follows_plans
         {
             if self.find_following().is_some() {
                 self.attempt.follow_backends().await;

@@ -21,6 +21,8 @@ use crate::hook::step_log::TrialStyle;
 struct Work {
     activation: Option<Box<Activation>>,
     staged: Option<Staged>,
+    /// Whether the checks that need the new files in place wait for the withdrawal.
+    is_check_deferred: bool,
 }
 
 struct Staged {
@@ -103,13 +105,12 @@ impl Guard {
                     .await?;
             }
             Step::Check => {
-                let change = &mut work.staged().change;
-                change.is_forced = trial.terms.is_forced;
-                attempt.check_together(change).await?;
-                if let Some(prepared) = &self.prepared
-                    && let Ok(files) = &prepared.files
-                {
-                    Box::pin(attempt.check_units(change, files)).await?;
+                work.staged().change.is_forced = trial.terms.is_forced;
+                work.is_check_deferred = attempt.plan.policy().withdraws_before_check
+                    && attempt.plan.withholds()
+                    && !trial.terms.is_resumed;
+                if !work.is_check_deferred {
+                    self.check(work).await?;
                 }
             }
             Step::CheckInPlace => attempt.check_in_place().await?,
@@ -123,7 +124,12 @@ impl Guard {
             Step::Replace if trial.kind == TrialKind::Checks => {
                 Box::pin(self.replace_after_checks(trial, work)).await?
             }
-            Step::Replace => self.replace(work).await?,
+            Step::Replace => {
+                if work.is_check_deferred {
+                    Box::pin(self.check_while_withdrawn(work)).await?;
+                }
+                self.replace(work).await?;
+            }
             Step::Activate => self.activate(trial, work).await?,
             Step::Commit => self.commit(trial, work).await?,
 
@@ -183,6 +189,28 @@ impl Guard {
             digest,
             files: None,
         })
+    }
+
+    /// Runs the checks that need the new files in place.
+    async fn check(&self, work: &mut Work) -> Result<(), ApplyError> {
+        let change = &mut work.staged().change;
+        self.attempt.check_together(change).await?;
+        if let Some(prepared) = &self.prepared
+            && let Ok(files) = &prepared.files
+        {
+            Box::pin(self.attempt.check_units(change, files)).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs those checks after the withdrawal. If one fails, the unchanged instance returns to its balancers.
+    async fn check_while_withdrawn(&mut self, work: &mut Work) -> Result<(), ApplyError> {
+        let result = self.check(work).await;
+        if result.is_err() {
+            work.staged = None;
+            self.attempt.return_unchanged().await;
+        }
+        result
     }
 
     /// Decides what the turn does to the units of a site's service.

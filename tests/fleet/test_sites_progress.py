@@ -144,9 +144,17 @@ def test_a_failure_has_its_type_and_its_masked_output(site, ci):
 
     # Only the host knows the new secret once the change is undone.
     masked = "| A='***' B=\"***\" C=***\n"
-    assert masked in ci.ctl("apply", ".", "--show-output", secrets={"password": f"new {SECRET}"}, status=FAILED)
+    shown = ci.ctl("apply", ".", "--show-output", secrets={"password": f"new {SECRET}"}, status=FAILED)
+    assert masked in shown, shown
     assert masked in site.ctl("host", "show", "w1")
     assert "hunter" not in site.attempt("status", ".").stdout
+
+
+def test_an_undo_that_removes_a_secret_does_not_release_the_output(site, ci):
+    site.write_service("web", {"/srv/key.j2": "{{ token }}"}, restart="web", secrets=["token"], check="echo bad $((40 + 3)); exit 1")
+    assert "bad 43" not in ci.ctl("apply", ".", secrets={"token": "new-token"}, status=FAILED)
+    assert "bad 43" not in json.dumps(read_as(ci, "/v2/rollouts"))
+    (site.path / "services/web/files/srv/key.j2").unlink()
 
 
 def test_a_plan_omits_a_service_on_which_the_change_has_no_effect(site):

@@ -61,8 +61,9 @@ pub(super) async fn read_failures(session: &Session, host: &str) -> Option<Vec<L
         .ok()?;
     let mut failures: Vec<ListedFailure> = serde_json::from_slice(&response.body).ok()?;
 
-    if session.hides_values() {
-        for failure in &mut failures {
+    for failure in &mut failures {
+        session.mask(&mut failure.output);
+        if session.hides_values() {
             failure.is_output_withheld |= failure.output.take().is_some();
         }
     }

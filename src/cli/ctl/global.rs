@@ -1,6 +1,7 @@
 //! The flags of every command: the members, how to connect to them, and the output format.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::{
@@ -11,6 +12,7 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_client::v3::MessageLimits;
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::net::tls::Connector;
 
 use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint};
@@ -48,6 +50,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) hides_values: bool,
     /// Whether the command has `--show-output`.
     pub(crate) shows_output: bool,
+    /// The secrets that this command masks in the output of hooks.
+    pub(crate) masked: Arc<Secrets>,
     /// Whether the client fetches the cluster's member list before its first request.
     pub(crate) sync: bool,
     /// Whether requests are repeated during an outage of a reverse proxy.
@@ -279,6 +283,7 @@ impl GlobalOptions {
             debug: false,
             hides_values: false,
             shows_output: false,
+            masked: Arc::default(),
             sync: true,
             is_patient: false,
             timeout: None,
@@ -388,9 +393,8 @@ impl GlobalOptions {
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
             hides_values: false,
-            shows_output: matches.subcommand().is_some_and(|(_, inner)| {
-                matches!(inner.try_get_one(SHOW_OUTPUT), Ok(Some(&true)))
-            }),
+            shows_output: matches!(matches.try_get_one(SHOW_OUTPUT), Ok(Some(&true))),
+            masked: Arc::default(),
             sync: !config.no_sync,
             is_patient: policy.is_patient,
             timeout: timeout("timeout")?,

@@ -12,6 +12,7 @@ use oxetcd_client::v3::is_etcd_3;
 use oxetcd_client::{
     Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, Step,
 };
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::host::stderr;
 use oxetcd_system::net::explain::TlsError;
 use oxetcd_system::net::tls::Connector;
@@ -267,6 +268,20 @@ impl Session {
             client,
             output: self.output,
             global,
+        }
+    }
+
+    /// Returns this session, which also masks `secrets` in the output of hooks. A host before 0.6.0
+    /// masks none, and the members forget a secret once it is replaced.
+    pub(super) fn with_masking(&self, secrets: Secrets) -> Self {
+        let mut session = self.with_secrecy(false);
+        session.global.masked = Arc::new(secrets);
+        session
+    }
+
+    pub(super) fn mask(&self, output: &mut Option<String>) {
+        if let Some(text) = output {
+            *text = self.global.masked.mask(text);
         }
     }
 

@@ -7,6 +7,7 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_site::keys_file::list_parents;
 
 use super::ChangeFlags;
@@ -92,11 +93,17 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             }
         }
 
+        // Only a site's secrets can be masked. Read them before the undo replaces any.
+        let mut secrets = Secrets::default();
+        let shows_output = global.shows_output && site.is_some();
+        if shows_output && let Some(site) = &site {
+            secrets = read_secrets(session, site).await?;
+        }
+        let session = &session.with_masking(secrets);
+
         let undone = session.client.undo_change(&request).await?;
         report.add_change("change", &undone, Some(id))?;
 
-        // Only a site's secrets are masked in the output of commands.
-        let shows_output = global.shows_output && site.is_some();
         let mut wait = ChangeWait {
             session: &session.with_secrecy(entry.is_secret && !shows_output),
             verb: Verb::Undo,
@@ -134,6 +141,20 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(site) => outcome.map_err(|exit| name_keys_in_error(&site, exit)),
         None => outcome,
     })
+}
+
+async fn read_secrets(session: &Session, site: &str) -> Result<Secrets, Exit> {
+    let client = session.with_secrecy(true).client;
+    let stored = client.fetch_site_keys(site).await?;
+    let prefix = layout::all_secrets_prefix(site);
+
+    let mut secrets = Secrets::default();
+    for (key, json) in &stored.keys {
+        if key.starts_with(&prefix) {
+            secrets.add_stored(json);
+        }
+    }
+    Ok(secrets)
 }
 
 async fn find_bystanders(session: &Session, site: &str, change: &HistoryEntry) -> Bystanders {

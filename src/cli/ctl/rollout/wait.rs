@@ -374,7 +374,14 @@ impl AwaitedRollouts {
             prefixes: self.selection.list_prefixes(),
             probe: probed.to_vec(),
         };
-        session.client.query_rollouts(&query).await
+        let mut overview = session.client.query_rollouts(&query).await?;
+
+        for rollout in &mut overview.rollouts {
+            for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
+                session.mask(&mut halt.output);
+            }
+        }
+        Ok(overview)
     }
 }
 

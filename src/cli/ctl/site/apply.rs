@@ -285,11 +285,12 @@ impl<'a> SiteJob<'a> {
             serde_json::json!(change),
         )?;
 
-        // The text of a failure is masked below. JSON has the output of commands in several places.
+        // JSON has the output of commands in several places, so it omits that unless the caller asks.
         let secret_lines = results::list_secret_lines(self.site.name(), comparison);
         let hides_output = session.output == Output::Json
             && !secret_lines.is_empty()
             && !self.matches.get_flag(SHOW_OUTPUT);
+        let session = &session.with_masking(secret_lines.clone());
         let file = AppliedFile {
             session: &session.with_secrecy(true),
             wanted: &comparison.wanted,

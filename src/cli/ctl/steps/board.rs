@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::report::{ListedActivity, TimedStep};
+use oxetcd_fleet::report::{ListedActivity, TimedStep, is_control};
 use oxetcd_fleet::rollout::Group;
-
-use crate::rollout::explain::to_line;
 
 /// The time after which a log gets another line about the same step, or about the wait as a whole.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(25);
@@ -142,15 +140,15 @@ fn describe_running(hook: &ListedActivity, step: &TimedStep, elapsed: Duration) 
 
     if let Some(output) = &hook.output {
         line += &format!(" | {output}");
-    } else if hook.is_output_on_request {
+    } else if hook.is_output_on_request && hook.group.to_site().is_some() {
         line += " (its output needs --show-output)";
     }
-    to_line(&line)
+    line.replace(is_control, " ")
 }
 
 fn describe_ended(hook: &ListedActivity, step: &TimedStep) -> String {
     let seconds = Duration::from_millis(step.elapsed_ms).as_secs_f64();
-    to_line(&format!("{} took {seconds:.1} s", name_step(hook, step)))
+    format!("{} took {seconds:.1} s", name_step(hook, step)).replace(is_control, " ")
 }
 
 fn name_step(hook: &ListedActivity, step: &TimedStep) -> String {

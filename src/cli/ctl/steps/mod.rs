@@ -15,12 +15,12 @@ use oxetcd_base::api::Api;
 use oxetcd_client::Request;
 use oxetcd_fleet::report::{ACTIVITY_PATH, ListedActivity};
 use oxetcd_fleet::rollout::KeyScope;
+use oxetcd_system::host::stderr;
 
 use self::board::Board;
 use crate::global::SHOW_OUTPUT;
-use crate::rollout::print_progress;
 use crate::session::Session;
-use crate::terminal::live::LiveLines;
+use crate::terminal::live::{LiveLines, print_above};
 use crate::{Output, args};
 
 /// The pause between two polls.
@@ -80,12 +80,13 @@ impl StepDisplay<'_> {
                 board.borrow_mut().update(hooks, Instant::now());
                 sleep(POLL_INTERVAL).await;
             }
+            board.borrow_mut().update(Vec::new(), Instant::now());
         };
 
         let showing = async {
             loop {
                 sleep(DRAW_INTERVAL).await;
-                self.show(&mut board.borrow_mut(), live.as_ref());
+                show(&mut board.borrow_mut(), live.as_ref());
             }
         };
         let result = tokio::select! {
@@ -101,20 +102,9 @@ impl StepDisplay<'_> {
         {
             let mut board = board.borrow_mut();
             board.update(hooks, Instant::now());
-            self.show(&mut board, None);
+            show(&mut board, None);
         }
         result
-    }
-
-    fn show(&self, board: &mut Board, live: Option<&LiveLines>) {
-        match live {
-            Some(live) => live.show(board.draw(Instant::now())),
-            None => {
-                for line in board.take_log_lines(Instant::now()) {
-                    print_progress(self.session, &line);
-                }
-            }
-        }
     }
 
     /// Returns the selected hooks, of which there are none during an outage. Returns `None` if the
@@ -132,8 +122,9 @@ impl StepDisplay<'_> {
         let mut hooks: Vec<ListedActivity> =
             serde_json::from_slice(&response.body).unwrap_or_default();
         hooks.retain(|hook| self.covers(hook));
-        if self.session.hides_values() {
-            for hook in &mut hooks {
+        for hook in &mut hooks {
+            self.session.mask(&mut hook.output);
+            if self.session.hides_values() {
                 hook.output = None;
                 hook.is_output_on_request = false;
             }
@@ -150,5 +141,16 @@ impl StepDisplay<'_> {
         self.prefixes
             .iter()
             .any(|prefix| scope.overlaps(self.api, prefix))
+    }
+}
+
+fn show(board: &mut Board, live: Option<&LiveLines>) {
+    match live {
+        Some(live) => live.show(board.draw(Instant::now())),
+        None => {
+            for line in board.take_log_lines(Instant::now()) {
+                print_above(|| stderr::line(line));
+            }
+        }
     }
 }

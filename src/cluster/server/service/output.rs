@@ -70,13 +70,7 @@ impl Service {
         let mut additions = Vec::new();
         for rollout in &mut overview.rollouts {
             for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
-                additions.push(add_output(
-                    &store,
-                    reports,
-                    reader,
-                    (&rollout.group, &rollout.keys),
-                    halt,
-                ));
+                additions.push(add_output(&store, reports, reader, &rollout.group, halt));
             }
         }
         join_all(additions).await;
@@ -139,7 +133,7 @@ async fn add_output(
     store: &Store,
     reports: &Reports,
     reader: OutputReader<'_>,
-    (group, keys): (&Group, &[String]),
+    group: &Group,
     halt: &mut ListedHalt,
 ) {
     if halt.step.is_none() || halt.output.is_some() {
@@ -163,12 +157,15 @@ async fn add_output(
         return;
     };
 
-    // Anybody can have recorded an unproven halt, with the name of another site's host.
+    // Judge by the keys of the failed version, whose secrets an undo may have removed since.
+    let mut keys = store.records().list_halt_keys(group);
+    keys.push(group.key.clone());
     let source = OutputSource {
         group,
-        keys,
+        keys: &keys,
         is_for_readers: false,
     };
+    // Anybody can have recorded an unproven halt, with the name of another site's host.
     let is_for_applier = halt.is_proven && reader.gets_failure(store, &source);
 
     if may_read_drains(store, reader.caller) || output.is_for_readers || is_for_applier {

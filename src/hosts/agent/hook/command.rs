@@ -276,6 +276,9 @@ pub(super) async fn run(
     let stdout = tail.relay(stdout, io::stdout(), has_ended.subscribe());
     let stderr = tail.relay(stderr, io::stderr(), has_ended.subscribe());
     let outcome = Box::pin(async { tokio::join!(waiting, stdout, stderr).0 }).await;
+    if !matches!(outcome, Outcome::Exited(_)) {
+        tail.discard_unfinished_line();
+    }
     spec.explain(outcome, Some(&tail))
 }
 

@@ -49,7 +49,13 @@ impl Capture {
     /// Returns the buffer from the first position that cannot be within a secret.
     fn to_text(&self) -> String {
         let text = String::from_utf8_lossy(&self.bytes);
-        if self.is_cut && !self.secrets.is_empty() {
+        if self.secrets.is_empty() {
+            return text.into_owned();
+        }
+
+        // Remove colors, because a program may highlight a part of a secret.
+        let text = strip_ansi_codes(&text);
+        if self.is_cut {
             let (_, whole_lines) = text.split_once(LINE_BREAKS).unwrap_or_default();
             return whole_lines.to_owned();
         }
@@ -107,6 +113,16 @@ impl OutputTail {
 
         let by_bytes = text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX));
         text[by_bytes..].to_owned()
+    }
+
+    /// Discards the unfinished line of a command that was killed, because that may end within a secret.
+    pub(super) fn discard_unfinished_line(&self) {
+        let mut capture = self.lock();
+        if !capture.secrets.is_empty() {
+            let is_break = |byte: &u8| LINE_BREAKS.contains(&char::from(*byte));
+            let end = capture.bytes.iter().rposition(is_break);
+            capture.bytes.truncate(end.map_or(0, |at| at + 1));
+        }
     }
 
     /// Masks `secrets` from now on. The earlier ones stay masked, because a rollback uses them.
@@ -265,6 +281,14 @@ mod tests {
             let text = tail.take();
             assert!(text.ends_with("end") && !text.contains("hunter"), "{limit}");
         }
+    }
+
+    #[test]
+    fn neither_a_color_nor_a_kill_leaves_a_part_of_a_secret() {
+        let tail = start_with_secret();
+        tail.push(b"\x1b[31mhunter2\x1b[0m-hunter3\nagain hunter2-");
+        tail.discard_unfinished_line();
+        assert_eq!(tail.take(), "***");
     }
 
     #[test]

@@ -14,7 +14,7 @@ use super::interruption::explain_interruptions;
 use super::queue::QueueWait;
 use super::report::ChangeReport;
 use super::unused_hooks::UnusedHooks;
-use super::wait::{Awaited, ChangeWait, Verb};
+use super::wait::{Awaited, ChangeWait};
 use super::write::PendingWrite;
 use super::{ChangeFlags, legacy_wait};
 use crate::rollout::explain::RESPONSE_TIMEOUT;
@@ -140,9 +140,7 @@ async fn apply(
     };
     let mut wait = ChangeWait {
         session,
-        verb: Verb::Apply {
-            undo_on_failure: flags.undo_on_failure && !queue.is_revert(),
-        },
+        verb: queue.to_verb(flags.undo_on_failure),
         change: &change,
         file: Some(&file),
         limit,

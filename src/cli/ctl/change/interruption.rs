@@ -1,5 +1,6 @@
 //! Tells an operator who interrupts `apply` that the cluster carries the change on, and how to stop it.
 
+use std::fs;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
@@ -21,6 +22,7 @@ pub(super) enum PendingWork {
     /// The request has been sent, and has no response yet.
     Write,
     Change(u64),
+    Revert(u64),
     /// The automatic undo of the change with this ID.
     Undo(u64),
 }
@@ -30,7 +32,8 @@ pub(super) enum PendingWork {
 /// Call this before the runtime starts, because only later threads inherit the blocked signals.
 /// A handler would not do: the process must still die by the signal, or a shell would go on with its script.
 pub(crate) fn explain_interruptions(output: Output) {
-    let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+    let fatal = [Signal::SIGINT, Signal::SIGTERM].into_iter();
+    let signals = SigSet::from_iter(fatal.filter(|signal| !is_ignored(*signal)));
     if signals.thread_block().is_err() {
         return;
     }
@@ -39,7 +42,7 @@ pub(crate) fn explain_interruptions(output: Output) {
         while let Ok(signal) = signals.wait() {
             print_pending(signal, output);
 
-            // These calls return only if the parent process has set the signal to be ignored.
+            // These calls return only if the signal has no effect, as in the first process of a container.
             let _ = signals.thread_unblock().and_then(|()| raise(signal));
             let _ = signals.thread_block();
         }
@@ -52,6 +55,14 @@ pub(crate) fn explain_interruptions(output: Output) {
 
 pub(super) fn set_pending(work: Option<PendingWork>) {
     *PENDING.lock().unwrap_or_else(PoisonError::into_inner) = work;
+}
+
+/// Returns whether the parent process has set `signal` to be ignored, as a shell does for a background job.
+fn is_ignored(signal: Signal) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal as u8 - 1)) != 0)
 }
 
 fn print_pending(signal: Signal, output: Output) {
@@ -77,6 +88,10 @@ fn describe(work: PendingWork) -> String {
         PendingWork::Change(id) => format!(
             "interrupted, but change {id} continues on the hosts\n  \
              to stop it and take it back: etcdctl undo {id} --wait, or apply the previous version\n  \
+             to follow it again: repeat this command"
+        ),
+        PendingWork::Revert(id) => format!(
+            "interrupted, but change {id}, which is a revert, continues on the hosts\n  \
              to follow it again: repeat this command"
         ),
         PendingWork::Undo(id) => format!(

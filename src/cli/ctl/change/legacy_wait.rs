@@ -3,7 +3,8 @@
 
 use oxetcd_fleet::history::{PlannedChange, UndoRequest};
 
-use super::wait::{ChangeWait, NO_CHANGE, Verb, add_note};
+use super::verb::Verb;
+use super::wait::{ChangeWait, NO_CHANGE, add_note};
 use crate::Exit;
 use crate::rollout::{AwaitedRollouts, WaitDeadline, WaitOutcome};
 

@@ -19,6 +19,7 @@ mod running_units;
 mod site_undo;
 pub(super) mod undo;
 mod unused_hooks;
+mod verb;
 mod wait;
 mod write;
 
@@ -32,7 +33,7 @@ pub(super) use self::interruption::explain_interruptions;
 pub(super) use self::queue::QueueWait;
 pub(super) use self::report::ChangeReport;
 pub(super) use self::revert::list_reverted;
-pub(super) use self::wait::{ChangeWait, Verb};
+pub(super) use self::wait::ChangeWait;
 pub(super) use self::write::PendingWrite;
 use super::{GlobalOptions, global};
 

@@ -15,6 +15,7 @@ use oxetcd_fleet::rollout::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState
 
 use super::report::ChangeReport;
 use super::revert::list_reverted;
+use super::verb::Verb;
 use crate::Exit;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
 use crate::rollout::{POLL_INTERVAL, WaitDeadline, print_progress};
@@ -61,8 +62,17 @@ impl QueueWait {
     }
 
     /// Returns whether the job restores the state before an open change.
-    pub(crate) fn is_revert(&self) -> bool {
+    pub(super) fn is_revert(&self) -> bool {
         !self.reverted.is_empty()
+    }
+
+    /// Returns the verb of the job that has passed this queue.
+    pub(crate) fn to_verb(&self, undo_on_failure: bool) -> Verb {
+        if self.is_revert() {
+            Verb::Revert
+        } else {
+            Verb::Apply { undo_on_failure }
+        }
     }
 
     /// Returns false once the job has had to wait. It must not cancel a job that came before it, and

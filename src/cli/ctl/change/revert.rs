@@ -5,12 +5,16 @@
 
 use std::collections::BTreeMap;
 
-use oxetcd_fleet::history::{ByteString, HistoryEntry, KeyDiff};
-use oxetcd_fleet::rollout::{OpenChange, OpenState};
+use oxetcd_fleet::history::{ByteString, HistoryEntry, HistoryQuery, KeyDiff};
+use oxetcd_fleet::rollout::{ChangeOutcome, OpenChange, OpenState, Supersession};
 
 use crate::session::Session;
 
-/// Lists the changes in `open` that `planned` takes back, provided that it does nothing else.
+/// The number of restored keys whose earlier change is examined. Each takes a request.
+const EXAMINED_KEYS_MAX: usize = 16;
+
+/// Lists the changes in `open` that `planned` takes back, provided that it does nothing else, and
+/// that the earlier state was in force.
 pub(crate) async fn list_reverted(
     session: &Session,
     open: &[OpenChange],
@@ -30,16 +34,50 @@ pub(crate) async fn list_reverted(
     }
 
     changes.truncate(count_reverted(&changes, planned));
-    changes.iter().rev().map(|change| change.id).collect()
+    match changes.last() {
+        Some(oldest) if was_in_force_before(session, oldest, planned).await => {
+            changes.iter().rev().map(|change| change.id).collect()
+        }
+        Some(_) | None => Vec::new(),
+    }
+}
+
+/// Returns whether the values that `planned` restores were in force before the change `oldest`.
+///
+/// If they had failed or were abandoned, the job repeats them. It must then queue, and be undone if it fails.
+async fn was_in_force_before(
+    session: &Session,
+    oldest: &HistoryEntry,
+    planned: &[KeyDiff],
+) -> bool {
+    for diff in planned.iter().take(EXAMINED_KEYS_MAX) {
+        let query = HistoryQuery {
+            before: Some(oldest.id),
+            ..HistoryQuery::last_change_of(oldest.api.unwrap_or_default(), &diff.key.to_text())
+        };
+        let page = session.client.fetch_history(&query).await;
+        if !page.is_ok_and(|page| page.changes.iter().all(has_come_into_force)) {
+            return false;
+        }
+    }
+    true
+}
+
+fn has_come_into_force(change: &HistoryEntry) -> bool {
+    match &change.outcome {
+        None | Some(ChangeOutcome::Succeeded) => true,
+        Some(ChangeOutcome::InProgress) => false,
+        Some(ChangeOutcome::Failed { .. }) => !change.except_on.is_empty(),
+        Some(ChangeOutcome::Superseded { result, .. }) => *result == Supersession::LaterApplied,
+    }
 }
 
 /// Lists the latest open changes that may give further hosts a turn, newest first.
 ///
 /// The list ends at an undo, because the state before an undo is the one that has failed.
 fn list_candidates(open: &[OpenChange]) -> Vec<u64> {
-    let is_spreading = |change: &&OpenChange| {
-        change.undoes.is_none() && !matches!(change.state, OpenState::Paused | OpenState::Failed)
-    };
+    let is_spreading =
+        |change: &&OpenChange| change.undoes.is_none() && change.state != OpenState::Failed;
     let latest = open.iter().rev().take_while(is_spreading);
     latest.map(|change| change.id).collect()
 }
@@ -108,6 +146,27 @@ mod tests {
             }));
             let found = count_reverted(&changes, &parse_diffs(planned));
             assert_eq!(found, count, "{planned} after {newest_first:?}");
+        }
+    }
+
+    #[test]
+    fn a_failed_or_abandoned_state_is_none_to_revert_to() {
+        let failed = r#"{"kind": "failed", "suspects": [], "undo": {"kind": "not-requested"}}"#;
+        let reverted = r#"{"kind": "superseded", "by": 6, "result": "reverted"}"#;
+
+        for (outcome, except_on, expected) in [
+            (r#"{"kind": "succeeded"}"#, None, true),
+            (failed, Some("h3"), true),
+            (failed, None, false),
+            (reverted, None, false),
+            (r#"{"kind": "in-progress"}"#, None, false),
+        ] {
+            let change = HistoryEntry {
+                outcome: serde_json::from_str(outcome).expect("an outcome"),
+                except_on: Vec::from_iter(except_on.map(str::to_owned)),
+                ..HistoryEntry::default()
+            };
+            assert_eq!(has_come_into_force(&change), expected, "{outcome}");
         }
     }
 

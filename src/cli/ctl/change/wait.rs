@@ -26,6 +26,7 @@ use super::leftovers::report_leftovers;
 use super::observer::Observer;
 use super::report::ChangeReport;
 use super::running_units::report_running_units;
+use super::verb::Verb;
 use crate::rollout::explain::{describe, to_line};
 use crate::rollout::{
     AwaitedHooks, AwaitedRollouts, FollowedChange, WaitDeadline, WaitReport, explain_lagging,
@@ -43,13 +44,6 @@ pub(super) enum Awaited {
     /// Only the hooks that set `rollout`. Used below cluster version 6, which does not track the
     /// progress of other hooks.
     Rollouts(AwaitedRollouts),
-}
-
-/// The command that was run with `--wait`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verb {
-    Apply { undo_on_failure: bool },
-    Undo,
 }
 
 pub(crate) struct ChangeWait<'a> {
@@ -178,7 +172,7 @@ impl<'a> ChangeWait<'a> {
     fn to_job(&self, hooks: &AwaitedHooks) -> Job {
         Job {
             goal: match self.verb {
-                Verb::Apply { .. } => Goal::File,
+                Verb::Apply { .. } | Verb::Revert => Goal::File,
                 Verb::Undo => Goal::Undo,
             },
             change: self.change.id,
@@ -500,12 +494,13 @@ impl<'a> ChangeWait<'a> {
             return format!("the keys stay as change {id} has restored them");
         }
 
-        // An undo would retire running services after a rebuild or a restore, and would bring back
-        // the abandoned change after a revert.
+        // An undo would bring back the abandoned change after a revert, and would retire running
+        // services after a rebuild or a restore.
         let policy = self.policy();
-        if policy.undoes_by_default && !wants_undo {
+        if self.verb == Verb::Revert || policy.undoes_by_default && !wants_undo {
             return format!(
-                "change {id} stays in effect; correct the cause, and apply the site again"
+                "change {id} stays in effect; correct the cause, and apply the {} again",
+                policy.noun
             );
         }
 
@@ -539,7 +534,7 @@ impl<'a> ChangeWait<'a> {
     /// Appends a note to `exit` that the change was written, and that only the wait has failed.
     fn explain_error(&self, exit: Exit) -> Exit {
         let done = match self.verb {
-            Verb::Apply { .. } => self.policy().stored,
+            Verb::Apply { .. } | Verb::Revert => self.policy().stored,
             Verb::Undo => "the change is undone",
         };
         add_note(

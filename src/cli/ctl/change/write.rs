@@ -66,7 +66,11 @@ impl PendingWrite<'_> {
             }
             let sent = session.client.apply_keys(&request).await;
             let id = sent.as_ref().ok().and_then(|change| change.id);
-            set_pending(id.map(PendingWork::Change));
+            if queue.is_revert() {
+                set_pending(id.map(PendingWork::Revert));
+            } else {
+                set_pending(id.map(PendingWork::Change));
+            }
 
             match sent {
                 Ok(change) => {

@@ -19,7 +19,7 @@ use super::output::fold_repeats;
 use super::print::report_plan;
 use super::{adoption, consent, failure, results};
 use crate::change::{
-    AppliedFile, Bystanders, ChangeReport, ChangeWait, PendingWrite, QueueWait, ReportPolicy, Verb,
+    AppliedFile, Bystanders, ChangeReport, ChangeWait, PendingWrite, QueueWait, ReportPolicy,
     apply as keys_apply, explain_interruptions, report_doubts,
 };
 use crate::global::SHOW_OUTPUT;
@@ -300,9 +300,7 @@ impl<'a> SiteJob<'a> {
         };
         let mut wait = ChangeWait {
             session: &session.with_secrecy(hides_output),
-            verb: Verb::Apply {
-                undo_on_failure: comparison.allows_undo() && !self.queue.is_revert(),
-            },
+            verb: self.queue.to_verb(comparison.allows_undo()),
             change,
             file: Some(&file),
             limit: self.limit,

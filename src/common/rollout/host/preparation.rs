@@ -16,7 +16,7 @@ pub struct Preparation {
     passed: Option<String>,
     /// The commands that have succeeded, newest first, even if their change failed afterwards.
     done: Vec<String>,
-    /// Whether no change has passed since the newest of `done` ran.
+    /// Whether no change has passed since a command last began.
     #[serde(skip_serializing_if = "Not::not")]
     is_unfinished: bool,
 }
@@ -97,7 +97,7 @@ impl Preparation {
         self.passed.as_deref() == Some(command)
     }
 
-    /// Returns whether another command has run since `command` passed, in a change that has not passed.
+    /// Returns whether another command has begun since `command` passed, in a change that has not passed.
     pub fn has_unfinished_successor(&self, command: &str) -> bool {
         self.has_passed(command) && self.is_unfinished
     }
@@ -115,12 +115,18 @@ impl Preparation {
         }
     }
 
+    /// Records that a command begins. Returns whether that is news for the version that last passed.
+    pub fn note_start(&mut self) -> bool {
+        let is_news = self.passed.is_some() && !self.is_unfinished;
+        self.is_unfinished |= is_news;
+        is_news
+    }
+
     /// Records that `command` has succeeded.
     pub fn note_run(&mut self, command: &str) {
         self.done.retain(|done| done != command);
         self.done.insert(0, command.to_owned());
         self.done.truncate(DONE_MAX);
-        self.is_unfinished = true;
     }
 
     /// Records that a change has passed, while the hook had `command`.
@@ -129,9 +135,12 @@ impl Preparation {
         self.is_unfinished = false;
     }
 
-    /// Records that the service can no longer rely on what the command that last passed has prepared.
-    pub fn forget_pass(&mut self) {
-        self.passed = None;
+    /// Records how the unfinished change has ended. After a revert, the command that last passed is due again.
+    pub fn note_end(&mut self, was_reverted: bool) {
+        self.is_unfinished = false;
+        if was_reverted && let Some(passed) = self.passed.take() {
+            self.done.retain(|done| *done != passed);
+        }
     }
 }
 
@@ -161,18 +170,25 @@ mod tests {
 
     #[test]
     fn the_revert_of_a_begun_change_runs_the_earlier_command_again() {
-        let mut preparation = after(&["1"]);
-        assert!(!preparation.has_unfinished_successor("1"));
-        preparation.note_run("2");
-        assert!(preparation.has_unfinished_successor("1"));
-
-        preparation.forget_pass();
         let edits = [3, 2, 1].map(|id| HookEdit {
             id,
             undoes: None,
             is_new: id > 1,
         });
-        assert!(preparation.find_need("1").is_due(&edits));
+
+        for (has_succeeded, was_reverted) in [(true, true), (false, true), (true, false)] {
+            let mut preparation = after(&["1"]);
+            assert!(!preparation.has_unfinished_successor("1"));
+            assert!(preparation.note_start());
+            if has_succeeded {
+                preparation.note_run("2");
+            }
+            assert!(preparation.has_unfinished_successor("1"));
+
+            preparation.note_end(was_reverted);
+            assert!(!preparation.has_unfinished_successor("1"));
+            assert_eq!(preparation.find_need("1").is_due(&edits), was_reverted);
+        }
     }
 
     #[test]

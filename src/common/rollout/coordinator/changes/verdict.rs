@@ -19,14 +19,7 @@ use super::suspects::Incident;
 use crate::coordinator::observations::Evidence;
 use crate::coordinator::rules::Rule;
 use crate::coordinator::timers::{Timer, Timers};
-
-/// The time that a failed hook gets to retry before the leader decides a change's outcome. If the
-/// change is blamed for the failure, the leader decides at once.
-const RETRY_GRACE: Duration = Duration::from_secs(3);
-
-/// The time that a key change waits for an unavailable hook to recover, for example by restarting
-/// or reconnecting. After that time, the change counts as failed.
-const RESTART_GRACE: Duration = Duration::from_secs(20);
+use crate::verdict::{RESTART_GRACE, RETRY_GRACE};
 
 /// The time after which the coordinator stops waiting for stalled hosts, and decides a key change's
 /// outcome. A host is stalled if it sends no reports, or if it has applied the change but its

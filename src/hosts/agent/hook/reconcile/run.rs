@@ -131,8 +131,7 @@ pub(in crate::hook) async fn run(
     Box::pin(wait_for_release(&plan, &stage)).await;
     inherit_preparation(&plan, &file, &mut record).map_err(RunError::State)?;
     inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
-    let noting = Box::pin(note_revert(&client, &plan, &file, &mut record));
-    noting.await.map_err(RunError::State)?;
+    Box::pin(note_revert(&client, &plan, &stage, &file, &mut record)).await;
 
     let registration = if plan.at_once.is_some() {
         let group = to_group(&plan.name, &plan.rollout_subject);

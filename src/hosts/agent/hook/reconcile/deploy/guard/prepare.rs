@@ -88,6 +88,11 @@ impl Guard {
         let is_due = self.attempt.is_prepare_due(need).await?;
         if is_due {
             let _lock = self.lock_preparation().await?;
+            if self.attempt.record.preparation.note_start() {
+                // Go on without the note, because the command may be what frees the disk.
+                let _ = self.attempt.save().await;
+            }
+
             let stage = self.attempt.stage.clone();
             self.execute_early("prepare", words, stage).await?;
             self.attempt.record.preparation.note_run(&command);

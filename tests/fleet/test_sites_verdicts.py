@@ -42,6 +42,10 @@ def find_last_change(site):
     return site.read_json("history")["changes"][0]
 
 
+def read_outcome(site, change):
+    return site.read_json("history", "--show", str(change))["outcome"]
+
+
 def interrupt_apply(site, number):
     """Send a signal to an apply once the first host has reached the gate. Return the apply's stderr."""
     (site.home / "reached").unlink(missing_ok=True)
@@ -77,8 +81,7 @@ def test_a_cancelled_and_reverted_change_reaches_no_further_host(site, number, g
             assert f"this reverts change {cancelled}" in site.ctl("plan", ".", status=NOT_EMPTY)
             revert = pool.submit(site.apply)
             wait_for(lambda: find_last_change(site)["id"] > cancelled, "the revert passes the queue")
-            reverted = lambda: site.read_json("history", "--show", str(cancelled))["outcome"]
-            wait_for(lambda: reverted().get("result") == "reverted", "the change ends")
+            wait_for(lambda: read_outcome(site, cancelled).get("result") == "reverted", "the change ends")
         finally:
             (site.home / "gate").unlink()
         results = revert.result()

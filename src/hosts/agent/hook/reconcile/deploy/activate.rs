@@ -326,10 +326,11 @@ impl Attempt {
         let services = &self.record.services;
         let is_healthy = !services.is_empty() && services.iter().all(is_announced);
 
-        // A timeout that the user has chosen also applies to a reload.
+        // Any timeout but the default also applies to a reload. A written default counts as unset,
+        // because the stored hook is the same, and a marker would change the hooks of existing sites.
         let timeout = self.plan.verify_timeout();
-        let has_own_timeout = timeout != DEFAULT_HEALTH_TIMEOUT;
-        if terms.is_rollback || !only_reloads || !is_healthy || has_own_timeout {
+        let has_other_timeout = timeout != DEFAULT_HEALTH_TIMEOUT;
+        if terms.is_rollback || !only_reloads || !is_healthy || has_other_timeout {
             return None;
         }
         Some(self.record.evidence.to_reload_timeout(timeout))

@@ -109,7 +109,10 @@ impl Guard {
                 work.is_check_deferred = attempt.plan.policy().withdraws_before_check
                     && attempt.plan.withholds()
                     && !trial.terms.is_resumed;
-                if !work.is_check_deferred {
+                if work.is_check_deferred {
+                    // The checks count as passed only with the whole change, because they have yet to run.
+                    trial.findings.has_checked_all = false;
+                } else {
                     self.check(work).await?;
                 }
             }

@@ -14,10 +14,11 @@ use oxetcd_client::{Client, v3};
 use oxetcd_fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRAWN};
 
 use super::claim::{Action, Claim, Found, StorePosition};
+use super::delays::Transition;
 use super::health::{Health, Reason};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use super::lease_watch::LeaseWatch;
-use super::settling::{Settling, Transition};
+use super::settling::Settling;
 use super::sharing::SharedRenewal;
 use super::status::AnnouncerStatus;
 use super::{SECOND, assignment};

@@ -11,7 +11,6 @@ use oxetcd_fleet::report::Audience;
 use oxetcd_template::site::to_backend;
 
 use super::keyspace::Entry;
-use super::settling::Transition;
 
 /// The beginning of the health check of every generated announcer.
 const GENERATED_CHECK: &str = "etcdctl site probe ";
@@ -26,6 +25,13 @@ const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 /// The wait after a site's balancers have dropped an instance. It lets a request of 2 s finish even
 /// if a slow balancer has used up the stop delay.
 const IN_FLIGHT_MARGIN: Duration = Duration::from_millis(2250);
+
+/// The announcer's change to a service's key: a write (`Return`) or a removal (`Withdrawal`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transition {
+    Return,
+    Withdrawal,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnnouncerKind {

@@ -16,7 +16,7 @@ use oxetcd_client::fleet::FleetError;
 use oxetcd_fleet::report::{Audience, FollowerProgress, PendingFollower};
 use oxetcd_system::host::stderr;
 
-use super::delays::AnnouncerKind;
+use super::delays::{AnnouncerKind, Transition};
 use super::keyspace::Entry;
 use super::status::{AnnouncerStatus, describe_follower};
 
@@ -34,13 +34,6 @@ pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 const RETRY_AFTER: Duration = Duration::from_millis(250);
-
-/// The announcer's change to a service's key: a write (`Return`) or a removal (`Withdrawal`).
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Transition {
-    Return,
-    Withdrawal,
-}
 
 #[derive(Clone, Copy)]
 struct UnsettledChange {

@@ -221,6 +221,7 @@ impl Store {
     pub(super) fn begin_entry(&mut self, stamp: ClusterTime, id: Option<CommandId>) -> bool {
         self.clock = self.clock.max(stamp);
         self.idempotency.expire(self.clock);
+        self.drop_abandoned_uploads();
         id.is_none_or(|id| self.applied.insert(id))
     }
 

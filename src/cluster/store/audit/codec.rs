@@ -10,9 +10,8 @@ use oxetcd_fleet::history::{
     ApplyRequest, ByteString, KeyDiff, SecretKey, TrackedPrefix, UndoRequest, WantedKeys,
 };
 
-use super::edits::{KeyEdit, Splice};
+use super::command::{CommandPart, KeyEdit, Splice};
 use super::record::{AuditRecord, RecordClass, weigh};
-use super::uploads::CommandPart;
 use super::{HistoryCommand, HistoryOperation, LoggedCommand};
 use crate::codec::field_codec::{option, put_option};
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};

@@ -1,10 +1,9 @@
 //! The Raft log commands that apply, undo and track configuration changes.
 
-use oxetcd_base::access::Principal;
-use oxetcd_fleet::history::{ApplyRequest, SecretKey, TrackedPrefix, UndoRequest};
+use bytes::Bytes;
 
-use super::edits::KeyEdit;
-use super::uploads::CommandPart;
+use oxetcd_base::access::Principal;
+use oxetcd_fleet::history::{ApplyRequest, ByteString, SecretKey, TrackedPrefix, UndoRequest};
 
 /// A Raft log command for `etcdctl apply`, for undoing a change, or for choosing which prefixes the
 /// history tracks.
@@ -44,4 +43,31 @@ pub enum LoggedCommand {
     },
     /// A piece of one of the other forms. Needs cluster version 8.
     Part(CommandPart),
+}
+
+/// The difference of one key from its stored version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyEdit {
+    pub(super) key: ByteString,
+    /// The new value, or `None` if the key is removed.
+    pub(super) value: Option<Splice>,
+}
+
+/// A value that shares its first `head` bytes and its last `tail` bytes with an older one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Splice {
+    pub(super) head: usize,
+    pub(super) middle: Bytes,
+    pub(super) tail: usize,
+}
+
+/// A piece of an encoded command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandPart {
+    /// The hash of the whole command, which identifies its upload.
+    pub(super) digest: [u64; 2],
+    /// The position among the parts, from 0.
+    pub(super) number: usize,
+    pub(super) is_last: bool,
+    pub(super) bytes: Bytes,
 }

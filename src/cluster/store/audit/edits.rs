@@ -9,24 +9,9 @@ use bytes::Bytes;
 
 use oxetcd_fleet::history::{ApplyRequest, ByteString, WantedKeys};
 
+use super::command::{KeyEdit, Splice};
 use super::plan::COMPARED_MAX;
 use crate::Store;
-
-/// The difference of one key from its stored version.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyEdit {
-    pub(super) key: ByteString,
-    /// The new value, or `None` if the key is removed.
-    pub(super) value: Option<Splice>,
-}
-
-/// A value that shares its first `head` bytes and its last `tail` bytes with an older one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Splice {
-    pub(super) head: usize,
-    pub(super) middle: Bytes,
-    pub(super) tail: usize,
-}
 
 impl Store {
     /// Returns `request` without its keys, and the edits from which [`Store::restore_apply`] finds them again.

@@ -48,9 +48,6 @@ impl Store {
         id: Option<CommandId>,
         events: &mut Vec<Arc<Event>>,
     ) {
-        let now = self.read_wall_clock() / 1_000_000_000;
-        self.audit.uploads.drop_abandoned(now);
-
         match logged {
             LoggedCommand::Whole(command) => self.apply_order(command, author, id, events),
             LoggedCommand::Edits { .. } | LoggedCommand::Part(_) if !self.has_large_applies() => {}
@@ -72,6 +69,7 @@ impl Store {
             }
 
             LoggedCommand::Part(part) => {
+                let now = self.read_wall_clock() / 1_000_000_000;
                 let encoded = self.audit.uploads.add(part, now);
                 let whole =
                     encoded.and_then(|bytes| decode_history_entry(Reader::new(&bytes)).ok());
@@ -79,6 +77,15 @@ impl Store {
                     self.apply_history_entry(&whole, author, id, events);
                 }
             }
+        }
+    }
+
+    /// Drops the parts of commands that their proposers have given up, since those may hold secrets.
+    #[inline]
+    pub(crate) fn drop_abandoned_uploads(&mut self) {
+        if !self.audit.uploads.is_empty() {
+            let now = self.read_wall_clock() / 1_000_000_000;
+            self.audit.uploads.drop_abandoned(now);
         }
     }
 

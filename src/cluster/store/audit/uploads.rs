@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::codec::{UPLOAD, put_token, read_token};
+use super::command::CommandPart;
 use crate::encoding::binary::{Malformed, Reader, put_bytes, put_number};
 use crate::encoding::hash;
 
@@ -19,17 +20,6 @@ const UPLOADS_MAX: usize = 4;
 
 /// The age at which an upload counts as abandoned, in seconds.
 const AGE_SECONDS_MAX: u64 = 600;
-
-/// A piece of an encoded command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommandPart {
-    /// The hash of the whole command, which identifies its upload.
-    pub(super) digest: [u64; 2],
-    /// The position among the parts, from 0.
-    pub(super) number: usize,
-    pub(super) is_last: bool,
-    pub(super) bytes: Bytes,
-}
 
 /// The unfinished uploads, oldest first. A clone is cheap.
 #[derive(Clone, Default)]
@@ -86,6 +76,10 @@ impl Uploads {
             return None;
         }
         Some(uploads.remove(position).parts.concat())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     pub(super) fn drop_abandoned(&mut self, now: u64) {

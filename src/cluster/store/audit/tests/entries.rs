@@ -163,7 +163,7 @@ fn abandoned_uploads_are_bounded_and_dropped() {
     assert_eq!(site.to_image().len() / PART_BYTES_MAX, 4);
 
     site.now = site.now.plus(Duration::from_secs(600));
-    site.commit(Vec::new());
+    site.put("/t", "1", None);
     assert!(site.to_image().len() < 1000);
 }
 

@@ -129,7 +129,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     }
     order::check(&resolved, &mut findings);
     conflicts::check(&compiled.header, &resolved, &mut findings);
-    for error in size::check_keys(&compiled, &compiled.keys, LARGE_SITES.0) {
+    for error in compiled.check_size(&compiled.keys, LARGE_SITES.0) {
         findings.report(Check::SiteSize, &error.file, error.line, error.message);
     }
 
@@ -241,6 +241,19 @@ impl Compiled {
         origins
             .map(|origins| origins.locate(failure))
             .unwrap_or_default()
+    }
+
+    /// Returns an error at each of the largest files if `keys` do not fit into a cluster of `cluster_version`.
+    pub(crate) fn check_size(
+        &self,
+        keys: &BTreeMap<String, ByteString>,
+        cluster_version: u32,
+    ) -> Vec<Diagnostic> {
+        let largest = size::check_keys(&self.keys, keys, cluster_version).into_iter();
+        let errors = largest.map(|(key, message)| self.locate(Place::Key(key, 1), message));
+        errors
+            .map(|error| error.with_check(Check::SiteSize))
+            .collect()
     }
 
     pub(super) fn unused_variables(&self) -> &[UnusedVariable] {

@@ -7,8 +7,6 @@ use serde_json::Value;
 
 use oxetcd_fleet::history::{APPLY_BYTES_MAX, ByteString, LARGE_SITES, SITE_BYTES_MAX};
 
-use crate::{Check, Compiled, Diagnostic, Place};
-
 /// The number of files that an error about the size names.
 const LARGEST_SHOWN: usize = 3;
 
@@ -16,12 +14,13 @@ const LARGEST_SHOWN: usize = 3;
 const HOOK_NODES_MAX: usize = 100_000;
 const HOOK_BYTES_MAX: usize = 8 << 20;
 
-/// Returns an error at each of the largest files if `keys` do not fit into a cluster of `cluster_version`.
-pub(crate) fn check_keys(
-    compiled: &Compiled,
+/// Returns the keys of the largest `files`, each with an error message, if `keys` do not fit into a cluster of
+/// `cluster_version`. `files` lacks the secrets, so that no message tells the size of one.
+pub(crate) fn check_keys<'a>(
+    files: &'a BTreeMap<String, ByteString>,
     keys: &BTreeMap<String, ByteString>,
     cluster_version: u32,
-) -> Vec<Diagnostic> {
+) -> Vec<(&'a String, String)> {
     let weigh = |(key, value): (&String, &ByteString)| key.len() + value.len();
     let total: usize = keys.iter().map(weigh).sum();
 
@@ -40,8 +39,7 @@ pub(crate) fn check_keys(
         return Vec::new();
     };
 
-    // Name only the keys that come from a file, so that no error tells the size of a secret.
-    let sizes = compiled.keys.iter().map(|entry| (entry.0, weigh(entry)));
+    let sizes = files.iter().map(|entry| (entry.0, weigh(entry)));
     let errors = list_largest(sizes).map(|(key, size)| {
         let message = format!(
             "the site has {} KiB, above the limit of {} MiB, and this file gives {} KiB; {remedy}",
@@ -49,8 +47,7 @@ pub(crate) fn check_keys(
             bytes_max >> 20,
             size.div_ceil(1024)
         );
-        let error = compiled.locate(Place::Key(key, 1), message);
-        error.with_check(Check::SiteSize)
+        (key, message)
     });
     errors.collect()
 }
@@ -64,14 +61,14 @@ pub(crate) fn list_largest<T>(
     sizes.into_iter().take(LARGEST_SHOWN)
 }
 
-/// Fails if hosts cannot read a generated hook, which is given both as text and parsed.
-pub(crate) fn check_hook(text: &str, hook: &Value) -> Result<(), String> {
+/// Returns an error message if hosts cannot read a generated hook, which is given both as text and parsed.
+pub(crate) fn check_hook(text: &str, hook: &Value) -> Option<String> {
     if count_nodes(hook) <= HOOK_NODES_MAX && text.len() <= HOOK_BYTES_MAX {
-        return Ok(());
+        return None;
     }
 
     let paths = hook["files"].as_array().map_or(0, Vec::len);
-    Err(format!(
+    Some(format!(
         "with {paths} paths, the service is too large for its hosts; split it, or fetch an archive with `prepare`"
     ))
 }
@@ -109,7 +106,7 @@ mod tests {
             *value = vec![b'x'; size << 20].into();
         }
 
-        let errors = check_keys(&compiled, &compiled.keys, version);
+        let errors = compiled.check_size(&compiled.keys, version);
         errors.iter().map(ToString::to_string).collect()
     }
 
@@ -147,7 +144,7 @@ mod tests {
             let hook = json!({"files": vec![0; items]});
             let text = hook.to_string();
             assert_eq!(read_first(&text).is_ok(), is_readable);
-            assert_eq!(check_hook(&text, &hook).is_ok(), is_readable);
+            assert_eq!(check_hook(&text, &hook).is_none(), is_readable);
         }
     }
 

@@ -135,7 +135,7 @@ impl Hook {
         self.templates.get(self.find_position(dest)?)
     }
 
-    pub fn find_path_item(&self, dest: &Path) -> Option<&PathItem> {
+    pub(crate) fn find_path_item(&self, dest: &Path) -> Option<&PathItem> {
         let position = self.find_position(dest)?;
         self.paths.get(position.checked_sub(self.templates.len())?)
     }

@@ -20,7 +20,7 @@ use super::survey::{self, SiteReaders};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{addresses, binding, delivery, modes, releases, secrets, takeover};
 use crate::supplied::Misreading;
-use crate::{Check, Diagnostic, Place, size};
+use crate::{Check, Diagnostic, Place};
 
 const SILENT: &str = "the host is silent";
 const BEHIND: &str = "the host has not applied the stored version";
@@ -67,7 +67,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
         layout::assignments_key(&compiled.header.name),
         assignments.into(),
     );
-    let oversize = size::check_keys(compiled, &wanted, input.status.cluster_version);
+    let oversize = compiled.check_size(&wanted, input.status.cluster_version);
     compiled.policy.judge(oversize)?;
 
     let old = SiteVersion::parse(&input.stored.keys, &stored, input.status);

@@ -202,8 +202,9 @@ impl ServiceVersion {
             .map(|value| value.to_text().into_owned());
         let text = text.unwrap_or_default();
         let document: Value = serde_json::from_str(&text).unwrap_or_default();
-        size::check_hook(&text, &document)
-            .map_err(|reason| Fault::new(&key, &reason).with_check(Check::SiteSize))?;
+        if let Some(message) = size::check_hook(&text, &document) {
+            return Err(Fault::new(&key, &message).with_check(Check::SiteSize));
+        }
 
         for entry in document["targets"].as_array().into_iter().flatten() {
             let names = entry["for"].as_array().into_iter().flatten();

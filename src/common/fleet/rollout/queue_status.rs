@@ -157,7 +157,7 @@ pub struct QueueStatus {
     pub is_behind: bool,
     pub place: QueuePlace,
     /// Whether the host may skip the canary's hold, because another host has already stayed healthy
-    /// with the change. An explicit `healthy-for` still applies.
+    /// with identical files and hook settings. An explicit `healthy-for` still applies.
     pub skips_hold: bool,
     /// The last good version of the keys, for a new host to use while the rollout is halted.
     ///
@@ -201,7 +201,7 @@ pub struct TurnTerms {
     /// Whether root has forced this change with `etcdctl rollout override`. The change then
     /// proceeds even if it causes an outage, or a load balancer's hook is failing.
     pub is_overridden: bool,
-    /// Whether the host has a [`Pace`], and its service was down before the turn.
+    /// The turn's `is_repair`: its service was down while another host's was up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repair: bool,
     /// Whether the host must ask for [`TurnStage::Starting`] before it runs `before-start`.

@@ -303,7 +303,7 @@ fn assign_blame(
         && rollout.has_started(participant, view)
     {
         let turn = participant.state.turn();
-        if turn.is_some_and(|turn| turn.availability == Availability::Down) {
+        if turn.is_some_and(|turn| turn.is_repair) {
             return Blame::Host(SetAside::WasDown);
         }
         if participant.setback.is_some() && has_failed_to_prepare(report) {

@@ -14,7 +14,7 @@ use oxetcd_fleet::rollout::{
 
 use super::failures::{FailureReport, record_failure};
 use super::observations::Evidence;
-use super::queue::{Answer, admit, is_down};
+use super::queue::{Answer, admit, is_repair, is_stalled};
 use super::redundancy::note_peers;
 use super::rules::Rule;
 
@@ -98,9 +98,8 @@ fn follow_stage(
         TurnStage::Starting => {
             let (name, holder) = find_lock_holder(state, step)?;
             // Let the queue refuse the request if the wait may not end, so that the host returns to service.
-            let is_stalled = holder.is_stopped || state.is_silent(name);
             let is_running = state.participant(host, group)?.is_running();
-            (is_running && !is_stalled).then(|| Answer::locked_by(name))
+            (is_running && !is_stalled(state, name, holder)).then(|| Answer::locked_by(name))
         }
         TurnStage::Started => {
             set_stage(state, step, TurnStage::Started);
@@ -394,16 +393,22 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     } else {
         note_peers(state, evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
+        let is_repair = is_repair(state, &state.rollouts[group], host, &participant);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
             is_edit,
-            availability: rate_before_turn(state, step, &participant),
+            availability: if is_repair {
+                Availability::Down
+            } else {
+                rate_before_turn(state, step, &participant)
+            },
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
                 .map(|(key, _)| key.clone())
                 .collect(),
             stage: TurnStage::default(),
+            is_repair,
         })
     };
 
@@ -444,7 +449,7 @@ fn rate_before_turn(
 
     // Without an announced service, the hook's last attempt is the only sign of health. Count the
     // host as down if it has not recovered from a failure for which no change was blamed.
-    if has_own_fault && !has_instance || is_down(state, host, participant) {
+    if has_own_fault && !has_instance {
         return Availability::Down;
     }
 

@@ -239,6 +239,25 @@ fn the_last_healthy_instance_is_not_retired() {
 }
 
 #[test]
+fn a_leaving_host_keeps_min_healthy() {
+    let mut site = Site::with_shop();
+    site.facts.min_healthy = Some(MinHealthy::Count(2));
+    site.move_shop("b c", None);
+    site.pass_shop("b", 2, 1);
+    site.pass_shop("c", 2, 1);
+    for host in ["a", "b"] {
+        site.announce(host, "live.shop");
+    }
+    site.wait(1);
+    let wait = site.ask_to_retire_shop("a").expect("a wait");
+    assert!(wait.reason.starts_with("shop needs 2 healthy instances"));
+
+    site.announce("c", "live.shop");
+    site.wait(1);
+    assert_eq!(site.ask_to_retire_shop("a"), None);
+}
+
+#[test]
 fn a_removed_service_outlasts_its_use_in_a_balancer() {
     let mut site = Site::with_shop();
     site.report_service("c", "edge", 1).order.backends = vec!["/services/live.shop".to_owned()];

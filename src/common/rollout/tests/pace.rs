@@ -114,6 +114,34 @@ fn down_hosts_try_once_beside_the_others_when_the_canary_has_started() {
 }
 
 #[test]
+fn hosts_that_are_all_down_take_ordinary_turns() {
+    let mut site = paced("x y", AtOnce::ONE, false);
+    for host in ["x", "y"] {
+        site.report(host, Down);
+    }
+
+    assert_eq!(site.ask("x", 2), "ok");
+    reach(&mut site, "x", TurnStage::Started);
+    assert_eq!(site.ask("y", 2), "x has the turn");
+    let turn = site.table.state().participant("x", &group("app"));
+    assert!(!turn.and_then(|x| x.state.turn()).expect("a turn").is_repair);
+}
+
+#[test]
+fn a_drain_waits_for_before_start() {
+    let mut site = paced("a b c", AtOnce::ALL, true);
+    assert_eq!(site.ask("a", 2), "ok");
+    reach(&mut site, "a", TurnStage::Starting);
+    assert_eq!(
+        site.set_drain("a", Cause::Operator, Some("repair"), site.revision()),
+        "a is running before-start"
+    );
+
+    reach(&mut site, "a", TurnStage::Started);
+    site.drain("a", Cause::Operator, true);
+}
+
+#[test]
 fn the_last_healthy_host_waits_for_a_down_one_which_is_then_the_canary() {
     let mut site = paced("a x", AtOnce::ALL, false);
     site.report("x", Down);
@@ -122,12 +150,13 @@ fn the_last_healthy_host_waits_for_a_down_one_which_is_then_the_canary() {
     assert_ne!(site.ask("a", 2), "ok");
     assert!(site.blocker.is_stuck);
 
+    // A recovered instance takes the traffic, and so its own retry waits in turn.
     site.report("x", Announced);
     site.wait(5);
-    assert_eq!(retry(&mut site, "x"), "ok");
-    site.pass("x", 2);
-    site.wait(10);
     assert_eq!(site.ask("a", 2), "ok");
+    assert_ne!(retry(&mut site, "x"), "ok");
+    site.pass("a", 2);
+    assert_eq!(retry(&mut site, "x"), "ok");
 }
 
 #[test]

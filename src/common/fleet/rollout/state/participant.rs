@@ -198,6 +198,10 @@ pub struct Turn {
     pub is_edit: bool,
     #[serde(skip_serializing_if = "TurnStage::is_default")]
     pub stage: TurnStage,
+    /// Whether the host has a [`Pace`], and was down while another host was up. Such a turn runs
+    /// beside the others, and has no rollback.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_repair: bool,
 }
 
 /// The combined health of the instances that a hook affects on one host.

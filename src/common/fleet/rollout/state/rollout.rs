@@ -207,19 +207,9 @@ impl Rollout {
         self.has_tried(participant, view) || self.participants.values().any(is_starter)
     }
 
-    /// Returns whether `host` is the first to try its change, or the first of several hosts that get
-    /// the same files.
-    pub fn is_canary(&self, host: &str, participant: &Participant) -> bool {
-        let view = &participant.view;
-        let mut others = self.others(host);
-        !self.has_tried(participant, view)
-            || self.may_be_second_edit(participant, view)
-                && others.any(|(_, other)| other.view.is_like(view))
-    }
-
     /// Returns whether an edit has passed, but on no host with the files in `view`. Those files
     /// either are specific to their host, or contain a further edit. Each change of a site counts as
-    /// an edit, because its groups may get different values.
+    /// an edit, because its groups may get different settings.
     pub fn may_be_second_edit(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { is_edit, .. } = self.state else {
             return false;

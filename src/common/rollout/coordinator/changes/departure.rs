@@ -1,6 +1,6 @@
 //! Decides whether a host may retire a service that its site has taken from it.
 //!
-//! A service that stays in the site must first pass on its new hosts, and keep a healthy instance.
+//! A service that stays in the site must first pass on its new hosts, and keep enough healthy instances.
 //! A service that leaves the site must first leave the templates of its balancers.
 
 use std::collections::BTreeSet;
@@ -158,14 +158,12 @@ impl<'a> Departure<'a> {
         } = *self;
         let prefix = layout::instances_prefix(site, service);
         let to_key = |name: &str| format!("{}/{name}", prefix.trim_start_matches('/'));
-        if !turns.is_indispensable(host, &to_key(host), keepers) {
-            return None;
-        }
+        let required = turns.find_unmet_minimum(host, &to_key(host), keepers)?;
 
         // An open change may still bring up an instance, unless its hosts have all given up.
         let state = self.fleet.state;
         let group = Group::of_service(site, service);
-        let may_recover = keepers.iter().any(|keeper| {
+        let hopeful = keepers.iter().filter(|keeper| {
             let hook = self.fleet.find(&group, keeper);
             let instance = state.instance(keeper, &to_key(keeper));
             let is_working = instance.is_some_and(|instance| instance.health.may_be_working());
@@ -175,10 +173,14 @@ impl<'a> Departure<'a> {
             (is_working || is_changing) && !state.has_drain(keeper, Cause::Operator)
         });
 
-        let reason = format!(
-            "{host} has the last healthy instance of {service}; repair or add an instance, or give the service back to {host}"
-        );
-        Some(to_wait(reason, !may_recover))
+        let need = if required > 1 {
+            format!("{service} needs {required} healthy instances on its other hosts")
+        } else {
+            format!("{host} has the last healthy instance of {service}")
+        };
+        let reason =
+            format!("{need}; repair or add an instance, or give the service back to {host}");
+        Some(to_wait(reason, hopeful.count() < required))
     }
 
     fn check_balancers(&self, placement: &Placement) -> Option<OrderWait> {

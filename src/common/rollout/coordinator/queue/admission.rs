@@ -11,7 +11,7 @@ use oxetcd_fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, DisruptionKind, WaiterId};
-use super::{OVERTAKEN_MAX, Queue};
+use super::{OVERTAKEN_MAX, Queue, is_stalled};
 use crate::coordinator::observations::Evidence;
 
 pub(crate) struct Answer {
@@ -38,7 +38,7 @@ impl Answer {
         }
     }
 
-    /// Returns the answer to a host that must wait in its turn, while `holder` runs `before-start`.
+    /// Returns the answer to a request that must wait while `holder` runs `before-start`.
     pub(crate) fn locked_by(holder: &str) -> Self {
         let blocker = Blocker::BeforeStart {
             host: holder.to_owned(),
@@ -167,6 +167,7 @@ impl<'a> Queue<'a> {
     /// - A load balancer's hook is failing or away, so traffic could keep going to `host`.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.
     /// - A service would fall below its `min-healthy`.
+    /// - `host` is running `before-start`. The drain would end its turn, and so free the lock.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -179,6 +180,19 @@ impl<'a> Queue<'a> {
             substitutes: self.list_substitutes(&planned),
             ..Answer::accepted()
         };
+
+        let is_migrating = self.state.hooks_of(host).any(|(_, participant)| {
+            participant.hook.has_before_start()
+                && participant.has_start_lock()
+                && !is_stalled(self.state, host, participant)
+        });
+        if is_migrating && !is_forced {
+            let mut answer = Answer::locked_by(host);
+            if let Some(blocker) = &mut answer.blocker {
+                blocker.command = Some(format_host_command("drain --force", host));
+            }
+            return answer;
+        }
 
         let blocker = self.safety.check_followers(&planned, &others).or_else(|| {
             self.safety

@@ -29,6 +29,8 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
+    /// Whether this is a turn for which [`is_repair`] held when it began.
+    pub(super) is_repair: bool,
     /// Whether this disruption is allowed to delay unrelated rollouts. With access control on, a
     /// hook is trusted only if it is authenticated as an enrolled host or as root.
     pub(super) is_trusted: bool,
@@ -82,6 +84,7 @@ impl<'a> Disruption<'a> {
             kind,
             hook: None,
             was_down: false,
+            is_repair: false,
             is_trusted: true,
         }
     }
@@ -94,16 +97,11 @@ impl<'a> Disruption<'a> {
         self.hook.is_some() && self.group() == other.group()
     }
 
-    /// Returns whether this is the turn of a host with a pace, whose service was already down.
-    pub(super) fn is_repair(&self) -> bool {
-        self.was_down && self.has_pace()
-    }
-
     /// Returns whether this turn and `other` do not count towards each other's `at-once`, because one
     /// of them takes nothing out of service.
     pub(super) fn runs_beside(&self, other: &Self) -> bool {
         let share_turns = self.is_in_rollout_of(other) && self.has_pace() && other.has_pace();
-        share_turns && (self.was_down || other.was_down) && Rule::RepairsRunBeside.applies()
+        share_turns && (self.is_repair || other.is_repair) && Rule::RepairsRunBeside.applies()
     }
 
     fn has_pace(&self) -> bool {
@@ -290,17 +288,27 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     waiters
 }
 
-/// Returns whether a turn on `host` would take nothing out of service, because the services that the
-/// hook affects are down.
-pub(in crate::coordinator) fn is_down(
+/// Returns whether a turn on `host` would be a repair: the host has a pace, and its service is down
+/// while another host's is up. If all hosts are down, the cause may be elsewhere, so each host still
+/// needs the protection of an ordinary turn.
+pub(in crate::coordinator) fn is_repair(
     state: &FleetState,
+    rollout: &Rollout,
     host: &str,
     participant: &Participant,
 ) -> bool {
-    if participant.hook.pace.is_none() {
-        return state.availability(host, &participant.hook) == Availability::Down;
-    }
+    let is_up = |(name, other): (&String, &Participant)| match other.state.turn() {
+        Some(turn) => turn.availability == Availability::Up && !turn.working.is_empty(),
+        None => state
+            .affected_instances(name, &other.hook)
+            .any(|(_, instance)| instance.health.is_passing()),
+    };
+    participant.hook.pace.is_some()
+        && serves_nothing(state, host, participant)
+        && rollout.others(host).any(is_up)
+}
 
+fn serves_nothing(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let instances = state.affected_instances(host, &participant.hook);
     let mut healths = instances.map(|(_, instance)| instance.health);
 
@@ -316,9 +324,13 @@ pub(in crate::coordinator) fn is_down(
 }
 
 /// Returns whether `host` has a pace, and is known to be broken before its turn.
-pub(super) fn is_faulty(state: &FleetState, host: &str, participant: &Participant) -> bool {
-    participant.hook.pace.is_some()
-        && (participant.setback.is_some() || is_down(state, host, participant))
+pub(super) fn is_faulty(
+    state: &FleetState,
+    rollout: &Rollout,
+    host: &str,
+    participant: &Participant,
+) -> bool {
+    participant.setback.is_some() || is_repair(state, rollout, host, participant)
 }
 
 /// Returns whether `host` should take its turn before healthy hosts. Unless it [`is_faulty`], it
@@ -336,9 +348,7 @@ pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Partici
     let is_stopped = state
         .affected_instances(host, &participant.hook)
         .any(|(key, _)| participant.hook.services.is_some() && state.is_stopped_in_site(host, key));
-    Rule::DownHostsFirst.applies()
-        && (is_down || is_stopped || has_lost_service)
-        && !is_faulty(state, host, participant)
+    Rule::DownHostsFirst.applies() && (is_down || is_stopped || has_lost_service)
 }
 
 fn find_hook_disruption<'a>(
@@ -373,6 +383,7 @@ fn find_hook_disruption<'a>(
             .state
             .turn()
             .is_some_and(|turn| turn.availability == Availability::Down),
+        is_repair: participant.state.turn().is_some_and(|turn| turn.is_repair),
         is_trusted: participant.hook.trust.is_trusted(),
     })
 }
@@ -402,11 +413,12 @@ fn find_hook_waiter<'a>(
     let request = participant.request.as_ref()?;
     let wanted = request.wanted.as_ref()?;
 
+    let is_repair = is_repair(state, hook.rollout, host, participant);
     let is_retry = participant.set_aside().is_some() && participant.view.is_like(wanted);
     let rank = match participant.priority {
         Priority::Released => Rank::Last,
         _ if is_retry => Rank::Last,
-        _ if is_faulty(state, host, participant) => Rank::Faulty,
+        _ if is_repair || participant.setback.is_some() => Rank::Faulty,
         _ if needs_repair(state, host, participant) => Rank::Down,
         Priority::CatchingUp | Priority::Canary => Rank::First,
         Priority::Normal | Priority::Skipped => Rank::Normal,
@@ -416,7 +428,8 @@ fn find_hook_waiter<'a>(
         host,
         kind: DisruptionKind::RunningTurn,
         hook: Some(hook),
-        was_down: is_down(state, host, participant),
+        was_down: is_repair || state.availability(host, &participant.hook) == Availability::Down,
+        is_repair,
         is_trusted: participant.hook.trust.is_trusted(),
     };
     Some(Waiter {

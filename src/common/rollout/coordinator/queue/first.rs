@@ -13,7 +13,7 @@ pub(super) fn check(state: &FleetState, waiter: &Waiter<'_>) -> Option<Blocker> 
 
     // Let a host go that is out of service, because the chosen host may be waiting for its return.
     let is_out = waiter.rank == Rank::Down
-        || waiter.planned.is_repair()
+        || waiter.planned.is_repair
         || participant.has_turn()
         || participant.is_broken()
         || participant.priority == Priority::CatchingUp;

@@ -45,12 +45,13 @@ use oxetcd_fleet::rollout::{
 pub(super) use self::admission::{Answer, admit};
 use self::blocker::Blocker;
 pub(super) use self::blocker::{describe_health, describe_set_aside};
-pub(super) use self::disruption::is_down;
+pub(super) use self::disruption::is_repair;
 use self::disruption::{
     Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId, is_faulty, list_disruptions,
     list_waiters, needs_repair,
 };
 use self::safety::Safety;
+pub(super) use self::turns::is_stalled;
 
 /// The maximum number of later requests that may overtake a blocked request for a turn or reboot.
 ///
@@ -136,7 +137,6 @@ impl<'a> Queue<'a> {
             },
             skips_hold: hook.is_some_and(|(rollout, participant)| {
                 rollout.proven_files.contains(&participant.view.content)
-                    || participant.hook.pace.is_some() && !rollout.is_canary(host, participant)
             }),
             last_good: None,
             proven: None,
@@ -202,10 +202,10 @@ impl<'a> Queue<'a> {
             is_degraded: match participant.state.turn()?.availability {
                 Availability::Up => false,
                 Availability::Degraded => true,
-                Availability::Down => settings.services.is_none() || settings.pace.is_some(),
+                Availability::Down => settings.services.is_none() || turn.is_repair,
             },
             is_overridden,
-            is_repair: turn.is_repair(),
+            is_repair: turn.is_repair,
             needs_lock: settings.has_before_start()
                 && participant.stage() != Some(TurnStage::Starting),
             reports_start: settings.has_before_start()
@@ -328,7 +328,7 @@ impl<'a> Queue<'a> {
             match other.priority {
                 Priority::Skipped | Priority::Released => false,
                 _ if waiter.rank == Rank::Faulty => {
-                    awaits_canary && lacks_change && !is_faulty(self.state, host, other)
+                    awaits_canary && lacks_change && !is_faulty(self.state, rollout, host, other)
                 }
                 Priority::Canary if waiter.rank != Rank::First => {
                     let is_halted = rollout
@@ -337,7 +337,9 @@ impl<'a> Queue<'a> {
                     !other.is_broken() && (other.request.is_none() || is_halted)
                 }
                 Priority::CatchingUp | Priority::Canary | Priority::Normal => {
-                    (lacks_change || will_ask_to_restart) && needs_repair(self.state, host, other)
+                    (lacks_change || will_ask_to_restart)
+                        && needs_repair(self.state, host, other)
+                        && !is_faulty(self.state, rollout, host, other)
                 }
             }
         };

@@ -62,20 +62,19 @@ impl<'a> Queue<'a> {
         None
     }
 
-    /// Returns whether the instance `key` of `host` works, and none of `keepers` can replace it.
-    pub(crate) fn is_indispensable(
+    /// Returns the number of healthy instances that `keepers` need before the instance `key` of `host`
+    /// may go. Returns `None` if they have that many, or if that instance does not work.
+    pub(crate) fn find_unmet_minimum(
         &self,
         host: &'a str,
         key: &str,
         keepers: &BTreeSet<String>,
-    ) -> bool {
-        let working = self
+    ) -> Option<usize> {
+        let (key, _) = self
             .state
             .instances_of(host)
-            .find(|(known, instance)| *known == key && instance.health.may_be_working());
-        let Some((key, _)) = working else {
-            return false;
-        };
+            .find(|(known, instance)| *known == key && instance.health.may_be_working())?;
+        let service = ServicePattern::of(key, host)?;
 
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let stays = |other: &str| {
@@ -83,9 +82,14 @@ impl<'a> Queue<'a> {
                 .iter()
                 .any(|keeper| self.state.instance(keeper, other).is_some())
         };
-        self.safety
-            .find_substitute_among(&planned, key, &self.disruptions, stays)
-            .is_none()
+
+        // A `majority` still counts the leaving hosts, so it may exceed the hosts that stay.
+        let minimum = self.safety.count_required(&planned, service);
+        let required = minimum.min(keepers.len()).max(1);
+        let healthy =
+            self.safety
+                .list_substitutes(&planned, service, &self.disruptions, stays, required);
+        (healthy.len() < required).then_some(required)
     }
 
     /// Lists the hosts that keep a hook called `name`, each with that hook's identity.

@@ -1,6 +1,6 @@
 //! Decides which turns of one rollout may run side by side.
 
-use oxetcd_fleet::rollout::state::Participant;
+use oxetcd_fleet::rollout::state::{FleetState, Participant};
 use oxetcd_fleet::rollout::{Obstacle, TurnStage};
 
 use super::blocker::Blocker;
@@ -51,10 +51,18 @@ impl<'a> Safety<'a> {
 
     fn has_stalled_lock(&self, turn: &Disruption<'a>) -> bool {
         turn.hook.is_some_and(|Hook { participant, .. }| {
-            let is_stalled = participant.is_stopped || self.state.is_silent(turn.host);
-            participant.has_start_lock() && is_stalled
+            participant.has_start_lock() && is_stalled(self.state, turn.host, participant)
         })
     }
+}
+
+/// Returns whether a turn on `host` cannot be expected to end, because its hook or its host is away.
+pub(in crate::coordinator) fn is_stalled(
+    state: &FleetState,
+    host: &str,
+    participant: &Participant,
+) -> bool {
+    participant.is_stopped || state.is_silent(host)
 }
 
 /// Returns the host among `holders` whose result the `planned` turn must await.
@@ -75,7 +83,7 @@ fn find_canary<'a>(
     };
 
     // A down host has no service to lose, so it awaits only the steps that can damage shared data.
-    if planned.is_repair() {
+    if planned.is_repair {
         if rollout.has_started(participant, wanted) {
             return None;
         }

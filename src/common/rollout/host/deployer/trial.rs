@@ -314,14 +314,8 @@ impl Deployer {
 
     /// Returns whether a site's service was failing before the change, so that a rollback would repair nothing.
     fn had_failing_files(&self, trial: &Trial) -> bool {
-        let TurnTerms {
-            is_repair,
-            is_degraded,
-            ..
-        } = trial.terms.granted;
-
         // Trust the host's own test over the cluster's view, which may be some seconds old.
-        self.machine.has_pace() && is_degraded && self.history.was_failing.unwrap_or(is_repair)
+        trial.terms.granted.is_repair && self.history.was_failing != Some(false)
     }
 
     fn needs_step(&self, step: Step, trial: &Trial, facts: &HostFacts) -> bool {

@@ -55,10 +55,6 @@ impl Machine {
         is_untried && !target.is_current && !self.is_drained()
     }
 
-    pub(crate) fn has_pace(&self) -> bool {
-        self.facts.pace.is_some()
-    }
-
     /// Returns the reason why the host cannot begin a change.
     pub(crate) fn find_inability(&self) -> Option<&String> {
         self.save_error.as_ref().or(self.inability.as_ref())

@@ -286,6 +286,10 @@ impl Turn {
     pub fn confirmed(&mut self, response: Option<&Response>, now: Instant) {
         // Once the files are replaced, no answer can stop the turn.
         if self.phase != TurnPhase::Withdrawing {
+            // Do not count the wait for this answer towards the timeout of `verify`.
+            if self.clock.spent.is_zero() {
+                self.now = now;
+            }
             return;
         }
 

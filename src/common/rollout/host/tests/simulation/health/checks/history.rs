@@ -68,6 +68,8 @@ pub(super) struct Grant {
     pub(super) was_healthy: bool,
     /// Whether the cluster must have seen that the hook's service was down.
     pub(super) was_down: bool,
+    /// Whether the cluster must have seen that service as healthy on another host without a turn.
+    pub(super) had_healthy_peer: bool,
 
     /// Whether root has overridden this change or reboot.
     pub(super) is_overridden: bool,
@@ -179,6 +181,9 @@ impl World {
         let earlier = &self.judge.grants[id];
         let healthy = self.list_visibly_healthy(hook.host);
         let is_unfinished = hook.is_command_pending;
+        let had_healthy_peer = self
+            .list_other_hooks(id)
+            .any(|other| self.is_idle_and_healthy(other));
 
         self.judge.grants[id] = Grant {
             time: self.now,
@@ -195,6 +200,7 @@ impl World {
                     healthy.contains(instance) && !self.may_mistake_replica(*instance)
                 }),
             was_down: self.is_visibly_down(id) && (!is_unfinished || earlier.was_down),
+            had_healthy_peer,
 
             healthy,
             is_overridden: earlier.override_for == Some(config),
@@ -203,6 +209,19 @@ impl World {
             rollbacks: 0,
             is_repeated: earlier.config == config,
         };
+    }
+
+    fn is_idle_and_healthy(&self, id: usize) -> bool {
+        let hook = &self.hooks[id];
+        let has_turn = self.cluster.own_records[hook.host]
+            .turns
+            .contains(&self.deployments[hook.deployment].group);
+        let is_healthy = |instance: usize| {
+            self.judge.instances[instance].known_since.is_some()
+                && self.list_visibly_healthy(hook.host).contains(&instance)
+        };
+        let is_registered = self.judge.hosts[hook.host].dismissed_at == 0;
+        is_registered && !has_turn && hook.instance.is_some_and(is_healthy)
     }
 
     pub(crate) fn note_reboot_grant(&mut self, host: usize) {

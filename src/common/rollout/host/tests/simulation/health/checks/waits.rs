@@ -108,13 +108,14 @@ impl World {
         }
     }
 
-    /// Returns whether a hook has a pace, and is trying a change on a host that was down.
+    /// Returns whether a hook has a pace, and is trying a change on a host that was down beside a healthy one.
     pub(super) fn is_in_repair(&self, id: usize) -> bool {
         let hook = &self.hooks[id];
         let grant = &self.judge.grants[id];
         self.deployments[hook.deployment].pace.is_some()
             && hook.turn.is_some()
             && grant.was_down
+            && grant.had_healthy_peer
             && grant.first_time == grant.time
             && !self.is_void(hook.host, grant)
     }

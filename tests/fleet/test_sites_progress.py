@@ -88,20 +88,26 @@ def test_a_terminal_shows_the_step_its_clock_and_its_last_line(site):
 
 
 def test_a_log_has_one_line_for_each_step(site):
+    gate = site.hosts["w1"].root / "run/step.closed"
+
     def list_steps(*arguments):
-        printed = site.ctl(*arguments)
+        """Run etcdctl, and let the host pass `check` once that step has its line."""
+        gate.touch()
+        opener = f'"$@" 2>&1 | while read -r line; do echo "$line"; case $line in "w1: web: check,"*) rm -f {gate};; esac; done'
+        printed = site.ctl(*arguments, wrapper=["bash", "-o", "pipefail", "-c", opener, "bash"])
+
         assert not re.search(r"[\x00-\x09\x0b-\x1f]", printed)
-        return re.findall(r"^w1: web: ([a-z-]+)", printed, re.MULTILINE)
+        return [step for step in re.findall(r"^w1: web: ([a-z-]+)", printed, re.MULTILINE) if step != "return"]
 
-    # The slow first step ends only after the command has begun to follow the host.
-    commands = {"prepare": "sleep 1", "check": "true", "before-start": "true", "after-start": "true"}
+    commands = {"check": to_gate("step"), "before-start": "true", "after-start": "true"}
     site.write_service("web", {"/srv/web.conf": "three\n"}, restart="web", **commands)
-    steps = [step for step in list_steps("apply", ".") if step != "return"]
-    assert steps == ["prepare", "check", "files", "before-start", "restart", "after-start", "health"]
+    site.apply()
 
+    site.write("services/web/files/srv/web.conf", "five\n")
+    assert list_steps("apply", ".") == ["check", "files", "before-start", "restart", "after-start", "health"]
     change = site.read_json("history", "web")["changes"][0]["id"]
-    assert "health" in list_steps("undo", str(change), "--wait")
-    assert "health" in list_steps("restart", "web")
+    assert list_steps("undo", str(change), "--wait") == ["check", "files", "restart", "after-start", "health"]
+    assert list_steps("restart", "web") == ["check", "before-start", "restart", "after-start", "health"]
     assert site.attempt("-o", "json", "restart", "web").stderr == ""
 
 

@@ -147,6 +147,7 @@ fn the_last_healthy_host_waits_for_a_down_one_which_is_then_the_canary() {
     site.report("x", Down);
     assert_ne!(site.ask("a", 2), "ok");
     site.fail("x", 2, Phase::Failed);
+    assert_eq!(retry(&mut site, "x"), WAS_DOWN);
     assert_ne!(site.ask("a", 2), "ok");
     assert!(site.blocker.is_stuck);
 

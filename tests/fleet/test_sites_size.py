@@ -8,8 +8,8 @@ from fixture.sites import FAILED, MISTAKE, SiteDirectory, SiteFleet, read_tree
 
 
 def make_dashboard(title, size):
-    """Return JSON of about `size` bytes. Nearly half of them need an escape in a request."""
-    return json.dumps({"title": title, "panels": [title[-1]] * (size // 4)}, separators=(",", ":"))
+    """Return JSON of about `size` bytes, which all depend on the last letter of `title`."""
+    return json.dumps({"title": title, "panels": [title[-1] * 996] * (size // 1000)})
 
 
 def make_dashboards(count, size, version):
@@ -58,6 +58,14 @@ def test_thirty_dashboards_reach_a_host_and_are_undone(programs, processes):
 
     site.write_service("web", good, check="! grep -q b /srv/boards/7.json")
     site.ctl("plan", ".")
+
+
+def test_a_request_has_room_for_the_escapes_of_the_largest_site(programs, processes):
+    member = SiteFleet(programs, processes).member
+    # JSON doubles the length of quotes and line ends. Spaces stand in for those, because they are parsed faster.
+    body = json.dumps({"prefixes": ["/config"], "keys": []}) + " " * (33 << 20)
+    status, _ = request(member.as_root(), "POST", "/v2/history/diff", body, {"Content-Type": "application/json"})
+    assert status == 200
 
 
 def test_a_site_beyond_the_limit_is_refused_with_its_largest_files(programs, tmp_path):

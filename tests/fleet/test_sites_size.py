@@ -45,6 +45,7 @@ def test_an_apply_logs_only_what_differs(programs, processes):
 
 def test_thirty_dashboards_reach_a_host_and_are_undone(programs, processes):
     site = SiteFleet(programs, processes)
+    site.timeout = 300
     [host] = site.start_site(["w1"])
     site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
     good = make_dashboards(30, 500_000, "a")

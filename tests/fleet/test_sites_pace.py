@@ -47,7 +47,7 @@ def test_hosts_change_in_batches_after_the_canary(site, tmp_path):
     # `mkdir` fails if another host is in this step.
     settings = {"restart": "job", "before-start": f"mkdir {tmp_path}/lock; sleep 0.3; rmdir {tmp_path}/lock"}
     site.write_service("job", SOURCES, prepare=to_gate("first"), **settings)
-    assert site.plan()["waits"][0].startswith("job begins on one host, and then on all others at once")
+    assert "wait: job begins on one host, and then on all others at once" in site.attempt("plan", ".").stdout
     output = site.start_apply()
     pass_gate(site, "first", 1, 3)
     output.result()
@@ -58,7 +58,7 @@ def test_hosts_change_in_batches_after_the_canary(site, tmp_path):
     assert set(site.apply().values()) == {"unchanged"}
 
     site.write_service("job", SOURCES, prepare=to_gate("second"), **settings)
-    assert site.plan()["waits"][0].startswith("job changes on one host first, and then on up to 2 at a time")
+    assert "wait: job changes on one host first, and then on up to 2 at a time" in site.attempt("plan", ".").stdout
     output = site.start_apply()
     pass_gate(site, "second", 1, 2, 1)
     output.result()

@@ -489,6 +489,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
 
     let has_changed = matches!(before.state, ParticipantState::Changing { .. })
         && before.view.content == view.content;
+    let is_repair = before.state.turn().is_some_and(|turn| turn.is_repair);
     let had_halted_values = state.rollouts.get(group).is_some_and(|rollout| {
         rollout
             .halts()
@@ -498,6 +499,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
         participant.setback = None;
+        participant.was_repaired = is_repair;
 
         // `participant.pass` has just marked the current hook file as successfully applied. Undo
         // that if the file was edited during the turn, because the edit is still untested.
@@ -537,8 +539,9 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     // host has applied the change and all of its services are up, which shows that the change
     // works.
     //
-    // A site's host that has only run its checks shows nothing about the restarts of the others.
-    let is_evidence = has_changed && (facts.has_held || facts.pace.is_none());
+    // A site's host that has only run its checks shows nothing about the restarts of the others, and
+    // neither does a repaired host, whose later failure would not halt the change.
+    let is_evidence = has_changed && !is_repair && (facts.has_held || facts.pace.is_none());
     if is_evidence && availability == Availability::Up && !owes_restart {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {

@@ -169,6 +169,13 @@ impl Watched<'_> {
             .iter()
             .find(|key| self.health(key) == Some(Health::Failed))
         {
+            // A crash loop can pass a turn between two crashes, and must not halt a good change.
+            if self.participant.was_repaired {
+                return Some(Watch::Down {
+                    key: lost.clone(),
+                    was_working: false,
+                });
+            }
             return self.follow_loss(&keys, lost, timers);
         }
 

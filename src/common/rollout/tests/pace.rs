@@ -114,6 +114,25 @@ fn down_hosts_try_once_beside_the_others_when_the_canary_has_started() {
 }
 
 #[test]
+fn a_crash_loop_that_passes_its_repair_is_no_canary_and_halts_nothing() {
+    let mut site = paced("a b c x", AtOnce::ALL, false);
+    site.report("x", Down);
+    assert_eq!(site.ask("a", 2), "ok");
+    reach(&mut site, "a", TurnStage::Started);
+    assert_eq!(site.ask("x", 2), "ok");
+    site.report("x", Announced);
+    site.pass("x", 2);
+    assert_eq!(site.ask("b", 2), A_IS_CANARY);
+
+    site.report("x", Down);
+    site.pass("a", 2);
+    site.update("b", 2);
+    site.wait(40);
+    assert!(!site.is_halted());
+    assert_eq!(site.ask("c", 2), "ok");
+}
+
+#[test]
 fn hosts_that_are_all_down_take_ordinary_turns() {
     let mut site = paced("x y", AtOnce::ONE, false);
     for host in ["x", "y"] {

@@ -93,6 +93,10 @@ pub struct Participant {
     pub is_stopped: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setback: Option<Setback>,
+    /// Whether the last turn that has passed was a repair. If the service then fails again, its old
+    /// fault is the likely cause.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_repaired: bool,
 }
 
 /// The last attempt of a host with a [`Pace`], if its disk or its `prepare` has ended that attempt

@@ -12,7 +12,7 @@ use super::{Deployer, Fault, FaultKind, HostFacts, Task};
 use crate::host::Outcome;
 use crate::host::turn::Turn;
 
-/// The hold of the canary, unless the hook sets `healthy-for` or `canary-healthy-for`.
+/// The hold of the canary and of a repair, unless the hook sets `healthy-for` or `canary-healthy-for`.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -425,7 +425,7 @@ impl Deployer {
         let canary_hold = self.settings.canary_healthy_for.filter(|_| is_first_host);
         trial.terms.hold = match canary_hold.or(self.settings.healthy_for) {
             Some(hold) => hold,
-            None if can_relapse && is_first_host => DEFAULT_HOLD,
+            None if can_relapse && (is_first_host || trial.terms.granted.is_repair) => DEFAULT_HOLD,
             None => Duration::ZERO,
         };
     }

@@ -123,7 +123,7 @@ impl Hook {
     }
 
     /// Returns the position of `dest` in [`Hook::list_dests`].
-    pub fn find_position(&self, dest: &Path) -> Option<usize> {
+    fn find_position(&self, dest: &Path) -> Option<usize> {
         self.positions.get(dest).copied()
     }
 

@@ -67,6 +67,8 @@ pub struct StatePlan {
     pub(super) wait: Wait,
     /// The templates, followed by the other items of `files`.
     pub(super) files: Vec<FilePlan>,
+    /// The position of each destination in `files`. A rollback has an earlier `hook`, but keeps these.
+    positions: Arc<BTreeMap<PathBuf, usize>>,
     /// The hook's command, with its user, environment and timeout. These three settings also apply
     /// to the hook's `check` commands.
     ///
@@ -155,6 +157,7 @@ impl StatePlan {
             unit_turn: None,
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
+            positions: Arc::new(hook.positions.clone()),
             verify: hook.verify.as_ref().map(|words| CommandSpec {
                 words: words.iter().map(OsString::from).collect(),
                 timeout: hook.turn.verify_timeout.or(spec.timeout),
@@ -209,7 +212,7 @@ impl StatePlan {
         self.find_exact_item(dest).or_else(|| {
             let outer = dest
                 .ancestors()
-                .filter_map(|above| self.hook.find_position(above));
+                .filter_map(|above| self.positions.get(above).copied());
             let trees = outer.filter(|&position| self.files[position].is_tree());
             trees.min().map(|position| &self.files[position])
         })
@@ -217,7 +220,7 @@ impl StatePlan {
 
     /// Returns the item that has `dest` as its destination.
     pub(super) fn find_exact_item(&self, dest: &Path) -> Option<&FilePlan> {
-        self.files.get(self.hook.find_position(dest)?)
+        self.files.get(*self.positions.get(dest)?)
     }
 
     /// Returns whether the hook has `verify`, `on-failure: rollback` or `rollout`.

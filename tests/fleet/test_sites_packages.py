@@ -95,6 +95,22 @@ def test_an_installation_neither_restarts_nor_upgrades_a_running_daemon(site):
     assert "web=1 installed" in list_installed(host)
 
 
+def test_a_restart_that_a_package_asks_for_replaces_one_reload(site):
+    host = site.hosts["w1"]
+    site.publish_daemon("web")
+    site.publish("module", depends="web", postinst="systemctl restart web")
+    site.publish("tool")
+
+    def apply(*packages):
+        site.write("services/web/service.yaml", {"packages": packages, "reload": "web", "healthy-for": 0})
+        site.apply()
+        return host.take_steps()
+
+    apply("web")
+    assert apply("web", "module") == ["web restart"]
+    assert apply("web", "module", "tool") == ["web reload"]
+
+
 def test_no_alias_or_other_unit_starts_a_daemon_ahead_of_before_start(site):
     host = site.hosts["w1"]
     (host.root / "run/alias.service.properties").write_text("Id=web.service\n")

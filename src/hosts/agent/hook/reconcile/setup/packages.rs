@@ -31,6 +31,16 @@ impl StatePlan {
         let mut listed = self.hook.packages().iter();
         listed.any(|package| record.site.new_packages.contains(package))
     }
+
+    /// Returns whether a package has asked to restart one of the service's units, and no turn has passed since.
+    pub(crate) fn owes_restart(&self) -> bool {
+        locate_skipped(self).exists()
+    }
+
+    pub(crate) fn forget_owed_restart(&self) {
+        // Ignore an error, which only turns the next reload into a restart.
+        let _ = fs::remove_file(locate_skipped(self));
+    }
 }
 
 /// Writes the scripts, and returns the command that installs the packages which `inventory` lacks.
@@ -96,6 +106,11 @@ pub(super) fn locate_directory(state: &Path) -> PathBuf {
 
 fn locate_held(plan: &StatePlan) -> PathBuf {
     locate_directory(&plan.state).join(format!("{}.held", plan.name))
+}
+
+/// Returns the file in which the installation lists the restarts that it has left to the turn.
+fn locate_skipped(plan: &StatePlan) -> PathBuf {
+    locate_directory(&plan.state).join(format!("{}.held.skipped", plan.name))
 }
 
 fn to_command(plan: &StatePlan, function: &str) -> Vec<String> {

@@ -166,6 +166,7 @@ begin_holding() {
   rm -f "$directory/released"
   : >>"$held"
   ln -sfn "$held" "$directory/held"
+  ln -sfn "$held.skipped" "$directory/skipped"
   ln -sfn "$(command -v systemctl)" "$directory/systemctl"
   list_installed | cut -d' ' -f1 >"$directory/installed"
   systemctl list-units --state=active,activating,reloading --plain --no-legend --full 2>/dev/null | cut -d' ' -f1 >"$directory/running"

@@ -25,6 +25,7 @@ case $verb in
     for word; do
       shift
       if grep -qxF -e "$word" -e "$word.service" "$directory/deferred" && "$systemctl" is-active --quiet -- "$word"; then
+        echo "$word" >>"$directory/skipped"
         continue
       fi
       set -- "$@" "$word"

@@ -13,6 +13,9 @@ impl Attempt {
         if !self.plan.policy().follows_plans && self.record.site.is_empty() {
             return;
         }
+        if self.record.is_command_pending {
+            self.plan.forget_owed_restart();
+        }
 
         self.forget_other_switches();
 

@@ -53,11 +53,12 @@ impl Attempt {
         };
 
         let restarts = self.plan.hook.turn.withdraws;
+        let may_reload = !restarts || self.record.site.needs_only_reload;
         let mut change = UnitChange {
             listed: site.units.clone(),
             shipped: self.plan.hook.list_dests().map(PathBuf::from).collect(),
             changed: self.record.site.changed_paths.clone(),
-            reloads: !restarts || self.record.site.needs_only_reload,
+            reloads: may_reload && !self.plan.owes_restart(),
             enables: true,
             ran_before: BTreeSet::new(),
         };

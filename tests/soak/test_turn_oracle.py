@@ -6,7 +6,7 @@ import pytest
 
 from .findings import Anomaly
 from .plans.model import Service
-from .plans.turns import Change, Step, judge_failure, judge_success
+from .plans.turns import Change, Step, judge_failure, judge_parallel_turns, judge_success
 
 WEB = Service(["w1"], "restart", start_commands=1)
 PROXY = Service(["w1"], "reload", is_ordered=True)
@@ -50,3 +50,16 @@ def test_a_good_change(site, actions, found, anomalies):
 ])
 def test_a_failed_change(way_back, anomalies):
     assert list_anomalies(judge_failure, BAD, f"{WEB_TURN}, {way_back}") == anomalies
+
+
+@pytest.mark.parametrize(("at_once", "turns", "is_wrong"), [
+    (2, "c1 b1 a1 c2 c3 b2 a2 b3 a3", False),
+    (2, "c1 b1 a1 c2 c3 b2 b3 a2 a3", True),
+    (2, "c1 c2 b1 a1 b2 a2 c3 b3 a3", True),
+    ("50%", "c1 b1 a1 c2 c3 b2 a2 b3 a3", True),
+])
+def test_parallel_turns(at_once, turns, is_wrong):
+    site = {"web": replace(WEB, hosts=["w1", "w2", "w3"], at_once=at_once)}
+    kinds = {"c": "check", "b": "before-start", "a": "after-start"}
+    journal = [Step(f"w{number}", "web", kinds[letter], 1, False, [], [], []) for letter, number in turns.split()]
+    assert bool(list(judge_parallel_turns(Change(site, site, {}, journal)))) == is_wrong

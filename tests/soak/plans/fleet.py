@@ -51,6 +51,14 @@ class SoakedHost(SiteHost):
     def open_gate(self, service: str, kind: str) -> None:
         (self.root / f"run/gate-{service}-{kind}").unlink()
 
+    def break_unit(self, unit: str) -> None:
+        (self.root / f"run/broken.{unit}.service").touch()
+        self.run("systemctl", "stop", unit)
+
+    def repair_unit(self, unit: str) -> None:
+        (self.root / f"run/broken.{unit}.service").unlink()
+        self.run("systemctl", "start", unit)
+
     def crash_hook_service(self) -> None:
         """Kill the hook service and its commands, including dpkg, and start it again."""
         kill_tree(self.process)
@@ -58,27 +66,32 @@ class SoakedHost(SiteHost):
 
 
 class Job:
-    """A running `etcdctl apply`."""
+    """A running `etcdctl apply` or `etcdctl undo`."""
 
-    def __init__(self, fleet: "SoakedFleet", secrets: dict[str, str]) -> None:
+    def __init__(self, fleet: "SoakedFleet", *arguments: str, secrets: dict[str, str] | None = None) -> None:
         self.fleet = fleet
+        self.arguments = arguments
         self.name = f"job{len(fleet.jobs)}"
         self.output = fleet.processes.folder / f"{self.name}.json"
         fleet.jobs.append(self)
 
-        command = [fleet.etcdctl, "-o", "json", "apply", ".", "--secrets", "-"]
+        command = [fleet.etcdctl, "-o", "json", *arguments, *(["--secrets", "-"] if secrets else [])]
         environment = {"PATH": os.environ["PATH"], "HOME": str(fleet.home)}
         with self.output.open("w") as output:
             options = {"cwd": fleet.path, "env": environment, "start_new_session": True, "text": True}
             self.process = fleet.processes.start(self.name, *command, stdin=subprocess.PIPE, stdout=output, **options)
         with self.process.stdin as stdin:
-            json.dump(secrets, stdin)
+            stdin.write(json.dumps(secrets) if secrets else "")
 
     def wait(self) -> int:
         status = self.process.wait(COMMAND_TIMEOUT)
         printed = self.output.read_text() + self.fleet.processes.read_log(self.name)
-        self.fleet.transcript.append(f"$ etcdctl apply . # {self.name}, status {status}\n{printed}")
+        self.fleet.transcript.append(f"$ etcdctl {' '.join(self.arguments)} # {self.name}, status {status}\n{printed}")
         return status
+
+    def cancel(self, number: int) -> None:
+        self.process.send_signal(number)
+        self.wait()
 
     def read_verdicts(self) -> dict[str, str]:
         return json.loads(self.output.read_text())["hosts"]
@@ -108,7 +121,10 @@ class SoakedFleet(PackagedSite):
         return model.write_site(site, self)
 
     def start_apply(self, site: model.Site) -> Job:
-        return Job(self, self.write_site(site))
+        return Job(self, "apply", ".", secrets=self.write_site(site))
+
+    def find_last_change(self, service: str) -> int:
+        return self.read_json("history", service)["changes"][0]["id"]
 
     def take_journal(self) -> list[Step]:
         """Return the commands of all hosts since the last call, in their order. The hosts must be idle."""

@@ -37,6 +37,7 @@ class Service:
     package: int = 0
     user: int = 0
     other_packages: tuple = ()
+    at_once: int | str | None = None
     heading: int = 0
     comment: int = 0
     mode: int = 0o644
@@ -122,6 +123,8 @@ def write_service(name, service, checkout, after):
             settings[step] = to_command(name, step, service.start_commands)
     if packages := list_packages(name, service):
         settings["packages"] = packages
+    if service.at_once:
+        settings["at-once"] = service.at_once
     if after:
         settings["after"] = after
     if service.health:
@@ -169,6 +172,12 @@ def list_files(site: Site, host: str) -> Files:
             if service.has_shared_file:
                 files[SHARED_FILE] = (b"shared\n", 0o644)
     return files
+
+
+def count_turns_at_once(service: Service) -> int:
+    if isinstance(service.at_once, str):
+        return max(1, len(service.hosts) * int(service.at_once.removesuffix("%")) // 100)
+    return service.at_once or 1
 
 
 def is_bad(service: Service) -> bool:
@@ -244,6 +253,10 @@ def switch_user(service, dice):
     service.user = 0 if service.user and dice.randrange(3) == 0 else dice.randrange(2, 10**6)
 
 
+def edit_at_once(service, dice):
+    service.at_once = dice.choice([None, 2, "50%", "100%"])
+
+
 def take_shared_file(service, _dice):
     service.has_shared_file = True
 
@@ -288,4 +301,5 @@ WEIGHTS = {
     rotate_secret: 1, edit_copies: 2, move: 2, remove: 1, fail_check: 1, fail_start_command: 3, fail_packages: 1,
     edit_check: 1, edit_health: 1, switch_verb: 1, switch_executable: 1, take_shared_file: 1, switch_order: 2,
     switch_worker: 2, edit_start_commands: 2, switch_package: 2, switch_present_package: 1, switch_user: 2,
+    edit_at_once: 3,
 }

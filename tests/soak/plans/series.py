@@ -14,11 +14,8 @@ from fixture.sites import FAILED
 
 from ..findings import Anomaly, Finding
 from ..scenarios import deal
-from . import model, oracle, turns
+from . import model, oracle, rollouts, turns
 from .fleet import SoakedFleet
-
-# The kinds of round, which are methods of `PlanSeries`, and their weights.
-ROUNDS = {"run_edits": 7, "run_crash": 2, "run_outage": 1}
 
 # The commands during which a host can crash.
 CRASH_POINTS = {"packages": 1, "prepare": 1, "check": 1, "before-start": 2, "after-start": 2}
@@ -32,7 +29,7 @@ class PlanSeries:
         self.is_over = is_over
         self.dice = random.Random(seed)
         self.edits = deal(model.WEIGHTS, self.dice)
-        self.rounds = deal(ROUNDS, self.dice)
+        self.rounds = deal(ROUNDS | rollouts.ROUNDS, self.dice)
         self.crash_points = deal(CRASH_POINTS, self.dice)
         self.number = 0
         self.fleet = None
@@ -64,7 +61,7 @@ class PlanSeries:
 
         has_passed = self.run_trial(model.make_site(), ["first apply"])
         while has_passed and not self.is_over():
-            has_passed = getattr(self, next(self.rounds))()
+            has_passed = next(self.rounds)(self)
         return has_passed
 
     def run_edits(self):
@@ -179,19 +176,16 @@ class PlanSeries:
 
     def run_trial(self, site, labels, start_job=None):
         """Plan and apply a site, and judge the result. `start_job` may start the apply, and disturb it."""
-        self.number += 1
-        self.fleet.transcript.clear()
+        change = self.begin_trial(site)
         is_bad = any(map(model.is_bad, site.values()))
         totals = Counter(changes=1, sites=1, bad=is_bad)
 
-        change = turns.Change(self.site, site, {name: host.list_packages() for name, host in self.list_live_hosts()})
         before = {name: host.read_files() | host.read_announcers() for name, host in self.list_live_hosts()}
         # A plan does not describe a rollback.
         plan = None if is_bad else self.fleet.plan(secrets=self.fleet.write_site(site))
         job = start_job(change) if start_job else self.fleet.start_apply(site)
         status = job.wait()
-        change.journal = self.fleet.take_journal()
-        change.steps = {name: host.take_steps() for name, host in self.list_live_hosts()}
+        self.collect_steps(change)
 
         if status != (FAILED if is_bad else 0):
             findings = [Finding(Anomaly.FALSE_STATUS, f"a {'bad' if is_bad else 'good'} site exits with {status}")]
@@ -200,7 +194,19 @@ class PlanSeries:
         else:
             findings = [*turns.judge_success(change), *self.check_plan(plan, job.read_verdicts(), change, before, totals)]
             self.site = site
+        return self.end_trial(labels, findings, totals)
 
+    def begin_trial(self, site):
+        self.number += 1
+        self.fleet.transcript.clear()
+        return turns.Change(self.site, site, {name: host.list_packages() for name, host in self.list_live_hosts()})
+
+    def collect_steps(self, change):
+        change.journal = self.fleet.take_journal()
+        change.steps = {name: host.take_steps() for name, host in self.list_live_hosts()}
+
+    def end_trial(self, labels, findings, totals):
+        """Check that `self.site` is in force, report the trial, and return whether it has passed."""
         findings += self.check_hosts()
         if self.fleet.attempt("plan", ".", secrets=self.fleet.write_site(self.site)).returncode != 0:
             findings.append(Finding(Anomaly.INEXACT_PLAN, "the second plan is not empty"))
@@ -257,3 +263,7 @@ class PlanSeries:
     def list_evidence(self, folder):
         repeat = f"tests/soak/run --fleets 0 --sites 1 --seed {self.seed} --changes {max(self.number, 1)}"
         return [*(self.fleet.transcript if self.fleet else []), f"logs: {folder}", f"repeat: {repeat}"]
+
+
+# The kinds of round, and their weights.
+ROUNDS = {PlanSeries.run_edits: 10, PlanSeries.run_crash: 3, PlanSeries.run_outage: 1}

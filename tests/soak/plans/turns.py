@@ -105,6 +105,7 @@ def judge_success(change: Change) -> Iterator[Finding]:
             yield Finding(Anomaly.WRONG_STEP, f"`{step.kind}` of {step.service} on {step.host} lacked the change")
     yield from judge_prerequisites(change, change.journal)
     yield from judge_order(change)
+    yield from judge_parallel_turns(change)
 
 
 def judge_prerequisites(change: Change, steps: list[Step]) -> Iterator[Finding]:
@@ -130,6 +131,49 @@ def judge_order(change: Change) -> Iterator[Finding]:
         earlier = model.list_earlier(change.new, step.service) if (step.service, step.host) in turns else []
         if late := sorted(f"{name} on {host}" for name, host, _ in pending if name in earlier):
             yield Finding(Anomaly.WRONG_ORDER, f"`{step.kind}` of {step.service} on {step.host} preceded {late}")
+
+
+def list_turn_spans(change: Change, name: str) -> list[tuple[str, int, int, int]]:
+    """Return the host of each complete turn, and the positions of its `check` and its start commands in the journal."""
+    spans = []
+    for host in set(change.new[name].hosts) - {change.crashed}:
+        positions = {}
+        for position, step in enumerate(change.journal):
+            if (step.service, step.host) == (name, host):
+                positions[step.kind] = position
+                if step.kind == "after-start" and {"check", "before-start"} <= positions.keys():
+                    spans.append((host, positions["check"], positions["before-start"], position))
+    return spans
+
+
+def judge_parallel_turns(change: Change) -> Iterator[Finding]:
+    """Check that one host at a time migrates, that the canary goes alone, and that `at-once` holds after it."""
+    for name, service in change.new.items():
+        spans = list_turn_spans(change, name)
+        for _, _, migration, _ in spans:
+            if len(hosts := [host for host, _, start, end in spans if start <= migration < end]) > 1:
+                yield Finding(Anomaly.WRONG_ORDER, f"{sorted(hosts)} were between the start commands of {name} at once")
+
+        # A host on which the service is new has nothing to interrupt.
+        if service.hosts != change.old[name].hosts or change.crashed:
+            continue
+
+        for _, check, _, _ in spans:
+            has_canary_passed = any(end < check for *_, end in spans)
+            limit = model.count_turns_at_once(service) if has_canary_passed else 1
+            if len(hosts := [host for host, start, _, end in spans if start <= check < end]) > limit:
+                yield Finding(Anomaly.WRONG_ORDER, f"{sorted(hosts)} had their turns of {name} at once")
+
+
+def judge_restart_counts(change: Change, name: str, counts: dict[str, range]) -> Iterator[Finding]:
+    """Check how often each host has restarted or reloaded a service, and that no other service has had a turn."""
+    for other, host in change.list_instances():
+        actions = change.list_actions(other, host)
+        if other != name and set(actions) - {"check"}:
+            yield Finding(Anomaly.NEEDLESS_RESTART, f"{other} on {host} is unchanged, but ran {actions}")
+        elif other == name and actions.count(name) not in counts[host]:
+            kind = Anomaly.FALSE_STATUS if actions.count(name) < counts[host].start else Anomaly.NEEDLESS_RESTART
+            yield Finding(kind, f"{name} on {host} ran {actions}, but needs {list(counts[host])} turns")
 
 
 def judge_failure(change: Change) -> Iterator[Finding]:

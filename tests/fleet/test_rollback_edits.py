@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from fixture.hook_group import HookGroup, to_step
+from fixture.hook_group import HOOKS, HookGroup, to_step
 from fixture.hooks import COMMAND
 from fixture.keys_file import PREFIX
 from fixture.pipeline import Pipeline
@@ -137,3 +137,20 @@ def test_a_rollback_proves_an_edited_command(ci):
     job = ci.start_job(value="bad-too")
     job.finish(5)
     assert job.change in ci.list_undone()
+
+
+def test_a_rollback_removes_a_new_copied_tree_before_its_command(group):
+    [host] = group.hosts
+    command = 'echo "$HOST start $(cat app.conf) $(ls www 2>/dev/null)" >>"$JOURNAL"; ! grep -q bad app.conf'
+
+    def to_hook(*files):
+        hook = json.loads(group.to_hook(templates=None, files=[group.to_template(), *files]))
+        return json.dumps(hook | {"command": command})
+
+    group.change(to_hook())
+    tree = {"dest": str(group.shared / "www"), "copy-dir": f"{PREFIX}/www"}
+    keys = group.write({"value": "bad", "www/page": "page"}, others={HOOKS: {"app.yaml": to_hook(tree)}})
+    group.ctl("apply", keys, "--undo-on-failure", status=5)
+
+    assert [found.split() for _, _, found in group.read_steps()] == [["A1"], ["Abad", "page"], ["A1"]]
+    assert not (host.folder / "www/page").exists()

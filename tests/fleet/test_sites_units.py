@@ -84,14 +84,15 @@ def test_a_chosen_path_only_reloads_even_in_its_rollback(site):
     assert take_steps(site)[1:3] == ["web restart", "worker restart"]
 
 
-def test_every_unit_counts_for_health(site):
+@pytest.mark.parametrize("unit", ["web", "worker"])
+def test_every_unit_counts_for_health(site, unit):
     probe = ["etcdctl", "site", "probe", "--unit", "web.service", "--unit", "worker.service"]
     host = site.hosts["w1"]
     host.run(*probe)
     assert " ".join(probe) in host.read("/etc/systemd/system/etcd-announce@production.app.service")
 
-    host.run("systemctl", "stop", "worker")
-    assert "worker.service is not active" in host.run("sh", "-c", f"! {' '.join(probe)} 2>&1")
+    host.run("systemctl", "stop", unit)
+    assert f"{unit}.service is not active" in host.run("sh", "-c", f"! {' '.join(probe)} 2>&1")
     site.ctl("restart", "app")
     host.run(*probe)
 

@@ -35,12 +35,12 @@ pub(crate) fn command() -> Command {
         .about("Check the health of a service on this host.")
         .after_help("Example: etcdctl site probe --unit shop.service --port 8000 --path /health")
         .args([
-            args::option(
-                "unit",
-                "UNIT",
-                "Unit that must be active, without a failed part. It may be repeated.",
-            )
-            .action(ArgAction::Append),
+            // `args::option` would keep only the last unit.
+            clap::Arg::new("unit")
+                .long("unit")
+                .value_name("UNIT")
+                .help("Unit that must be active, without a failed part. It may be repeated.")
+                .action(ArgAction::Append),
             args::option(
                 "port",
                 "PORT",

@@ -147,7 +147,13 @@ impl Watched<'_> {
             Watch::Down { key, was_working } => {
                 let health = self.health(key)?;
                 let has_other_service = !was_working && !self.list_passing().is_empty();
-                let is_over = health.is_passing() || !health.is_remembered() || has_other_service;
+                let is_up = health.is_passing() || has_other_service;
+
+                // A repaired host that has failed again may only be between two crashes.
+                let has_recovered = is_up
+                    && (!self.participant.was_repaired
+                        || timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT);
+                let is_over = has_recovered || !health.is_remembered();
                 (!is_over).then(|| watch.clone())
             }
         }

@@ -130,6 +130,23 @@ fn a_crash_loop_that_passes_its_repair_is_no_canary_and_halts_nothing() {
     site.wait(40);
     assert!(!site.is_halted());
     assert_eq!(site.ask("c", 2), "ok");
+
+    // The fault stays on record until the service has been up for 30 s in a row.
+    let has_fault = |site: &Site| {
+        let hosts = &site.overview().rollouts[0].hosts;
+        hosts
+            .iter()
+            .any(|host| host.name == "x" && host.service_fault.is_some())
+    };
+    for _ in 0..3 {
+        site.report("x", Announced);
+        site.wait(15);
+        assert!(has_fault(&site));
+        site.report("x", Down);
+    }
+    site.report("x", Announced);
+    site.wait(31);
+    assert!(!has_fault(&site));
 }
 
 #[test]

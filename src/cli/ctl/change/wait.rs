@@ -39,6 +39,7 @@ use crate::{Exit, Output};
 pub(super) const NO_CHANGE: &str =
     "this run changed no key; etcdctl history lists the earlier changes";
 
+#[expect(clippy::large_enum_variant, reason = "a process has only one")]
 pub(super) enum Awaited {
     Hooks(AwaitedHooks),
     /// Only the hooks that set `rollout`. Used below cluster version 6, which does not track the

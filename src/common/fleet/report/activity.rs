@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn the_step_of_a_later_release_is_read() {
         let json = r#"{"steps":[{"id":7,"step":"reboot","elapsedMs":20,"isRunning":true}]}"#;
-        let activity: Activity = serde_json::from_str(json).unwrap();
+        let activity: Activity = serde_json::from_str(json).expect("the JSON is valid");
 
         assert_eq!(activity.steps[0].step, TurnStep::Other);
         assert!(activity.steps[0].is_running);

@@ -295,7 +295,12 @@ mod tests {
     fn the_last_line_is_whole_masked_and_of_the_running_step() {
         let tail = start_with_secret();
         let reporter = tail.clone();
-        let read = |audience| reporter.to_activity(audience).unwrap().output;
+        let read = |audience| {
+            reporter
+                .to_activity(audience)
+                .expect("it is present")
+                .output
+        };
 
         tail.push(b"10%\r\x1b[1m20%\x1b[0m\n\nkey hunter2-");
         assert_eq!(read(ShowOutput::Root).as_deref(), Some("20%"));

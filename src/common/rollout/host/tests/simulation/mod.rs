@@ -47,6 +47,7 @@ enum Bug {
 }
 
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "few exist at a time")]
 enum Event {
     /// A process takes the result of its action, or wakes up; the number is its `ticket`.
     Continue(usize, u64, Finished),

@@ -70,7 +70,8 @@ def test_hosts_change_in_batches_after_the_canary(site, tmp_path):
 
 
 def test_broken_hosts_try_once_beside_the_others_and_recover(site):
-    settings = {"restart": "job", "health-timeout": 5}
+    # Without a hold, a broken host would pass in the moment before its unit ends.
+    settings = {"restart": "job", "health-timeout": 5, "healthy-for": 3}
     site.write_service("job", SOURCES, **settings)
     site.apply()
 
@@ -98,3 +99,14 @@ def test_broken_hosts_try_once_beside_the_others_and_recover(site):
         host.run("rm", "/run/broken")
         host.run("systemctl", "start", "job")
     wait_for(lambda: site.attempt("status", ".").returncode == 0, "the repaired hosts return", interval=0.5)
+
+
+def test_a_host_after_the_canary_must_outlast_its_first_second(site):
+    health = "! grep -q 'two w2' /srv/job || find /srv/job -newermt '1 second ago' | grep -q job"
+    site.place(job=["w1", "w2"])
+    site.write_service("job", SOURCES)
+    site.write("services/job/service.yaml", {"restart": "job", "health": health, "health-timeout": 5, "canary-healthy-for": 0})
+    site.apply()
+
+    site.place("two", job=["w1", "w2"])
+    assert "was undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)

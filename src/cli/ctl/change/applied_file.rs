@@ -28,7 +28,7 @@ pub(crate) struct AppliedFile<'a> {
     pub(crate) policy: ReportPolicy,
 }
 
-/// What differs between the reports on a keys file and on a site.
+/// The policy for reporting a result, which differs between a keys file and a site.
 #[derive(Clone, Copy)]
 pub(crate) struct ReportPolicy {
     /// The word for what was applied.

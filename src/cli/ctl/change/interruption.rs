@@ -13,7 +13,7 @@ use crate::{Exit, Output};
 /// The exit status that a shell reports for a signal is this plus the number of the signal.
 const SIGNALLED: u8 = 128;
 
-/// What an interruption would leave behind at this moment. `None` before the write, and after the verdict.
+/// The work that would continue after an interruption. It is `None` before the write, and after the verdict.
 static PENDING: Mutex<Option<PendingWork>> = Mutex::new(None);
 
 /// The work that continues without this process.

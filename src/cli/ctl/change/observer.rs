@@ -109,12 +109,14 @@ impl<'a> Observer<'a> {
                 };
                 self.seen.record_overlap(id, has_other_key);
             }
+
             Question::Present => {
                 let present = self.hooks.fetch_present(self.session, &self.deadline);
                 self.seen.record_present(present.await?);
             }
             Question::Lagging => self.poll_lagging().await?,
             Question::Keys => self.confirm_keys().await?,
+
             Question::OtherJobs => {
                 // If the other jobs cannot be read, report the failure that is known.
                 if self.poll_other_jobs(attempt).await.is_err() {
@@ -128,6 +130,7 @@ impl<'a> Observer<'a> {
                 };
                 self.seen.record_values(differing, later);
             }
+
             Question::Effects => {
                 let present = self.hooks.fetch_effects(self.session).await;
                 let present = present.map_err(|error| explain("its hosts", "listed", &error))?;

@@ -39,7 +39,7 @@ pub(crate) struct AwaitedHooks {
     pub(crate) policy: HookPolicy,
 }
 
-/// What differs between hand-written hooks and the services of a site.
+/// The policy for following a change, which differs between hand-written hooks and a site's services.
 #[derive(Clone, Copy)]
 pub(crate) struct HookPolicy {
     /// Whether there may be no hook, because a change creates and retires the hooks themselves.

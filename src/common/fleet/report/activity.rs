@@ -59,7 +59,7 @@ pub struct TimedStep {
     pub is_rollback: bool,
 }
 
-/// What a hook is doing. An idle hook reports none.
+/// The current activity of a hook. An idle hook reports none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Activity {

@@ -1,4 +1,4 @@
-//! What a command waits for, and the questions that it puts to the cluster meanwhile.
+//! Describes the change that a command waits for, and the queries that the command sends meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ pub enum Goal {
 /// An observation that a verdict lacks. Each has a `record_` method in `JobObservations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
-    /// How far have the hooks got with this change?
+    /// What is the hooks' progress with this change?
     Change(u64, ChangeRole),
     /// Which paths has this undo left behind?
     Leftovers(u64),

@@ -1,4 +1,4 @@
-//! What a job has seen of the cluster so far.
+//! Accumulates a job's observations of the cluster.
 //!
 //! A job keeps the first evidence that a change has ended, or that a hook has caught up. So later
 //! changes by other jobs cannot prolong its wait.

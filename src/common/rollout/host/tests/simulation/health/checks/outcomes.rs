@@ -25,7 +25,7 @@ pub(crate) struct ChangeHistory {
     has_failed_alone: bool,
     /// The outcome that `etcdctl history` shows.
     shown: Option<ChangeOutcome>,
-    /// What a job that waits for the change has seen, until it has a verdict.
+    /// The observations of the job that waits for the change, until it has a verdict.
     pub(super) job: Option<JobObservations>,
 }
 

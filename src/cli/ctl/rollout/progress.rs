@@ -1,6 +1,7 @@
 //! Prints progress lines while a command waits for rollouts, and detects whether the rollouts still advance.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use oxetcd_fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
 use oxetcd_system::host::stderr;
@@ -14,6 +15,10 @@ use crate::session::Session;
 use crate::site_names::name_keys_of;
 use crate::terminal::live::print_above;
 
+/// The time for which a host must be stuck before a warning advises an override. A host looks stuck
+/// for a moment if it asks for its turn just before the host that it waits for.
+const WARNING_DELAY: Duration = Duration::from_secs(2);
+
 /// The host states seen in earlier polls, kept to print only changes and to detect progress.
 #[derive(Default)]
 pub(super) struct WaitProgress {
@@ -22,8 +27,9 @@ pub(super) struct WaitProgress {
     /// All host states and wait reasons seen so far. Only a new entry counts as progress, so that a
     /// host that keeps retrying cannot extend the deadline forever.
     seen: BTreeSet<(Group, String)>,
-    /// The warnings about stuck hosts from the last poll, kept to avoid repeating them.
-    stuck: BTreeSet<String>,
+    /// The warnings about stuck hosts from the last poll, each with the time at which it is due.
+    /// A printed warning has no time.
+    stuck: BTreeMap<String, Option<Instant>>,
     /// The hooks that were seen in another state than waiting or applied.
     active: BTreeSet<Group>,
 }
@@ -72,12 +78,27 @@ impl WaitProgress {
                 stuck.insert(format!("{}: {text}", describe(&rollout.group)));
             }
         }
-        for warning in stuck.difference(&self.stuck) {
+        for warning in self.take_due_warnings(stuck, Instant::now()) {
             print_progress(session, &format!("etcdctl: warning: {warning}"));
         }
-        self.stuck = stuck;
 
         self.seen.len() > seen_before
+    }
+
+    /// Returns the warnings in `current` that have lasted for `WARNING_DELAY`, and records them as printed.
+    fn take_due_warnings(&mut self, current: BTreeSet<String>, now: Instant) -> Vec<String> {
+        self.stuck.retain(|warning, _| current.contains(warning));
+
+        let mut due = Vec::new();
+        for warning in current {
+            let entry = self.stuck.entry(warning.clone());
+            let due_at = entry.or_insert(Some(now + WARNING_DELAY));
+            if due_at.is_some_and(|time| time <= now) {
+                *due_at = None;
+                due.push(warning);
+            }
+        }
+        due
     }
 
     /// Returns a line such as `[1/3] w2: changing` for each host whose state has changed, and records the state as printed.
@@ -181,4 +202,25 @@ fn find_step<'a>(
         step.detail = Some(&fault.reason);
     }
     step
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_warning_is_printed_and_only_once() {
+        let start = Instant::now();
+        let mut progress = WaitProgress::default();
+        let mut poll = |seconds, warnings: &str| {
+            let current = warnings.split(' ').map(String::from).collect();
+            let now = start + Duration::from_secs(seconds);
+            progress.take_due_warnings(current, now).join(" ")
+        };
+
+        assert_eq!(poll(0, "brief lasting"), "");
+        assert_eq!(poll(1, "lasting"), "");
+        assert_eq!(poll(2, "brief lasting"), "lasting");
+        assert_eq!(poll(9, "lasting"), "");
+    }
 }

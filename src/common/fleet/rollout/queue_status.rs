@@ -210,6 +210,9 @@ pub struct TurnTerms {
     /// Whether other hosts may be waiting for the report of [`TurnStage::Started`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_start: bool,
+    /// Whether the canary of a site's service has already passed this change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_canary: bool,
 }
 
 /// The reason why a turn, a reboot or a drain must wait. Sent from cluster version 6 on. It uses

@@ -5,6 +5,7 @@ use oxetcd_fleet::rollout::{AtOnce, Pace, TurnStage};
 
 use super::health::backends;
 use super::site::*;
+use crate::coordinator::Queue;
 
 const A_IS_CANARY: &str = "a has the turn, and no host has passed this change yet";
 const WAS_DOWN: &str = "this host is set aside, because its service was down before the change";
@@ -56,6 +57,18 @@ fn a_percentage_applies_after_the_canary_whatever_a_dead_host_has_set() {
         ["ok", "ok", "c has the turn"]
     );
     assert_eq!(site.overview().rollouts[0].at_once, 2);
+}
+
+#[test]
+fn a_turn_says_whether_the_canary_has_passed_its_change() {
+    let mut site = paced("a b", AtOnce::ONE, false);
+    for (host, keys, follows_canary) in [("a", 2, false), ("b", 2, true), ("b", 3, false)] {
+        assert_eq!(site.ask(host, keys), "ok");
+        let status =
+            Queue::new(site.table.state(), &|_| Vec::new()).queue_status(host, Some(&group("app")));
+        assert_eq!(status.terms.expect("terms").follows_canary, follows_canary);
+        site.pass(host, keys);
+    }
 }
 
 #[test]
@@ -161,6 +174,39 @@ fn hosts_that_are_all_down_take_ordinary_turns() {
     assert_eq!(site.ask("y", 2), "x has the turn");
     let turn = site.table.state().participant("x", &group("app"));
     assert!(!turn.and_then(|x| x.state.turn()).expect("a turn").is_repair);
+}
+
+#[test]
+fn hosts_that_fail_during_the_turn_of_the_only_other_one_wait_for_it() {
+    let mut site = paced("a b c", AtOnce::ONE, false);
+    assert_eq!(site.ask("a", 2), "ok");
+    site.wait(2);
+    for host in ["b", "c"] {
+        site.report(host, Down);
+    }
+
+    reach(&mut site, "a", TurnStage::Started);
+    assert_eq!([site.ask("b", 2), site.ask("c", 2)], ["a has the turn"; 2]);
+}
+
+#[test]
+fn a_good_turn_is_no_reason_for_an_override_although_another_hook_keeps_failing() {
+    let mut site = paced("a b", AtOnce::ONE, false);
+    for _ in 0..5 {
+        site.fail("b/other", 2, Phase::Rejected);
+        site.apply(&Change::Resume {
+            group: group("other"),
+            seen: site.revision(),
+        });
+    }
+    let other = site.table.state().participant("b", &group("other"));
+    assert!(other.expect("a record").keeps_failing());
+
+    assert_eq!(
+        [site.ask("b", 2), site.ask("a", 2)],
+        ["ok", "b has the turn"]
+    );
+    assert!(!site.blocker.is_stuck && site.blocker.command.is_none());
 }
 
 #[test]

@@ -115,6 +115,12 @@ impl Queue<'_> {
 
     /// Returns whether `host` has failed repeatedly with the same change, and is not requesting a different change.
     fn keeps_failing(&self, host: &str) -> bool {
+        // The retries of one hook say nothing about the running turn of another.
+        let mut hooks = self.state.hooks_of(host);
+        if hooks.any(|(_, hook)| hook.is_running() && !hook.keeps_failing()) {
+            return false;
+        }
+
         self.state.hooks_of(host).any(|(_, participant)| {
             participant.keeps_failing()
                 && participant
@@ -241,16 +247,21 @@ impl Queue<'_> {
                     }
                     DisruptionKind::Broken | DisruptionKind::Drained => false,
                 });
+        // Most requests wait for a running turn, so explaining them all needs no search of the queue.
+        if is_at_work {
+            return true;
+        }
 
-        let is_next = self.waiters.iter().any(|waiter| {
-            let may_begin = self.verdicts.get(&waiter.id()).is_some_and(Option::is_none);
-            waiter.planned.host == host && waiter.rank != Rank::Last && may_begin
-        });
+        let is_next = self
+            .waiters
+            .iter()
+            .filter(|waiter| waiter.planned.host == host && waiter.rank != Rank::Last)
+            .any(|waiter| self.verdicts.get(&waiter.id()).is_some_and(Option::is_none));
         let is_returning = self
             .state
             .hooks_of(host)
             .any(|(_, participant)| participant.watch == Some(Watch::Returning));
-        is_at_work || is_next || is_returning
+        is_next || is_returning
     }
 }
 

@@ -297,8 +297,16 @@ pub(in crate::coordinator) fn is_repair(
     host: &str,
     participant: &Participant,
 ) -> bool {
+    let has_failed_after = |time| {
+        let mut instances = state.affected_instances(host, &participant.hook);
+        instances.any(|(_, instance)| instance.failing_since > Some(time))
+    };
     let is_up = |(name, other): (&String, &Participant)| match other.state.turn() {
-        Some(turn) => turn.availability == Availability::Up && !turn.working.is_empty(),
+        // The health before a turn says nothing about a later failure, which the turn may have caused.
+        Some(turn) => {
+            let was_up = turn.availability == Availability::Up && !turn.working.is_empty();
+            was_up && !has_failed_after(other.began_at)
+        }
         None => state
             .affected_instances(name, &other.hook)
             .any(|(_, instance)| instance.health.is_passing()),

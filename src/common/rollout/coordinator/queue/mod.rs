@@ -197,6 +197,9 @@ impl<'a> Queue<'a> {
                 can_be_spared && self.safety.find_substitute(turn, key, others).is_some()
             })
             .map(|(key, _)| key.clone());
+
+        let has_pace = settings.pace.is_some();
+        let follows_canary = has_pace && rollout.has_tried(participant, &participant.view);
         Some(TurnTerms {
             replaceable: replaceable.collect(),
             is_degraded: match participant.state.turn()?.availability {
@@ -208,8 +211,8 @@ impl<'a> Queue<'a> {
             is_repair: turn.is_repair,
             needs_lock: settings.has_before_start()
                 && participant.stage() != Some(TurnStage::Starting),
-            reports_start: settings.has_before_start()
-                || settings.pace.is_some() && !rollout.has_tried(participant, &participant.view),
+            reports_start: settings.has_before_start() || has_pace && !follows_canary,
+            follows_canary,
         })
     }
 

@@ -1,6 +1,6 @@
 //! The decisions that the simulation of rollouts does not reach, or cannot judge.
 
-use oxetcd_fleet::rollout::{Obstacle, UntriedSteps, Verdict};
+use oxetcd_fleet::rollout::{Obstacle, TurnTerms, UntriedSteps, Verdict};
 
 use super::inputs::Findings;
 use super::*;
@@ -13,6 +13,7 @@ struct Host {
     facts: HostFacts,
     /// The restart that the cluster requests in its responses.
     restart: Option<String>,
+    terms: Option<TurnTerms>,
     now: Instant,
 }
 
@@ -50,6 +51,7 @@ impl Host {
             deployer,
             facts,
             restart: None,
+            terms: None,
             now: Instant::now(),
         }
     }
@@ -75,6 +77,7 @@ impl Host {
             queue_status: Some(QueueStatus {
                 is_drained,
                 restart: self.restart.clone(),
+                terms: self.terms.clone(),
                 ..QueueStatus::default()
             }),
             blocker: None,
@@ -122,6 +125,29 @@ fn edited_checks_run_no_command_unless_a_file_changes_too() {
         assert_eq!(trial.terms.is_resumed, !has_changes);
         assert_eq!(steps.contains(&Step::CheckInPlace), !has_changes);
         assert!(steps.contains(&Step::Activate));
+    }
+}
+
+#[test]
+fn a_host_with_its_own_files_relies_on_the_canary_only_if_that_has_its_own_hold() {
+    for (canary_seconds, follows_canary, seconds) in [
+        (Some(120), false, 120),
+        (Some(120), true, 0),
+        (None, true, 10),
+    ] {
+        let mut host = Host::start("present", false);
+        host.deployer.settings.canary_healthy_for = canary_seconds.map(Duration::from_secs);
+        host.terms = Some(TurnTerms {
+            follows_canary,
+            ..TurnTerms::default()
+        });
+        let findings = Findings {
+            has_changes: true,
+            ..Findings::default()
+        };
+
+        let (trial, _) = host.run(findings, None);
+        assert_eq!(trial.terms.hold, Duration::from_secs(seconds));
     }
 }
 

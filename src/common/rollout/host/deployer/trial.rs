@@ -418,10 +418,15 @@ impl Deployer {
         trial.terms.is_resumed = found.was_interrupted;
 
         let can_relapse = self.settings.definition.has_verify || facts.has_services;
-        let is_first_host = self
+        let has_unproven_files = self
             .machine
             .queue_status()
             .is_some_and(|status| !status.skips_hold);
+        // With `canary-healthy-for`, the canary also vouches for hosts whose files differ from its own.
+        let relies_on_canary =
+            self.settings.canary_healthy_for.is_some() && trial.terms.granted.follows_canary;
+        let is_first_host = has_unproven_files && !relies_on_canary;
+
         let canary_hold = self.settings.canary_healthy_for.filter(|_| is_first_host);
         trial.terms.hold = match canary_hold.or(self.settings.healthy_for) {
             Some(hold) => hold,

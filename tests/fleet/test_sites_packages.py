@@ -4,7 +4,6 @@ import shutil
 
 import pytest
 from fixture.packages import PackagedSite
-from fixture.processes import wait_for
 from fixture.sites import FAILED, UNIT, to_step
 
 pytestmark = pytest.mark.skipif(not (shutil.which("apt-get") and shutil.which("systemd-sysusers")), reason="needs Debian with systemd")
@@ -148,14 +147,12 @@ def test_the_files_and_links_of_a_killed_transaction_are_defaults(site):
 def test_dpkg_outlasts_the_time_limit_and_its_generated_file_is_no_obstacle(site):
     host = site.hosts["w1"]
     site.publish("slow", postinst="touch /run/begun; until test -e /run/gate; do sleep 0.1; done; echo generated >/etc/web.conf")
-    site.write_service("web", {"/etc/web.conf": "from git\n"}, packages="slow", timeout=2)
 
-    # On a busy machine, the limit can expire before dpkg has begun.
-    def fail_by_timeout():
-        assert "raise `timeout`" in site.ctl("apply", ".", status=FAILED)
-        return host.read("/run/begun") is not None
+    # The limit must expire during dpkg, so it has to leave a busy machine time for apt.
+    site.write_service("web", {"/etc/web.conf": "from git\n"}, packages="slow", timeout=40)
+    assert "raise `timeout`" in site.ctl("apply", ".", status=FAILED)
+    assert host.read("/run/begun") is not None
 
-    wait_for(fail_by_timeout, "the limit expires during dpkg")
     host.run("touch", "/run/gate")
     host.run("flock", "/var/lib/etcd-hooks/.packages/lock", "true")
     assert "slow=1 installed" in list_installed(host)

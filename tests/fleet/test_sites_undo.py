@@ -234,7 +234,8 @@ def test_an_undo_stops_at_a_unit_that_stays_unhealthy(site):
     for host in (w2, w1):
         (host.root / "run/health").write_text("true")
     wait_for(lambda: not w2.has_passed("web"), "the undo ends")
-    assert w1.read("/run/loaded") == w2.read("/run/loaded") == "by hand\nfrom git\nby hand\n"
+    for host in (w1, w2):
+        wait_for(lambda host=host: host.read("/run/loaded") == "by hand\nfrom git\nby hand\n", "the unit loads its restored file")
 
 
 @pytest.mark.parametrize("cause", [{}, {"prepare": "systemctl stop web; false"}], ids=["file", "prepare"])

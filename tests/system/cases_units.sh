@@ -82,6 +82,16 @@ scenario_units_kinds() {
   units_cycle kinds units_check_kinds
 }
 
+# The second unit logs the cause of a failed health check, and keeps running.
+scenario_units_journals() {
+  units_service journals 'restart: [front, back]' 'health: test {{ version }} = 1' 'health-timeout: 10'
+  units_daemon journals front.service '[Install]' WantedBy=multi-user.target
+  units_unit journals back.service '[Service]' 'ExecStart=/bin/sh -c "expr {{ version }} + 7000; exec sleep infinity"' \
+    '[Install]' WantedBy=multi-user.target
+  units_apply 0 journals 1 >/dev/null
+  says "$(units_apply 5 journals 2)" 'journal of front' 'journal of back' '[|] 7002'
+}
+
 units_check_unlisted() {
   is "$1" units_print_version helper
   is "$1" units_print_version part@a

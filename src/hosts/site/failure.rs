@@ -42,6 +42,8 @@ pub(super) struct Origins {
     settings: BTreeMap<&'static str, usize>,
     /// The text and the line of each `owner`.
     owners: Vec<(String, usize)>,
+    /// The units of `restart` or `reload`, as they are written.
+    units: Vec<String>,
     paths: BTreeMap<String, PathOrigin>,
 }
 
@@ -87,6 +89,7 @@ impl Origins {
             owners: owners
                 .map(|field| (field.text.clone(), field.position.line))
                 .collect(),
+            units: service.list_units().map(|unit| unit.text.clone()).collect(),
             paths,
         }
     }
@@ -133,7 +136,7 @@ impl Origins {
             setting.is_some_and(|(name, _)| matches!(*name, "restart" | "reload" | "port"));
         for (dest, origin) in &self.paths {
             if is_unit_suspect
-                && strip_unit_directory(dest).is_some()
+                && self.is_failed_unit(dest, output)
                 && let Some(line) = self.find_failed_directive(origin, output)
             {
                 found.push(Diagnostic::error(
@@ -161,6 +164,20 @@ impl Origins {
             found.extend(self.locate_missing_file(failure));
         }
         found
+    }
+
+    /// Returns whether `dest` configures the service's only unit, or a unit that the failed step names.
+    fn is_failed_unit(&self, dest: &str, output: &str) -> bool {
+        let Some((name, _)) =
+            strip_unit_directory(dest).and_then(|file| file.split_once(['@', '.']))
+        else {
+            return false;
+        };
+        let is_only_unit = matches!(&self.units[..], [unit] if count_mentions(unit, name) > 0);
+
+        // Leave out the journals, because they also name the units that work.
+        let step_output = output.split("-- journal of ").next().unwrap_or_default();
+        is_only_unit || count_mentions(step_output, name) > 0
     }
 
     /// Returns the line of a unit file that has most likely prevented the start.

@@ -157,7 +157,7 @@ impl<'s> Service<'s> {
         }
     }
 
-    fn list_units(&self) -> impl Iterator<Item = &Field> {
+    pub(super) fn list_units(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| field.kind == Kind::Unit)
     }
 

@@ -428,6 +428,35 @@ fn a_failed_start_has_the_line_of_its_directive() {
 }
 
 #[test]
+fn of_several_units_only_the_failed_one_is_blamed() {
+    let worker = "services/shop/files/etc/systemd/system/shop-worker.service";
+    let compiled = compile_example(&[
+        (SHOP, "restart: [shop, shop-worker, lighttpd]\nport: 8000\n"),
+        (
+            worker,
+            "[Service]\nExecStart=/b\n[Install]\nWantedBy=multi-user.target\n",
+        ),
+    ]);
+
+    for (unit, blamed) in [("shop-worker", &[SHOP, worker][..]), ("lighttpd", &[SHOP])] {
+        let output = format!(
+            "Job for {unit}.service failed because the control process exited with error code.\n\
+             -- journal of shop --\nStarted shop.service."
+        );
+        let failure = HostFailure {
+            host: "h2",
+            cause: read_cause("command", "exit 1"),
+            reason: "exit 1",
+            output: &output,
+            diffs: &[],
+        };
+        let found = compiled.locate_failure("shop", &failure);
+        let files = Vec::from_iter(found.iter().map(|error| error.file.as_str()));
+        assert_eq!(files, blamed);
+    }
+}
+
+#[test]
 fn a_refused_file_gets_the_command_that_shows_the_difference() {
     let failure = HostFailure {
         host: "h4",

@@ -163,8 +163,8 @@ impl Guard {
     /// Reads recent systemd journal lines of the hook's services, for a failure report.
     ///
     /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
-    /// announced service, that service's unit is read too. If some of a site's units have failed,
-    /// only those are read.
+    /// announced service, that service's unit is read too. For a site's service, the failed units
+    /// are read, or else all listed ones.
     async fn read_journal(&self) -> String {
         let hook = &self.attempt.plan.hook;
         let mut units = Vec::new();
@@ -175,6 +175,10 @@ impl Guard {
             {
                 units.push(unit.as_str());
             }
+        }
+        // A unit that still runs, or that systemd is restarting, may have logged the cause.
+        if units.is_empty() {
+            units.extend(hook.site_units().iter().map(String::as_str));
         }
 
         let names = match &hook.turn.services {

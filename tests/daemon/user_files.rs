@@ -18,13 +18,14 @@ pub fn run(command: &mut Command) -> (i32, String) {
     (output.status.code().unwrap_or(-1), text)
 }
 
-/// Runs a program with 256 MB of memory and 2 s of CPU time, in a directory with the private file `f`.
+/// Runs a program with 256 MB of memory and 10 s of CPU time, in a directory with the private file `f`.
+/// The limit ends a runaway. On a slow processor, the unoptimized programs need about 2 s for the largest files.
 fn run_with_file(program: &str, arguments: &str, content: impl AsRef<[u8]>) -> (i32, String) {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("f");
     fs::write(&path, content).expect("written");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("private");
-    let script = format!("ulimit -d 250000 && ulimit -t 2 && exec \"$0\" {arguments}");
+    let script = format!("ulimit -d 250000 && ulimit -t 10 && exec \"$0\" {arguments}");
     run(isolated("sh")
         .args(["-c", &script, program])
         .current_dir(&directory))

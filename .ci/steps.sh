@@ -30,10 +30,10 @@ rollout_tests=host::tests::simulation::
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 
 # count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at
-# once, and compilers that share a core need more CPU time.
+# once, and compilers that share a core need more CPU time. After an earlier release build, little of that one may be left.
 count_build_jobs() {
   local jobs=default
-  if is_selected test-all && is_selected packages; then jobs=$((($(nproc) + 1) / 2)); fi
+  if is_selected test-all && is_selected packages && [ ! -e "$programs/etcd" ]; then jobs=$((($(nproc) + 1) / 2)); fi
   echo "${CARGO_BUILD_JOBS:-$jobs}"
 }
 

@@ -110,3 +110,14 @@ def test_a_host_after_the_canary_must_outlast_its_first_second(site):
 
     site.place("two", job=["w1", "w2"])
     assert "was undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
+
+
+def test_a_service_of_only_files_has_no_hold(site):
+    site.write("services/job/service.yaml", {})
+    site.write("services/job/files/srv/job.j2", "{{ version }}")
+    site.apply()
+
+    site.place("two", job=HOSTS)
+    printed = site.ctl("apply", ".")
+    assert "job: hold" not in printed and "job: return" not in printed
+    assert [host.read("/srv/job") for host in site.hosts.values()] == ["two"] * 4

@@ -304,7 +304,9 @@ impl Attempt {
         let unit_turn = self.plan.unit_turn.as_ref();
         let runs_before_start = unit_turn.is_some_and(|turn| turn.runs_before_start);
 
-        let restarts_units = unit_turn.is_some_and(|turn| turn.withdraws) && !is_resumed;
+        let has_units = !hook.site_units().is_empty();
+        let restarts_units =
+            has_units && unit_turn.is_some_and(|turn| turn.withdraws) && !is_resumed;
         let mut hold = terms.hold;
         if restarts_units && !terms.is_rollback && hook.healthy_for.is_none() {
             hold = hold.max(SHORTEST_HOLD);

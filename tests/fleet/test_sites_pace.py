@@ -112,6 +112,17 @@ def test_a_host_after_the_canary_must_outlast_its_first_second(site):
     assert "was undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
 
 
+def test_the_short_hold_is_shown_as_a_hold(site):
+    site.place(job=["w1", "w2"])
+    site.write_service("job", SOURCES)
+    site.write("services/job/service.yaml", {"restart": "job", "canary-healthy-for": 0})
+    site.apply()
+
+    site.place("two", job=["w1", "w2"])
+    printed = site.ctl("apply", ".")
+    assert "job: hold" in printed and "job: return" not in printed
+
+
 def test_a_service_of_only_files_has_no_hold(site):
     site.write("services/job/service.yaml", {})
     site.write("services/job/files/srv/job.j2", "{{ version }}")

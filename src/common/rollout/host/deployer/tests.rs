@@ -152,6 +152,27 @@ fn a_host_with_its_own_files_relies_on_the_canary_only_if_that_has_its_own_hold(
 }
 
 #[test]
+fn a_restart_with_new_files_holds_for_a_second_unless_healthy_for_is_set() {
+    for (kind, is_resumed, healthy_for, planned, expected) in [
+        (TrialKind::Change, false, None, 0, 1),
+        (TrialKind::Change, false, None, 10, 10),
+        (TrialKind::Change, false, Some(Duration::ZERO), 0, 0),
+        (TrialKind::Change, true, None, 0, 0),
+        (TrialKind::Rollback, false, None, 0, 0),
+    ] {
+        let mut host = Host::start("present", false);
+        host.deployer.settings.healthy_for = healthy_for;
+        let mut trial = Trial::default();
+        trial.kind = kind;
+        trial.terms.is_resumed = is_resumed;
+        trial.terms.hold = Duration::from_secs(planned);
+
+        host.deployer.hold_after_restart(&mut trial);
+        assert_eq!(trial.terms.hold, Duration::from_secs(expected));
+    }
+}
+
+#[test]
 fn an_interrupted_change_skips_its_command_only_if_verify_passes() {
     for (passes, is_resumed) in [(Some(true), true), (Some(false), false), (None, false)] {
         let findings = Findings {

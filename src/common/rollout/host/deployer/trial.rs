@@ -15,6 +15,11 @@ use crate::host::turn::Turn;
 /// The hold of the canary and of a repair, unless the hook sets `healthy-for` or `canary-healthy-for`.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
+/// The shortest hold after a restart of a site's units, unless the service sets `healthy-for`. systemd
+/// calls a unit with `Type=simple` active before its program has read its files, so
+/// a single check is no evidence.
+const SHORTEST_HOLD: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TrialKind {
     /// Applies the rendered files.
@@ -50,7 +55,8 @@ pub enum Step {
     CheckInPlace,
     /// Run `verify` once with the files of an interrupted change. Sets `passes`.
     ProbeInterrupted,
-    /// Begin a turn, and drive it until the files may be replaced.
+    /// Begin a turn, and drive it until the files may be replaced. If the turn restarts a site's
+    /// units, first call [`Deployer::hold_after_restart`].
     Withdraw,
     /// Put the new files in place.
     Replace,
@@ -238,6 +244,14 @@ impl Deployer {
         trial.running
     }
 
+    /// Extends the hold of `trial`, whose turn is going to restart the units of a site's service.
+    pub fn hold_after_restart(&self, trial: &mut Trial) {
+        let starts_new_files = trial.kind == TrialKind::Change && !trial.terms.is_resumed;
+        if starts_new_files && self.settings.healthy_for.is_none() {
+            trial.terms.hold = trial.terms.hold.max(SHORTEST_HOLD);
+        }
+    }
+
     /// Records the end of a trial. Returns the outcome if the trial was an attempt to apply the keys.
     ///
     /// Do not call this if a stop has interrupted the trial. The next start continues it, as after a crash.
@@ -422,7 +436,7 @@ impl Deployer {
             .machine
             .queue_status()
             .is_some_and(|status| !status.skips_hold);
-        // With `canary-healthy-for`, the canary also vouches for hosts whose files differ from its own.
+        // With `canary-healthy-for`, the canary also vouches for files that only this host gets.
         let relies_on_canary =
             self.settings.canary_healthy_for.is_some() && trial.terms.granted.follows_canary;
         let is_first_host = has_unproven_files && !relies_on_canary;

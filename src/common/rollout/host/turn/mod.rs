@@ -25,6 +25,12 @@ pub use self::inputs::{
 use self::service::{ReturnProgress, TrackedService};
 use crate::coordinator::rules::Rule;
 
+/// The usual interval at which a turn is polled.
+pub const TICK: Duration = Duration::from_millis(50);
+
+/// The shortest such interval. It prevents a busy loop while a hold is paused just before its end.
+const TICK_MIN: Duration = Duration::from_millis(10);
+
 /// The pause between two runs of `verify`. Also the pause between attempts to ask the cluster
 /// whether this host still holds its turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
@@ -270,6 +276,21 @@ impl Turn {
     pub fn next(&mut self, observed: &Observation, now: Instant) -> TurnAction {
         self.observe(observed, now);
         self.decide(observed)
+    }
+
+    /// Returns the time to sleep after [`TurnAction::Wait`], if no process is running.
+    pub fn choose_pause(&self) -> Duration {
+        let hold_left = self.plan.hold.saturating_sub(self.clock.held);
+        let pause = match self.phase {
+            // Begin with short pauses, because a withdrawal without a stop delay ends almost at once.
+            TurnPhase::Withdrawing => (self.clock.spent + self.clock.waited) / 4,
+            TurnPhase::Returning if !hold_left.is_zero() => hold_left,
+            TurnPhase::Replacing
+            | TurnPhase::Command
+            | TurnPhase::Verifying
+            | TurnPhase::Returning => TICK,
+        };
+        pause.clamp(TICK_MIN, TICK)
     }
 
     /// Records the result of the command or of `verify`.

@@ -424,3 +424,18 @@ fn each_backend_that_was_down_excuses_one_failure_in_the_hold() {
         assert_eq!(end == TurnEnd::Passed, !fails_again);
     }
 }
+
+#[test]
+fn a_turn_is_polled_sooner_at_its_beginning_and_at_the_end_of_its_hold() {
+    let mut host = Host::new(named());
+    assert_eq!(host.turn.choose_pause(), TICK_MIN);
+    host.assert_phase_after(1, TurnPhase::Withdrawing);
+    assert_eq!(host.turn.choose_pause(), TICK);
+
+    let mut host = Host::new(plain());
+    host.assert_phase_after(1, TurnPhase::Returning);
+    for (left, pause) in [(900, 50), (30, 30), (1, 10), (0, 50)] {
+        host.turn.clock.held = plain().hold.saturating_sub(Duration::from_millis(left));
+        assert_eq!(host.turn.choose_pause(), Duration::from_millis(pause));
+    }
+}

@@ -257,6 +257,12 @@ impl StatePlan {
         withdraws && !self.named_services().is_empty()
     }
 
+    /// Returns whether the planned turn interrupts the units of a site's service.
+    pub(super) fn restarts_units(&self) -> bool {
+        let withdraws = self.unit_turn.as_ref().is_some_and(|turn| turn.withdraws);
+        withdraws && !self.hook.site_units().is_empty()
+    }
+
     /// Returns the timeout for `verify` to pass and for the services to be announced again.
     pub(super) fn verify_timeout(&self) -> Duration {
         self.hook

@@ -37,10 +37,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time after which a site's announcer ends a health check: a third of its TTL.
 const HEALTH_TIMEOUT: Duration = Duration::from_millis(3300);
 
-/// The default hold of a site's host after the canary. systemd calls a unit with `Type=simple` active
-/// before its program has read its files, so a single check is no evidence.
-const SHORTEST_HOLD: Duration = Duration::from_secs(1);
-
 /// The retry interval for taking the host-wide lock that keeps the commands of different rollouts
 /// from overlapping.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
@@ -304,13 +300,6 @@ impl Attempt {
         let unit_turn = self.plan.unit_turn.as_ref();
         let runs_before_start = unit_turn.is_some_and(|turn| turn.runs_before_start);
 
-        let has_units = !hook.site_units().is_empty();
-        let restarts_units =
-            has_units && unit_turn.is_some_and(|turn| turn.withdraws) && !is_resumed;
-        let mut hold = terms.hold;
-        if restarts_units && !terms.is_rollback && hook.healthy_for.is_none() {
-            hold = hold.max(SHORTEST_HOLD);
-        }
         TurnPlan {
             is_rollback: terms.is_rollback,
             is_resumed,
@@ -318,7 +307,7 @@ impl Attempt {
             command_timeout,
             verify_timeout: self.plan.verify_timeout(),
             reload_timeout: self.find_reload_timeout(terms, announcers),
-            hold,
+            hold: terms.hold,
             verifies_once: hook.site.is_some() && hook.healthy_for == Some(Duration::ZERO),
             withholds: self.plan.withholds(),
             is_overridden: terms.granted.is_overridden,
@@ -426,10 +415,11 @@ impl Attempt {
                     activation.process.time_out();
                     self.wait_for_process(activation).await;
                 }
-                TurnAction::Wait if self.is_stopping() && !activation.process.is_running() => {
-                    return Err(ApplyError::Interrupted);
+                TurnAction::Wait if activation.process.is_running() => {
+                    self.wait_for_process(activation).await;
                 }
-                TurnAction::Wait => self.wait_for_process(activation).await,
+                TurnAction::Wait if self.is_stopping() => return Err(ApplyError::Interrupted),
+                TurnAction::Wait => sleep(activation.turn.choose_pause()).await,
             }
         }
     }

@@ -11,15 +11,14 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use oxetcd_rollout::host::turn::TICK;
+
 use super::apply::{ApplyError, Attempt};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::reconcile::loading;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::shutdown::Stage;
 use crate::hook::unconfined;
-
-/// The interval at which a turn's state machine is polled.
-const TICK: Duration = Duration::from_millis(50);
 
 /// The child process that runs the hook's command or `verify`. At most one runs at a time.
 pub(crate) struct TurnProcess {

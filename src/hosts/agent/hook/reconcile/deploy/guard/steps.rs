@@ -120,6 +120,10 @@ impl Guard {
 
             Step::Withdraw => {
                 Box::pin(self.plan_units(trial, work)).await?;
+                if self.attempt.plan.restarts_units() {
+                    self.deployer.hold_after_restart(trial);
+                }
+
                 let terms = self.to_terms(trial);
                 let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
                 work.activation = Some(withdrawing.await?);

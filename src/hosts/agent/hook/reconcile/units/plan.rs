@@ -8,6 +8,10 @@ use oxetcd_hookfile::units::{UNIT_DIRECTORIES, UnitFile};
 
 use super::facts::{Activity, UnitFacts};
 
+/// The units that systemd makes every service require. No change concerns them, and a query for them
+/// would delay each turn.
+const IMPLICIT_DEPENDENCIES: [&str; 2] = ["sysinit.target", "system.slice"];
+
 /// The activation that replaces the hook's command in one turn of a site's service.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitTurn {
@@ -85,7 +89,9 @@ impl UnitChange {
         for unit in units {
             names.extend(&unit.parts);
             if unit.is_listed || self.ships(unit) {
-                names.extend(unit.wants.iter().chain(&unit.triggered_by));
+                let is_explicit = |name: &&String| !IMPLICIT_DEPENDENCIES.contains(&name.as_str());
+                names.extend(unit.wants.iter().filter(is_explicit));
+                names.extend(&unit.triggered_by);
                 names.extend(unit.triggers.iter().filter(|name| unit.listens_for(name)));
             }
             // Most of the system requires a mount, a slice or a target.

@@ -258,3 +258,10 @@ fn the_limit_covers_a_stop_and_a_start() {
         );
     }
 }
+
+#[test]
+fn the_implicit_dependencies_of_a_service_are_not_queried() {
+    let service = listed("a.service", "Requires=sysinit.target system.slice b.mount");
+    let neighbors = UnitChange::default().list_neighbors(&[service]);
+    assert_eq!(Vec::from_iter(neighbors), ["b.mount"]);
+}

@@ -210,7 +210,7 @@ pub struct TurnTerms {
     /// Whether other hosts may be waiting for the report of [`TurnStage::Started`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_start: bool,
-    /// Whether the canary of a site's service has already passed this change.
+    /// Whether a site's canary has passed this change, and no other host waits for this host's files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_canary: bool,
 }

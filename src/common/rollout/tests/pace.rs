@@ -72,6 +72,39 @@ fn a_turn_says_whether_the_canary_has_passed_its_change() {
 }
 
 #[test]
+fn the_first_host_of_a_group_with_other_files_does_not_rely_on_the_canary() {
+    let mut site = paced("a b c d e", AtOnce::ALL, false);
+    let with_files = |files: &str| {
+        let mut view = 2.to_view();
+        view.content = files.to_owned();
+        view
+    };
+    let request = |files| ask(with_files(files), Condition::Working);
+    let read_status = |site: &Site, host| {
+        Queue::new(site.table.state(), &|_| Vec::new()).queue_status(host, Some(&group("app")))
+    };
+
+    assert_eq!(site.ask("a", 2), "ok");
+    for (host, files) in [("b", "shared"), ("d", "own"), ("c", "shared")] {
+        assert_eq!(site.send(host, request(files)), A_IS_CANARY);
+    }
+    site.pass("a", 2);
+
+    for (host, files, follows_canary) in [("b", "shared", false), ("d", "own", true)] {
+        assert_eq!(site.send(host, request(files)), "ok");
+        let status = read_status(&site, host);
+        assert!(!status.skips_hold);
+        assert_eq!(status.terms.expect("terms").follows_canary, follows_canary);
+    }
+    assert_ne!(site.send("c", request("shared")), "ok");
+
+    let view = with_files("shared");
+    assert_eq!(site.send("b", RolloutStep::Applied { view }), "ok");
+    assert_eq!(site.send("c", request("shared")), "ok");
+    assert!(read_status(&site, "c").skips_hold);
+}
+
+#[test]
 fn a_host_that_has_only_run_checks_is_no_canary() {
     let mut site = paced("a b c", AtOnce::ALL, false);
     site.facts.has_held = false;

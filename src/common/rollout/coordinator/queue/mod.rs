@@ -81,13 +81,8 @@ struct Plan<'a, 'q> {
 
 impl<'a> Queue<'a> {
     pub fn new(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
-        let mut queue = Self {
-            state,
-            safety: Safety::new(state, list_announced),
-            disruptions: list_disruptions(state),
-            waiters: list_waiters(state),
-            verdicts: BTreeMap::new(),
-        };
+        let mut queue = Self::without_waiters(state, list_announced);
+        queue.waiters = list_waiters(state);
 
         let mut plan = Plan {
             disruptions: queue.disruptions.clone(),
@@ -101,6 +96,37 @@ impl<'a> Queue<'a> {
             .collect();
         queue.verdicts = verdicts;
         queue
+    }
+
+    fn without_waiters(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
+        Self {
+            state,
+            safety: Safety::new(state, list_announced),
+            disruptions: list_disruptions(state),
+            waiters: Vec::new(),
+            verdicts: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the same as [`Self::queue_status`], with `place` if the caller knows that already.
+    /// Only a waiter's place depends on the other waiters, so this rarely has to schedule them.
+    pub fn find_status(
+        state: &'a FleetState,
+        list_announced: ListAnnounced<'a>,
+        (host, group): (&str, Option<&Group>),
+        place: Option<QueuePlace>,
+    ) -> QueueStatus {
+        let participant = group.and_then(|group| state.participant(host, group));
+        let may_wait = participant.is_none_or(|participant| participant.wanted().is_some());
+        let queue = if may_wait && place.is_none() {
+            Self::new(state, list_announced)
+        } else {
+            Self::without_waiters(state, list_announced)
+        };
+
+        let mut status = queue.queue_status(host, group);
+        status.place = place.unwrap_or(status.place);
+        status
     }
 
     pub fn is_empty(&self) -> bool {
@@ -199,7 +225,12 @@ impl<'a> Queue<'a> {
             .map(|(key, _)| key.clone());
 
         let has_pace = settings.pace.is_some();
-        let follows_canary = has_pace && rollout.has_tried(participant, &participant.view);
+        let is_tried = rollout.has_tried(participant, &participant.view);
+        // The first of several hosts with the same files is their canary, because they rely on its hold.
+        let leads_others = rollout.participants.iter().any(|(name, other)| {
+            let wanted = other.wanted();
+            name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.view))
+        });
         Some(TurnTerms {
             replaceable: replaceable.collect(),
             is_degraded: match participant.state.turn()?.availability {
@@ -211,8 +242,8 @@ impl<'a> Queue<'a> {
             is_repair: turn.is_repair,
             needs_lock: settings.has_before_start()
                 && participant.stage() != Some(TurnStage::Starting),
-            reports_start: settings.has_before_start() || has_pace && !follows_canary,
-            follows_canary,
+            reports_start: settings.has_before_start() || has_pace && !is_tried,
+            follows_canary: has_pace && is_tried && !leads_others,
         })
     }
 

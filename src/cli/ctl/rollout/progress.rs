@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
 use oxetcd_system::host::stderr;
 
@@ -22,8 +23,8 @@ const WARNING_DELAY: Duration = Duration::from_secs(2);
 /// The host states seen in earlier polls, kept to print only changes and to detect progress.
 #[derive(Default)]
 pub(super) struct WaitProgress {
-    /// The last printed state, by hook and host name.
-    printed: BTreeMap<(Group, String), &'static str>,
+    /// The last printed state and its detail, by hook and host name.
+    printed: BTreeMap<(Group, String), (&'static str, Option<String>)>,
     /// All host states and wait reasons seen so far. Only a new entry counts as progress, so that a
     /// host that keeps retrying cannot extend the deadline forever.
     seen: BTreeSet<(Group, String)>,
@@ -102,16 +103,18 @@ impl WaitProgress {
     }
 
     /// Returns a line such as `[1/3] w2: changing` for each host whose state has changed, and records the state as printed.
+    /// The hosts that now wait for another reason share a line, because each turn changes the reason for all of them.
     /// All `steps` must belong to the same hook.
     fn take_new_steps(&mut self, steps: &[HookLine<'_>]) -> Vec<String> {
         let to_id = |step: &HookLine<'_>| (step.group.clone(), step.host.to_owned());
+        let to_printed = |step: &HookLine<'_>| (step.state, step.detail.map(String::from));
         let has_begun = |step: &&HookLine<'_>| {
             step.state != name_stage(HookStage::Waiting) || step.detail.is_some()
         };
-        let (old, mut new): (Vec<_>, Vec<_>) = steps
-            .iter()
-            .filter(has_begun)
-            .partition(|step| self.printed.get(&to_id(step)) == Some(&step.state));
+        let (old, mut new): (Vec<_>, Vec<_>) = steps.iter().filter(has_begun).partition(|step| {
+            let printed = self.printed.get(&to_id(step));
+            printed.is_some_and(|(state, _)| *state == step.state)
+        });
 
         // Print the finished hosts first. This keeps the lines in chronological order, because one
         // host's turn ends before the next begins.
@@ -136,9 +139,25 @@ impl WaitProgress {
                 lines.push(format!("[{finished}/{total}] {}", step.describe()));
             }
 
-            self.printed.insert(to_id(step), step.state);
+            self.printed.insert(to_id(step), to_printed(step));
             self.seen
                 .insert((step.group.clone(), format!("{}: {}", step.host, step.state)));
+        }
+
+        let mut by_reason: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for step in old {
+            let earlier = self.printed.insert(to_id(step), to_printed(step));
+            if step.state == name_stage(HookStage::Waiting) && earlier != Some(to_printed(step)) {
+                by_reason.entry(step.detail).or_default().push(step);
+            }
+        }
+        for waiters in by_reason.into_values() {
+            let hosts = join_names(waiters.iter().map(|step| step.host));
+            let shared = HookLine {
+                host: &hosts,
+                ..*waiters[0]
+            };
+            lines.push(format!("[{finished}/{total}] {}", shared.describe()));
         }
         lines
     }
@@ -207,6 +226,30 @@ fn find_step<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_reason_to_wait_is_printed_once_for_all_its_hosts() {
+        let group = Group::of_service("live", "shop");
+        let mut progress = WaitProgress::default();
+        let mut poll = |detail| {
+            progress.take_new_steps(&["w3", "w4"].map(|host| HookLine {
+                group: &group,
+                host,
+                state: name_stage(HookStage::Waiting),
+                detail,
+                is_left_out: false,
+            }))
+        };
+
+        assert_eq!(poll(Some("w1 is the canary")).len(), 2);
+        assert_eq!(
+            poll(Some("w2 has the turn")),
+            ["[0/2] w3, w4: waiting (w2 has the turn)"]
+        );
+        assert!(poll(None).is_empty());
+        assert!(poll(Some("w2 has the turn")).is_empty());
+        assert_eq!(progress.seen.len(), 2, "a new line extends no deadline");
+    }
 
     #[test]
     fn only_a_lasting_warning_is_printed_and_only_once() {

@@ -42,25 +42,25 @@ pub enum Goal {
 /// An observation that a verdict lacks. Each has a `record_` method in `JobObservations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Question {
-    /// What is the hooks' progress with this change?
+    /// The hooks' progress with this change.
     Change(u64, ChangeRole),
-    /// Which paths has this undo left behind?
+    /// The paths that this undo has left behind.
     Leftovers(u64),
-    /// Has this change written a key of the file that the job has left as it was?
+    /// The overlap of this change with the keys of the file that the job has left as they were.
     Overlap(u64),
-    /// Which hooks are there, and which changes are in progress?
+    /// The present hooks, and the changes in progress.
     Present,
-    /// Have the lagging hooks caught up?
+    /// The progress of the lagging hooks.
     Lagging,
-    /// Do the hosts confirm the present keys?
+    /// The hosts' confirmation of the present keys.
     Keys,
-    /// Have other jobs run, which may have failed the confirmation of the keys?
+    /// The other jobs that have run, and may have failed the confirmation of the keys.
     OtherJobs,
-    /// Which keys differ from the file now, and which changes have written them?
+    /// The keys that differ from the file now, and the changes that have written them.
     Values,
-    /// Which hosts were altered when they caught up with earlier changes?
+    /// The hosts that were altered when they caught up with earlier changes.
     Effects,
-    /// Which instances are healthy?
+    /// The healthy instances.
     Instances,
 }
 

@@ -10,6 +10,7 @@ use oxetcd_base::cluster::{ClusterVersion, Member, MemberId, PermitChange};
 use oxetcd_fleet::renewal::Renewal;
 use oxetcd_fleet::rollout::state::RecordUpdate;
 
+use super::encoding::delta::Delta;
 use super::{AlarmChange, ClusterTime, Content, LoggedCommand, Path, Transaction, WallTime, mvcc};
 
 /// The condition of a compare-and-swap, compare-and-delete or TTL refresh. A field that is `None`
@@ -417,6 +418,9 @@ pub struct FleetDecision {
     /// (v3).
     pub required_announcements: Vec<String>,
     pub update: RecordUpdate,
+    /// Further records to write, by name, each as its difference from the stored document. They
+    /// need cluster version 8.
+    pub deltas: Vec<(String, Delta)>,
     /// The action to record in the audit log. It is recorded only if this decision is wrapped in
     /// `LogEntry::Authored`, which says who requested it.
     pub action: Option<AdminAction>,

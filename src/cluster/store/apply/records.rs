@@ -8,8 +8,10 @@ use oxetcd_base::api::Api;
 use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::rollout::legacy::Records;
 use oxetcd_fleet::rollout::presence::Announcement;
+use oxetcd_fleet::rollout::state::RecordUpdate;
 use oxetcd_fleet::rollout::{Change, Refusal, Verdict};
 
+use crate::encoding::delta::Delta;
 use crate::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
 
 /// Maximum number of keys to examine below a directory when listing the instances of a service.
@@ -131,6 +133,44 @@ impl Store {
         }
     }
 
+    /// Replaces each document of `decision` by a delta, if this store has a base for that delta.
+    pub fn reduce_decision(&self, decision: &mut FleetDecision) {
+        for (name, document) in std::mem::take(&mut decision.update.documents) {
+            if let Some(base) = self.find_delta_base(&name)
+                && let Some(new) = &document
+                && let Some(delta) = Delta::between(base, new)
+            {
+                decision.deltas.push((name, delta));
+            } else {
+                decision.update.documents.push((name, document));
+            }
+        }
+    }
+
+    /// Reverses [`Store::reduce_decision`]. Returns `None` if a base has changed since. The revision
+    /// does not rule that out, because a member's renaming can edit a record without advancing it.
+    fn restore_update(&self, decision: &FleetDecision) -> Option<RecordUpdate> {
+        let mut documents = Vec::new();
+        for (name, delta) in &decision.deltas {
+            let document = delta.apply_to(self.find_delta_base(name)?)?;
+            documents.push((name.clone(), Some(document)));
+        }
+
+        documents.extend_from_slice(&decision.update.documents);
+        Some(RecordUpdate {
+            revision: decision.update.revision,
+            documents,
+        })
+    }
+
+    /// Returns the stored document of a record, if the cluster version supports deltas.
+    fn find_delta_base(&self, name: &str) -> Option<&String> {
+        if self.version < ClusterVersion::V8 {
+            return None;
+        }
+        self.records.table()?.documents().get(name)
+    }
+
     /// Stores a decision of the rollout coordinator. `term` is the Raft term of the decision's log
     /// entry. Refuses an outdated decision, for example if it was made in another term, or if the
     /// rollout records have changed since.
@@ -154,11 +194,12 @@ impl Store {
         // must leave the keys untouched.
         if is_current
             && has_announcements
+            && let Some(update) = self.restore_update(decision)
             && decision
                 .undo
                 .is_none_or(|id| self.undo_automatically(id, events))
             && let FleetRecords::Table(table) = &mut self.records
-            && table.apply(&decision.update)
+            && table.apply(&update)
         {
             return Ok(self.no_change_response(Action::Update));
         }

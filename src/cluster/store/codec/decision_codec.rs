@@ -11,12 +11,24 @@ use super::rule_codec::{put_texts, texts};
 use crate::FleetDecision;
 use crate::command::AdminAction;
 use crate::encoding::binary::{Malformed, Reader, put_length, put_number};
-use crate::encoding::kind::STORE_DECISION;
+use crate::encoding::delta::Delta;
+use crate::encoding::kind::{STORE_DECISION, STORE_DECISION_WITH_DELTAS};
 
 /// Encodes a decision of the rollout coordinator as the body of a log entry.
 pub fn encode_decision(decision: &FleetDecision) -> Bytes {
-    let mut body = vec![STORE_DECISION];
+    let mut body = Vec::new();
     let out = &mut body;
+    if decision.deltas.is_empty() {
+        out.push(STORE_DECISION);
+    } else {
+        out.push(STORE_DECISION_WITH_DELTAS);
+        put_length(out, decision.deltas.len());
+        for (name, delta) in &decision.deltas {
+            put_text(out, name);
+            delta.encode(out);
+        }
+    }
+
     put_number(out, decision.term);
     put_number(out, decision.update.revision);
     put_texts(out, &decision.required_announcements);
@@ -34,10 +46,16 @@ pub fn encode_decision(decision: &FleetDecision) -> Bytes {
     body.into()
 }
 
-/// Decodes the leader's decision about rollouts and drains. `fields` is the log entry's body
-/// without its leading type tag.
-pub(super) fn decode_decision(fields: &[u8]) -> Result<FleetDecision, Malformed> {
-    let mut reader = Reader::new(fields);
+/// Decodes the leader's decision about rollouts and drains from the body of a log entry.
+pub(super) fn decode_decision(body: &[u8]) -> Result<FleetDecision, Malformed> {
+    let mut reader = Reader::new(body);
+    let mut deltas = Vec::new();
+    if reader.byte()? == STORE_DECISION_WITH_DELTAS {
+        for _ in 0..reader.length()? {
+            deltas.push((text(&mut reader)?, Delta::decode(&mut reader)?));
+        }
+    }
+
     let term = reader.number()?;
     let revision = reader.number()?;
     let required_announcements = texts(&mut reader)?;
@@ -57,6 +75,7 @@ pub(super) fn decode_decision(fields: &[u8]) -> Result<FleetDecision, Malformed>
             revision,
             documents,
         },
+        deltas,
         action,
         undo,
     })

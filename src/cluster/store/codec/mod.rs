@@ -164,8 +164,8 @@ pub fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
             let change = Box::new(decode_record_change(fields)?);
             Ok(LogEntry::Records { stamp, id, change })
         }
-        [kind::STORE_DECISION, fields @ ..] => {
-            let decision = Box::new(decode_decision(fields)?);
+        body @ [kind::STORE_DECISION | kind::STORE_DECISION_WITH_DELTAS, ..] => {
+            let decision = Box::new(decode_decision(body)?);
             Ok(LogEntry::Decision {
                 stamp,
                 id,
@@ -195,7 +195,9 @@ pub fn is_forwardable(body: &[u8]) -> bool {
         // Allow a rollout decision to be forwarded, although only a leader creates one. A deposed
         // leader may forward its pending writes, including decisions, to the new leader. That is
         // harmless, because the store rejects a decision from an earlier Raft term.
-        [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
+        [kind::STORE_DECISION | kind::STORE_DECISION_WITH_DELTAS, ..] => {
+            decode_decision(body).is_ok()
+        }
         [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))

@@ -2,6 +2,7 @@
 //! both v2 and v3 data.
 
 pub mod binary;
+pub mod delta;
 pub mod hash;
 pub(super) mod kind;
 

@@ -29,6 +29,7 @@ fn decision(revision: u64, required: &[&str]) -> FleetDecision {
                 ("b".to_owned(), None),
             ],
         },
+        deltas: Vec::new(),
         action: None,
         undo: None,
     }
@@ -118,6 +119,63 @@ fn a_decision_and_its_records_have_the_documented_bytes() {
     codec::decision_codec::put_table(&mut table, store.records().table().expect("version 6"));
     assert_eq!(table, b"\x02\x01\x01a\x02{}");
     check_image(store);
+}
+
+const BASE: &str = r#"{"a":1,"b":2,"c":3}"#;
+const EDITED: &str = r#"{"a":1,"b":7,"c":3}"#;
+
+/// Returns a decision that writes the record `a`.
+fn write(revision: u64, document: &str) -> FleetDecision {
+    let mut decision = decision(revision, &[]);
+    decision.update.documents[0].1 = Some(document.to_owned());
+    decision
+}
+
+fn start_with(version: ClusterVersion, document: &str) -> Store {
+    let mut store = start().store;
+    store.upgrade(version);
+    assert!(apply(&mut store, TERM, &write(1, document)));
+    store
+}
+
+fn reduce_edit(version: ClusterVersion) -> FleetDecision {
+    let mut edit = write(2, EDITED);
+    start_with(version, BASE).reduce_decision(&mut edit);
+    edit
+}
+
+#[test]
+fn version_8_logs_only_the_changed_fields_of_a_record() {
+    let edit = reduce_edit(ClusterVersion::V8);
+    let body = codec::encode_decision(&edit);
+    let expected: [&[u8]; 4] = [
+        b"\x1e\x01\x01a",
+        &crate::encoding::hash::bytes(BASE.as_bytes()).to_le_bytes(),
+        b"\x02\x00\x00\x07\x06\"b\":7,\x0d\x13",
+        b"\x03\x02\x00\x01\x01b\x00\x00",
+    ];
+    assert_eq!(body, expected.concat());
+    assert!(codec::is_forwardable(&body));
+    assert!((1..body.len()).all(|length| !codec::is_forwardable(&body[..length])));
+
+    let store = &mut start_with(ClusterVersion::V8, BASE);
+    assert!(apply(store, TERM, &edit));
+    let table = store.records().table().expect("version 8");
+    assert_eq!(table.documents()["a"], EDITED);
+    check_image(store);
+}
+
+#[test]
+fn a_delta_needs_version_8_and_its_own_base() {
+    assert_eq!(reduce_edit(ClusterVersion::V7), write(2, EDITED));
+
+    let edit = reduce_edit(ClusterVersion::V8);
+    for (version, stored) in [
+        (ClusterVersion::V7, BASE),
+        (ClusterVersion::V8, r#"{"a":9,"b":2,"c":3}"#),
+    ] {
+        assert!(!apply(&mut start_with(version, stored), TERM, &edit));
+    }
 }
 
 /// Raises a copy of the store after each change, and compares the documents that differ from the last time with a file.

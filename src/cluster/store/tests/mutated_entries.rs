@@ -79,6 +79,7 @@ fn make_log_of_version_6() -> Vec<Bytes> {
                 revision,
                 documents: vec![(name.to_owned(), Some(document.to_owned()))],
             },
+            deltas: Vec::new(),
             action: None,
             undo: None,
         };

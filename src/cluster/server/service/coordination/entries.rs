@@ -46,10 +46,16 @@ pub(super) fn to_entries(
             term,
             required_announcements: required_announcements.clone(),
             update,
+            deltas: Vec::new(),
             action: None,
             undo: None,
         })
         .collect();
+
+    // Each record is in only one entry, so an earlier entry never alters the base of a later one.
+    for entry in &mut entries {
+        store.reduce_decision(entry);
+    }
 
     if let Some(last) = entries.last_mut() {
         last.undo = decision.undo;

@@ -38,6 +38,7 @@ impl Site {
                 revision,
                 documents: Vec::new(),
             },
+            deltas: Vec::new(),
             action: None,
             undo: Some(id),
         }));

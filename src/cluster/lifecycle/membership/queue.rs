@@ -1,7 +1,7 @@
 //! Applies the rules of the queue to the store's records of rollouts, to say why each host waits.
 
 use oxetcd_fleet::rollout::legacy::TurnQueue;
-use oxetcd_fleet::rollout::{Group, ListAnnounced, Obstacle, Overview, QueueStatus};
+use oxetcd_fleet::rollout::{Group, ListAnnounced, Obstacle, Overview, QueuePlace, QueueStatus};
 use oxetcd_rollout::coordinator::Queue;
 use oxetcd_store::{FleetRecords, Store};
 
@@ -41,6 +41,26 @@ impl<'a> FleetQueue<'a> {
         match self {
             Self::Legacy(queue) => queue.find_obstacle(host, group),
             Self::Table(queue) => queue.find_obstacle(host, group),
+        }
+    }
+}
+
+/// Returns the queue status of one hook or reboot, with `place` if the caller knows that already.
+pub fn find_queue_status(
+    store: &Store,
+    host: &str,
+    group: Option<&Group>,
+    place: Option<QueuePlace>,
+) -> QueueStatus {
+    let list_announced = |directory: &str| store.list_announced(directory);
+    match store.records() {
+        FleetRecords::Table(table) => {
+            Queue::find_status(table.state(), &list_announced, (host, group), place)
+        }
+        FleetRecords::Legacy(records) => {
+            let mut status = TurnQueue::new(records, &list_announced).queue_status(host, group);
+            status.place = place.unwrap_or(status.place);
+            status
         }
     }
 }

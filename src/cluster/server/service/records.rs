@@ -13,7 +13,7 @@ use oxetcd_fleet::rollout::{
     OwnRecords, QueuePlace, Refusal, Response, RestartRequest, RolloutQuery, RolloutStep,
     StepOrigin, Verdict, View, to_service_keys,
 };
-use oxetcd_lifecycle::membership::queue::FleetQueue;
+use oxetcd_lifecycle::membership::queue::find_queue_status;
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_store::Store;
 use oxetcd_store::codec::encode_record_change;
@@ -266,17 +266,17 @@ impl Service {
     ) {
         let store = self.applied().store.clone();
         let records = store.records();
-        let mut queue_status = FleetQueue::new(records, &|below| store.list_announced(below))
-            .queue_status(host, group);
 
         // Keep `place` consistent with a `Wait` verdict, even if the queue has advanced since the
         // verdict was made. If `place` is outdated as a result, the host's next long poll corrects
         // it at once.
+        let mut place = None;
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
-            queue_status.place = QueuePlace::behind(obstacle);
+            place = Some(QueuePlace::behind(obstacle));
         }
+        let mut queue_status = find_queue_status(&store, host, group, place);
 
         // During a halt, tell the hook which version of its keys last worked.
         if queue_status.place == QueuePlace::Halted && reads_all {

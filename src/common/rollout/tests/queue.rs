@@ -4,6 +4,7 @@ use oxetcd_fleet::rollout::instances::ServicePattern;
 
 use super::health::backends;
 use super::site::*;
+use crate::coordinator::Queue;
 
 /// Adds three hosts that have passed, each with a hook file of its own.
 fn with_own_files(mut site: Site) -> Site {
@@ -36,6 +37,28 @@ fn turns_and_reboots_go_in_the_order_of_their_first_request() {
         site.pass("c/web", 2);
         site.is_overdue = false;
         assert_eq!(site.ask("b/cert", 2), "ok");
+    }
+}
+
+#[test]
+fn a_single_status_equals_that_of_the_whole_queue() {
+    for mut site in sites(6, "a/web b/web c/web") {
+        assert_eq!(site.ask("a/web", 2), "ok");
+        assert_eq!(site.ask("b/web", 2), "a has the turn");
+        let (state, web) = (site.table.state(), group("web"));
+        let list_announced = |_: &str| Vec::new();
+
+        for (host, known, place) in [
+            ("a", None, QueuePlace::Absent),
+            ("b", None, QueuePlace::Blocked),
+            ("b", Some(QueuePlace::Preceded), QueuePlace::Preceded),
+            ("c", None, QueuePlace::Absent),
+        ] {
+            let mut expected = Queue::new(state, &list_announced).queue_status(host, Some(&web));
+            expected.place = place;
+            let status = Queue::find_status(state, &list_announced, (host, Some(&web)), known);
+            assert_eq!(status, expected, "{host}");
+        }
     }
 }
 

@@ -62,7 +62,7 @@ impl<'a> FleetHooks<'a> {
             .state
             .rollouts
             .get(group)
-            .zip(self.state.participant(host, group));
+            .and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
         let reported = self
             .reports
             .hosts

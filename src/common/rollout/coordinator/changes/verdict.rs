@@ -68,6 +68,11 @@ impl<'a> Judge<'a> {
             .replacement
             .is_some_and(|later| later.is_reversal);
 
+        // Most decisions end here, so that a step of one host does not rate the whole fleet.
+        if !is_blamed && !is_reverted && self.has_advancing_hook() {
+            return None;
+        }
+
         let mut results = self.fleet.rate_covered(self.change);
         self.give_up_on_stalled(&mut results, timers);
         if !is_blamed && !is_reverted && !self.has_settled(&results, timers) {
@@ -102,6 +107,20 @@ impl<'a> Judge<'a> {
         })
     }
 
+    /// Returns whether a hook has yet to finish the change, and is not stalled.
+    fn has_advancing_hook(&self) -> bool {
+        self.change.list_hooks().any(|(group, host)| {
+            let result = self.fleet.find(group, host).rate(self.change.since);
+            result.stage.is_pending() && !self.is_stalled(&result)
+        })
+    }
+
+    fn is_stalled(&self, result: &HookResult) -> bool {
+        result.stage == HookStage::Observing
+            || result.stage == HookStage::Waiting
+                && self.fleet.find(&result.group, &result.host).is_unheard()
+    }
+
     /// Stops waiting for the hooks that have not finished the change, once all of them have been
     /// stalled for `STALL_LIMIT`. There are two kinds of stalled hook:
     ///
@@ -114,11 +133,7 @@ impl<'a> Judge<'a> {
                 .iter_mut()
                 .filter(|result| result.stage.is_pending()),
         );
-        let are_stalled = pending.iter().all(|result| {
-            result.stage == HookStage::Observing
-                || result.stage == HookStage::Waiting
-                    && self.fleet.find(&result.group, &result.host).is_unheard()
-        });
+        let are_stalled = pending.iter().all(|result| self.is_stalled(result));
         if !are_stalled || timers.elapsed(Timer::Stalled(self.id)) < STALL_LIMIT {
             return;
         }

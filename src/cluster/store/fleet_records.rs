@@ -113,9 +113,10 @@ impl FleetRecords {
                 .hosts
                 .iter()
                 .filter(|(_, record)| {
+                    let mut instances = record.instances.values();
                     record.absence.is_some()
                         || record.reboot.is_some()
-                        || !record.instances.is_empty()
+                        || instances.any(|instance| instance.health.is_remembered())
                         || !record.followers.is_empty()
                 })
                 .map(|(host, _)| host)

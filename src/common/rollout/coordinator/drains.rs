@@ -37,6 +37,9 @@ pub(super) fn set_drain(
     let begins = drain.reason.is_some() && !state.has_drain(host, cause);
     let answer = match cause {
         _ if !begins => Answer::accepted(),
+        Cause::Operator if !drain.is_forced && has_unnoticed_recovery(state, evidence, host) => {
+            Answer::blocked_by_new_leader(host)
+        }
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
         // Release 0.2.0 does not support the reboot queue, so its hosts send a drain request when
@@ -53,6 +56,15 @@ pub(super) fn set_drain(
         record_drain(state, evidence, drain);
     }
     Ok(answer)
+}
+
+/// Returns whether `host` announces an instance that the records of a new leader still show as down.
+/// The safety checks would not protect that instance.
+fn has_unnoticed_recovery(state: &FleetState, evidence: &Evidence<'_>, host: &str) -> bool {
+    !evidence.has_fresh_reports
+        && state
+            .instances_of(host)
+            .any(|(key, instance)| !instance.health.may_be_working() && evidence.is_announced(key))
 }
 
 /// Queues a host's reboot, and drains the host once that is safe. A request without a `reason` cancels the queued reboot.

@@ -308,7 +308,7 @@ fn carry_out_change(
             operator::release(state, host, Some(group), *seen);
         }
         Change::ReleaseHost { host, seen } => operator::release(state, host, None, *seen),
-        Change::Forget(host) => operator::forget(state, host),
+        Change::Forget(host) => operator::forget(state, evidence, host),
         Change::Probe(group) => {
             let revision = state.next_revision();
             state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;

@@ -87,11 +87,11 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
     });
 }
 
-/// Removes all records of a host.
+/// Removes the records of a host.
 ///
 /// If the host has halted a rollout, the halt normally stays in effect for the remaining hosts. See
 /// [`unregister`] for the exceptions.
-pub(super) fn forget(state: &mut FleetState, host: &str) {
+pub(super) fn forget(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let groups: Vec<Group> = state
         .hooks_of(host)
         .map(|(group, _)| group.clone())
@@ -100,7 +100,26 @@ pub(super) fn forget(state: &mut FleetState, host: &str) {
         unregister(state, &group, host);
     }
 
-    if state.hosts.remove(host).is_some() {
+    let Some(record) = state.hosts.remove(host) else {
+        return;
+    };
+
+    // A key without a known owner counts as a healthy instance. So keep a dead host's own keys on
+    // record until they expire.
+    for (key, mut instance) in record.instances.clone() {
+        let is_own_key = key.split('/').any(|segment| segment == host);
+        if record.is_silent && is_own_key && evidence.is_announced(&key) {
+            instance.health = Health::Released;
+            // Without this flag, the key alone would pass for a sign of health.
+            instance.is_reported = true;
+            state.update_host(host, |remains| {
+                remains.is_silent = true;
+                remains.instances.insert(key, instance);
+            });
+        }
+    }
+
+    if state.hosts.get(host) != Some(&record) {
         state.drained = state.next_revision();
     }
 }

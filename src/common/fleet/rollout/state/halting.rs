@@ -34,6 +34,15 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
+        // A host that was already down has lost nothing by the failed values, so it needs no retry
+        // of halted ones.
+        if request.is_retry
+            && participant.has_failed_repair()
+            && let Some(halt) = self.find_halt(host, wanted)
+        {
+            return Some(halt);
+        }
+
         // A host is released if an operator has told the rollout to continue without it. A hook
         // that has never succeeded on the host keeps its right to retry even then.
         let is_released = participant.priority == Priority::Released && !hook.is_new;

@@ -658,9 +658,15 @@ impl Participant {
     /// Lets a failed host retry if its failure was set aside, which means that the failure was not
     /// blamed on the change being rolled out.
     pub fn allow_retry(&mut self) {
+        // Let a running rollback end first. An interrupted one may never be resumed.
+        if self.is_changing() {
+            return;
+        }
+
         let awaits_permission = !self.retries_unasked();
-        if let ParticipantState::Broken { failure, .. } | ParticipantState::RolledBack { failure } =
-            &mut self.state
+        if let ParticipantState::RollingBack { failure, .. }
+        | ParticipantState::Broken { failure, .. }
+        | ParticipantState::RolledBack { failure } = &mut self.state
         {
             failure.may_retry = failure.set_aside.is_some();
         } else if let ParticipantState::Rejected { failure } = &mut self.state {

@@ -153,10 +153,16 @@ impl<'a> Judge<'a> {
         let has_stage = |stage| results.iter().any(|result| result.stage == stage);
         let may_miss_hook = self.change.lacks_reports
             || self.fleet.reports.is_incomplete && has_stage(HookStage::Silent);
-        if !self.evidence.has_fresh_reports
-            || may_miss_hook
-            || results.iter().any(|result| result.stage.is_pending())
-        {
+        // Let the grace of an unable hook pass beside the observation of a service, because a crash
+        // loop would restart that grace forever.
+        let delays_grace = |result: &HookResult| {
+            if result.stage == HookStage::Observing {
+                !has_stage(HookStage::Unable)
+            } else {
+                result.stage.is_pending()
+            }
+        };
+        if !self.evidence.has_fresh_reports || may_miss_hook || results.iter().any(delays_grace) {
             return false;
         }
 
@@ -168,7 +174,7 @@ impl<'a> Judge<'a> {
         } else {
             Duration::ZERO
         };
-        timers.elapsed(Timer::Finished(self.id)) >= grace
+        timers.elapsed(Timer::Finished(self.id)) >= grace && !has_stage(HookStage::Observing)
     }
 
     fn choose_outcome(&self, results: &[HookResult], findings: &[Finding<'_>]) -> ChangeOutcome {

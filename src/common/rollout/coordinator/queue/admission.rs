@@ -43,8 +43,16 @@ impl Answer {
         let blocker = Blocker::BeforeStart {
             host: holder.to_owned(),
         };
+        Self::blocked(holder, &blocker)
+    }
+
+    pub(crate) fn blocked_by_new_leader(host: &str) -> Self {
+        Self::blocked(host, &Blocker::NewLeader)
+    }
+
+    fn blocked(host: &str, blocker: &Blocker) -> Self {
         Self {
-            verdict: Verdict::Wait(blocker.to_obstacle(holder)),
+            verdict: Verdict::Wait(blocker.to_obstacle(host)),
             blocker: Some(ListedBlocker {
                 kind: blocker.kind().to_owned(),
                 reason: blocker.to_string(),

@@ -160,6 +160,12 @@ impl<'a> Disruption<'a> {
             })
     }
 
+    /// Returns whether the hook asks for a turn to continue a change that was interrupted.
+    pub(super) fn is_unfinished(&self) -> bool {
+        let request = self.hook.and_then(|hook| hook.participant.request.as_ref());
+        request.is_some_and(|request| request.is_unfinished)
+    }
+
     pub(super) fn is_return(&self) -> bool {
         matches!(self.kind, DisruptionKind::Returning(_))
     }

@@ -98,12 +98,6 @@ impl<'a> Safety<'a> {
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let wanted = request.wanted.as_ref()?;
-        if participant.has_failed_repair()
-            && request.is_retry
-            && let Some(halt) = rollout.find_halt(host, wanted)
-        {
-            return Some(Blocker::Obstacle(halt));
-        }
 
         // Most hosts need no permission if they have nothing to roll back to (`is_retry`), or if the
         // failed attempt replaced no files (`Rejected`), and so did no harm.
@@ -212,11 +206,15 @@ impl<'a> Safety<'a> {
                 .partition(|peer| peer.host == other.host);
             !own.is_empty() && rest.len() < self.count_required(other, service)
         };
+        let has_turn = planned.hook.is_some_and(|hook| hook.participant.has_turn());
         let mut failed_services = self
             .state
             .instances_of(planned.host)
             .filter(|(key, instance)| {
+                // After a failed or interrupted restart, only another turn brings the instance back.
+                let is_withheld = instance.health == Health::Withdrawn && !has_turn;
                 let has_failed = instance.health == Health::Failed
+                    || is_withheld
                     || self.state.is_stopped_in_site(planned.host, key)
                     || is_broken(planned.host);
                 has_failed && planned.affects(key, instance)
@@ -234,12 +232,8 @@ impl<'a> Safety<'a> {
         own: &[Disruption<'a>],
         others: &[Disruption<'a>],
     ) -> Option<Blocker> {
-        let request = waiter
-            .planned
-            .hook
-            .and_then(|hook| hook.participant.request.as_ref());
         let is_out_already = waiter.planned.was_down
-            || request.is_some_and(|request| request.is_unfinished)
+            || waiter.planned.is_unfinished()
             || own.iter().any(|other| {
                 other.kind == DisruptionKind::Broken && self.uses_capacity(other, waiter)
             });
@@ -354,6 +348,7 @@ impl<'a> Safety<'a> {
         // Skip instances that the host has already withdrawn for a turn or drain. They are out of
         // service anyway, and making the host wait would only delay their return.
         let is_out = self.state.is_drained(planned.host)
+            || planned.is_unfinished()
             || planned
                 .hook
                 .is_some_and(|hook| hook.participant.has_turn() || hook.participant.is_broken());
@@ -504,10 +499,11 @@ impl<'a> Safety<'a> {
         // - The hook of `planned` still has to roll back a failed change, which could start at any
         //   moment.
         // - The hook of `planned` already holds a turn, and the hook of `disruption` has not
-        //   failed.
-        let goes_first = planned.hook.is_some_and(|hook| {
-            hook.participant.is_broken()
-                || hook.participant.has_turn() && disruption.kind != DisruptionKind::Broken
+        //   failed. If both had failed, the order in which that turn was granted still holds.
+        let goes_first = planned.hook.is_some_and(|Hook { participant, .. }| {
+            let keeps_lead =
+                disruption.kind != DisruptionKind::Broken || participant.has_lost_passed_files;
+            participant.is_broken() || participant.has_turn() && keeps_lead
         });
         // Count `peer` as available if its host is waiting for `planned` to finish. Otherwise the
         // two hosts would wait for each other forever.

@@ -91,10 +91,22 @@ fn parallel_turns_keep_the_promises_in_an_unhealthy_fleet() {
 }
 
 #[test]
-fn hosts_that_recover_together_withdraw_for_their_retries() {
-    let mut world = World::with_pace(1138).expect("a fleet with a pace");
-    if let Err(violation) = world.run() {
-        panic!("{}", violation.detail);
+fn rare_situations_of_parallel_turns_keep_the_promises() {
+    for (seed, situation) in [
+        (1_138, "hosts recover together"),
+        (1_385, "a restore brings back a rollback that has ended"),
+        (2_814, "a host that was down recovers during a halt"),
+        (6_337, "a dead host is forgotten before its key expires"),
+        (13_661, "a new leader is asked to drain a recovered host"),
+        (23_728, "a service dies while it awaits before-start"),
+        (25_427, "a resumed host meets a withheld instance"),
+        (41_385, "a crash loop postpones every turn"),
+        (41_565, "all hosts are drained during their turns"),
+    ] {
+        let mut world = World::with_pace(seed).expect("a fleet with a pace");
+        if let Err(violation) = world.run() {
+            panic!("{situation}: {}", violation.detail);
+        }
     }
 }
 

@@ -83,3 +83,16 @@ fn the_last_instance_alone_does_not_keep_the_minimum() {
     REMOVED.set(None);
     assert!(is_noticed);
 }
+
+#[test]
+fn rare_situations_keep_the_minimum() {
+    for (seed, situation) in [
+        (7_636, "a failed host waits for a withheld instance"),
+        (9_133, "two failed hosts recover together"),
+    ] {
+        let mut world = World::with_minimum(seed).expect("a fleet with a minimum");
+        if let Err(violation) = world.run() {
+            panic!("{situation}: {}", violation.detail);
+        }
+    }
+}

@@ -11,7 +11,7 @@ use oxetcd_fleet::rollout::presence::Announcement;
 use oxetcd_fleet::rollout::state::RecordUpdate;
 use oxetcd_fleet::rollout::{Change, Refusal, Verdict};
 
-use crate::encoding::delta::Delta;
+use crate::encoding::delta::{Delta, EXPANDED_BYTES_MAX};
 use crate::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
 
 /// Maximum number of keys to examine below a directory when listing the instances of a service.
@@ -134,11 +134,12 @@ impl Store {
     }
 
     /// Replaces each document of `decision` by a delta, if this store has a base for that delta.
-    pub fn reduce_decision(&self, decision: &mut FleetDecision) {
+    pub fn encode_deltas(&self, decision: &mut FleetDecision) {
         for (name, document) in std::mem::take(&mut decision.update.documents) {
             if let Some(base) = self.find_delta_base(&name)
                 && let Some(new) = &document
                 && let Some(delta) = Delta::between(base, new)
+                && delta.is_worthwhile(new)
             {
                 decision.deltas.push((name, delta));
             } else {
@@ -147,12 +148,14 @@ impl Store {
         }
     }
 
-    /// Reverses [`Store::reduce_decision`]. Returns `None` if a base has changed since. The revision
+    /// Reverses [`Store::encode_deltas`]. Returns `None` if a base has changed since. The revision
     /// does not rule that out, because a member's renaming can edit a record without advancing it.
-    fn restore_update(&self, decision: &FleetDecision) -> Option<RecordUpdate> {
+    fn expand_deltas(&self, decision: &FleetDecision) -> Option<RecordUpdate> {
         let mut documents = Vec::new();
+        let mut bytes_left = EXPANDED_BYTES_MAX;
         for (name, delta) in &decision.deltas {
             let document = delta.apply_to(self.find_delta_base(name)?)?;
+            bytes_left = bytes_left.checked_sub(document.len())?;
             documents.push((name.clone(), Some(document)));
         }
 
@@ -194,7 +197,7 @@ impl Store {
         // must leave the keys untouched.
         if is_current
             && has_announcements
-            && let Some(update) = self.restore_update(decision)
+            && let Some(update) = self.expand_deltas(decision)
             && decision
                 .undo
                 .is_none_or(|id| self.undo_automatically(id, events))

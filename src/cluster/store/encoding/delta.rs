@@ -8,8 +8,9 @@ use std::ops::Range;
 use super::binary::{Malformed, Reader, put_bytes, put_length};
 use super::hash;
 
-/// The maximum size of a document that a delta describes. Without it, a small entry could exhaust the memory.
-const DOCUMENT_BYTES_MAX: usize = 4 << 20;
+/// The maximum size of the documents that the deltas of one log entry describe. Without it, a small
+/// entry could exhaust the memory.
+pub(crate) const EXPANDED_BYTES_MAX: usize = 4 << 20;
 
 /// A document, as new text and ranges of its earlier version, the base.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ struct Piece {
 impl Delta {
     /// Compares the fields of two documents, in linear time. Returns `None` if `new` is too large.
     pub(crate) fn between(base: &str, new: &str) -> Option<Self> {
-        if new.len() > DOCUMENT_BYTES_MAX {
+        if new.len() > EXPANDED_BYTES_MAX {
             return None;
         }
 
@@ -63,6 +64,13 @@ impl Delta {
         })
     }
 
+    /// Returns whether the pieces take less space than the `new` document that they describe.
+    pub(crate) fn is_worthwhile(&self, new: &str) -> bool {
+        let mut bytes = Vec::new();
+        self.encode(&mut bytes);
+        bytes.len() - size_of_val(&self.base_hash) < new.len()
+    }
+
     /// Returns the new document, or `None` if the delta does not fit `base`.
     pub(crate) fn apply_to(&self, base: &str) -> Option<String> {
         if hash::bytes(base.as_bytes()) != self.base_hash {
@@ -73,7 +81,7 @@ impl Delta {
         for Piece { text, copied } in &self.pieces {
             document.push_str(text);
             document.push_str(base.get(copied.clone())?);
-            if document.len() > DOCUMENT_BYTES_MAX {
+            if document.len() > EXPANDED_BYTES_MAX {
                 return None;
             }
         }

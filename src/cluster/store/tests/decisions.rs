@@ -140,7 +140,7 @@ fn start_with(version: ClusterVersion, document: &str) -> Store {
 
 fn reduce_edit(version: ClusterVersion) -> FleetDecision {
     let mut edit = write(2, EDITED);
-    start_with(version, BASE).reduce_decision(&mut edit);
+    start_with(version, BASE).encode_deltas(&mut edit);
     edit
 }
 
@@ -163,6 +163,22 @@ fn version_8_logs_only_the_changed_fields_of_a_record() {
     let table = store.records().table().expect("version 8");
     assert_eq!(table.documents()["a"], EDITED);
     check_image(store);
+}
+
+#[test]
+fn a_delta_enlarges_neither_the_log_nor_the_memory() {
+    let mut edit = write(2, r#"{"a":",,,,,,,,"}"#);
+    start_with(ClusterVersion::V8, r#"{"a":",,"}"#).encode_deltas(&mut edit);
+    assert!(edit.deltas.is_empty());
+
+    let large = format!(r#"{{"a":"{}"}}"#, "x".repeat(1 << 20));
+    for (copies, is_applied) in [(3, true), (4, false)] {
+        let store = &mut start_with(ClusterVersion::V8, &large);
+        let mut edit = write(2, &large);
+        store.encode_deltas(&mut edit);
+        edit.deltas = vec![edit.deltas[0].clone(); copies];
+        assert_eq!(apply(store, TERM, &edit), is_applied);
+    }
 }
 
 #[test]

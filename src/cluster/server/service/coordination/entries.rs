@@ -54,7 +54,7 @@ pub(super) fn to_entries(
 
     // Each record is in only one entry, so an earlier entry never alters the base of a later one.
     for entry in &mut entries {
-        store.reduce_decision(entry);
+        store.encode_deltas(entry);
     }
 
     if let Some(last) = entries.last_mut() {

@@ -35,8 +35,17 @@ enum Wakeup {
 impl Guard {
     /// Waits until the deadline `until`, or until this host's status in the rollout queue changes.
     /// Passes any new status to the state machine. This is cancel-safe.
-    pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>) {
+    pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>, has_outage: bool) {
         let services = self.turn.reported_services.take();
+
+        // A hook waits in short steps for an outage to end. A new poll for each step would keep
+        // overloaded members from recovering.
+        let is_short = until.is_some_and(|time| time < Instant::now() + FAILURE_PAUSE);
+        if has_outage && is_short {
+            sleep_until(until).await;
+            return;
+        }
+
         let wakeup = match services {
             Some(services) if self.is_idle_until(until) => tokio::select! {
                 wakeup = self.watch_while_idle() => wakeup,

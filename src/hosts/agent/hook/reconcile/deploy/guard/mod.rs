@@ -177,7 +177,7 @@ impl Guard {
                     let until = self.prepare_wait(until).await;
                     let backends = Balancer::wait(self.find_following());
                     tokio::select! {
-                        () = self.wait_for_queue_status(until) => {}
+                        () = self.wait_for_queue_status(until, facts.has_outage) => {}
                         () = backends => {}
                         Ok(()) = targets.changed() => targets.mark_changed(),
                         Ok(()) = feed.changed(), if self.prepared.is_none() => {}

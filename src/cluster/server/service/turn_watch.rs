@@ -19,6 +19,10 @@ use super::Service;
 /// Recomputing is expensive in a large fleet, so a burst of changes shares one recomputation.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
+/// The share of each open poll in a longer `EVALUATION_PAUSE`. A recomputation examines every poll,
+/// so this keeps its CPU time from growing with the square of the fleet.
+const EVALUATION_PAUSE_PER_POLL: Duration = Duration::from_micros(750);
+
 /// The interval at which the rollout queue is re-evaluated even if no rollout record has changed.
 /// Polling is needed because a service announcement can unblock a host without changing any record.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -89,6 +93,10 @@ impl TurnWatchers {
             self.added.notify_one();
         }
         queue_status
+    }
+
+    fn count(&self) -> u32 {
+        u32::try_from(self.lock().len()).unwrap_or(u32::MAX)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<TurnWatcher>> {
@@ -209,7 +217,7 @@ impl Service {
             // A rollout or drain record has changed. Return now if it could be this hook's own
             // record. Otherwise, wait longer the more hooks are waiting, so that their resent
             // requests do not overload the cluster.
-            let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
+            let watchers = self.turn_watchers.count();
             let is_due = !is_rollout_unchanged && started.elapsed() >= STEP_SPACING * watchers;
             if is_due || !self.is_hook_unchanged(host, group, revision) {
                 return;
@@ -250,7 +258,8 @@ impl Service {
         loop {
             records.mark_unchanged();
             let has_waiters = self.update_turn_watchers();
-            sleep(EVALUATION_PAUSE).await;
+            let pause = EVALUATION_PAUSE_PER_POLL * self.turn_watchers.count();
+            sleep(pause.clamp(EVALUATION_PAUSE, RECHECK_INTERVAL)).await;
 
             tokio::select! {
                 // Check the `added` notification first, so that it is always consumed. If it stayed

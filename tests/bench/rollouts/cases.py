@@ -5,6 +5,7 @@ import math
 import random
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from fixture.sites import NOT_EMPTY
@@ -38,9 +39,13 @@ def to_share_of_previous(share: float) -> Callable[[dict[str, float], Results], 
     return lambda row, _: share * row.get(PREVIOUS, math.inf)
 
 
+def describe_access(has_balancer: bool) -> str:
+    return "behind a balancer" if has_balancer else "without a port"
+
+
 def measure_further_host(tool: Tool, size: Size, has_balancer: bool, share: float) -> Iterator[Row]:
     """Compare two rollouts of one host at a time, so that the canary's hold cancels out."""
-    where = "behind a balancer" if has_balancer else "without a port"
+    where = describe_access(has_balancer)
     balancer = tool.add_hosts(1)[0] if has_balancer else None
     backends = tool.add_hosts(size.hosts)
 
@@ -177,18 +182,22 @@ def measure_dashboards(tool: Oxetcd, size: Size) -> Iterator[Row]:
     check_hosts(first)
 
 
-def measure_large(tool: Oxetcd, size: Size) -> Iterator[Row]:
-    balancer, *backends = tool.add_hosts(1 + size.hosts)
+def measure_large(tool: Oxetcd, size: Size, has_balancer: bool) -> Iterator[Row]:
+    tool.prefer_members()
+    where = f"{size.hosts} hosts {describe_access(has_balancer)}"
+    balancer = tool.add_hosts(1)[0] if has_balancer else None
+    backends = tool.add_hosts(size.hosts)
+
     start = time.monotonic()
     shop = tool.set_up(Shop(backends, balancer, size.at_once))
-    yield Row(f"the first `apply` on {size.hosts} hosts, s", time.monotonic() - start)
+    yield Row(f"the first `apply` on {where}, s", time.monotonic() - start)
 
-    yield Row(f"a good change on {size.hosts} hosts in batches, s", tool.time_good_change(shop))
-    yield Row(f"a bad change on {size.hosts} hosts, until it is undone, s", tool.time_bad_change(shop))
+    yield Row(f"a good change on {where} in batches, s", tool.time_good_change(shop))
+    yield Row(f"a bad change on {where}, until it is undone, s", tool.time_bad_change(shop))
 
     tool.write_shop(shop, tool.version)
     tool.ctl("plan", ".")
-    yield Row(f"`status` of {size.hosts} hosts, s", tool.ctl("status", ".").seconds)
+    yield Row(f"`status` of {where}, s", tool.ctl("status", ".").seconds)
 
 
 class Case(NamedTuple):
@@ -206,5 +215,6 @@ CASES = {
     "members": Case(measure_members, 60, 6, [OURS, PREVIOUS]),
     "log": Case(measure_log, 3, 1, [OURS, PREVIOUS]),
     "dashboards": Case(measure_dashboards, 2, 1, [OURS, PREVIOUS]),
-    "large": Case(measure_large, 100, 2, [OURS]),
+    "large": Case(partial(measure_large, has_balancer=True), 100, 2, [OURS]),
+    "large-portless": Case(partial(measure_large, has_balancer=False), 100, 2, [OURS]),
 }

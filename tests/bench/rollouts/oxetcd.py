@@ -59,6 +59,11 @@ class Oxetcd(Tool):
         wait_for(have_joined, "the hosts have joined", interval=1)
         return hosts
 
+    def prefer_members(self) -> None:
+        """Raise the members' CPU priority. With one host's share of this machine, they would lose their leader."""
+        for member in self.members:
+            member.run("file=/proc/$(systemctl show -P MainPID etcd)/autogroup; [ ! -e $file ] || echo -18 >$file")
+
     def fetch(self, member: Host, path: str) -> str:
         return member.run(f"curl --silent --fail --unix-socket /run/etcd/client.sock http://member{path}")
 

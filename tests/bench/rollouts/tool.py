@@ -145,6 +145,8 @@ class Tool(abc.ABC):
         """Return the seconds until a version that cannot start has failed on one backend, and has been undone."""
         with self.under_traffic(shop):
             run = self.roll_out(shop, BAD)
+            if not shop.balancer:
+                wait_until_served(shop, shop.backends, self.version)
             served = {host.name: read_version(host) for host in shop.backends}
 
         restarted = [host.name for host in shop.backends if host.read(STARTS)]

@@ -2,7 +2,7 @@
 //!
 //! A delta is applied to bytes, so members of different releases restore the same document from it.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::binary::{Malformed, Reader, put_bytes, put_length};
@@ -27,13 +27,13 @@ struct Piece {
 }
 
 impl Delta {
-    /// Compares the fields of two documents, in linear time. Returns `None` if `new` is too large.
+    /// Compares the fields of two documents. Returns `None` if `new` is too large.
     pub(crate) fn between(base: &str, new: &str) -> Option<Self> {
         if new.len() > EXPANDED_BYTES_MAX {
             return None;
         }
 
-        let mut offsets = HashMap::new();
+        let mut offsets = BTreeMap::new();
         let mut offset = 0;
         for field in split_fields(base) {
             offsets.entry(field).or_insert(offset);

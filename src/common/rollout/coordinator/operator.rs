@@ -105,10 +105,11 @@ pub(super) fn forget(state: &mut FleetState, evidence: &Evidence<'_>, host: &str
     };
 
     // A key without a known owner counts as a healthy instance. So keep a dead host's own keys on
-    // record until they expire.
+    // record until they expire. A shared key, such as a primary's, still has a known owner.
     for (key, mut instance) in record.instances.clone() {
-        let is_own_key = key.split('/').any(|segment| segment == host);
-        if record.is_silent && is_own_key && evidence.is_announced(&key) {
+        let mut others = state.hosts.values();
+        let is_shared = others.any(|other| other.instances.contains_key(&key));
+        if record.is_silent && !is_shared && evidence.is_announced(&key) {
             instance.health = Health::Released;
             // Without this flag, the key alone would pass for a sign of health.
             instance.is_reported = true;

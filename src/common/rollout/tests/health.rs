@@ -45,6 +45,26 @@ fn a_dead_peer_stops_turns_and_reboots_until_one_change_is_overridden() {
 }
 
 #[test]
+fn the_unexpired_key_of_a_forgotten_host_is_no_healthy_instance() {
+    for key in ["services/web/c", "services/web/10.0.0.3"] {
+        let mut site = backends("a b");
+        let mut report = site.reports["b"].clone();
+        report.services[0].key = key.to_owned();
+        site.reports.insert("c".to_owned(), report);
+        site.announced.insert("c", key.to_owned());
+        site.wait(10);
+
+        site.report("b", Down);
+        site.reports.get_mut("c").expect("a report").age = Duration::from_secs(10);
+        site.wait(1);
+        site.reports.remove("c");
+        site.apply(&Change::Forget("c".to_owned()));
+
+        assert_eq!(site.ask("a", 2), B_IS_DOWN, "{key}");
+    }
+}
+
+#[test]
 fn a_new_leader_waits_for_reports_and_remembers_the_host_that_sends_none() {
     let mut site = backends("a b");
     site.reports.remove("b");

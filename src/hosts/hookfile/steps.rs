@@ -25,6 +25,7 @@ pub fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) 
     let untried = old.map_or(UntriedSteps::Checks, |old| compare_in_site(old, new));
 
     let changes_service = prepare
+        || new.has_new_start_command(old)
         || untried == UntriedSteps::Command
         || changed_paths.iter().any(|path| !is_announcer_path(path));
     let takes_turn = prepare || untried != UntriedSteps::None || !changed_paths.is_empty();
@@ -47,9 +48,7 @@ pub fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
         let modes = old.find_default_mode(dest).zip(new.find_default_mode(dest));
         modes.is_some_and(|(before, after)| before != after)
     });
-    let sites = old.site.as_ref().zip(new.site.as_ref());
-    let has_other_start_commands =
-        sites.is_some_and(|(old, new)| old.list_start_commands() != new.list_start_commands());
+    let has_other_start_commands = old.list_start_commands() != new.list_start_commands();
     if has_other_default_mode || has_other_start_commands {
         return UntriedSteps::Command;
     }

@@ -50,11 +50,6 @@ impl SiteSettings {
             has_before_start: self.before_start.is_some(),
         }
     }
-
-    /// Returns `before-start` and `after-start`.
-    pub fn list_start_commands(&self) -> [Option<&str>; 2] {
-        [self.before_start.as_deref(), self.after_start.as_deref()]
-    }
 }
 
 /// A kind of file that systemd reads at boot, and that a site's service also applies in its turn.

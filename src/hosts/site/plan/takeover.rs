@@ -43,6 +43,10 @@ pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -
         return Some(String::from("`prepare`"));
     }
 
+    if after.hook.has_new_start_command(Some(before.hook)) {
+        return Some(String::from("`before-start` or `after-start`"));
+    }
+
     if !after.hook.list_added_packages(Some(before.hook)).is_empty() {
         return Some(String::from("`packages`"));
     }

@@ -50,10 +50,8 @@ impl StatePlan {
 
         parts.extend(self.digest_prepare().map(String::into_bytes));
         parts.extend(self.hook.packages().iter().cloned().map(String::into_bytes));
-        if let Some(site) = &self.hook.site {
-            let commands = site.list_start_commands().into_iter().flatten();
-            parts.extend(commands.map(Vec::from));
-        }
+        let commands = self.hook.list_start_commands().into_iter().flatten();
+        parts.extend(commands.map(Vec::from));
 
         let turn = &self.hook.turn;
         if let Some(limit) = turn.verify_timeout {
@@ -107,6 +105,19 @@ impl StatePlan {
         self.lacks_owner
             || self.has_untried_packages(record)
             || command.is_some_and(|command| !record.preparation.has_passed(&command))
+    }
+
+    /// Returns whether the service has a `before-start` or an `after-start` that has not passed here.
+    pub(super) fn has_untried_start_commands(&self, record: &RenderRecord) -> bool {
+        let passed = record.hook.as_ref().and_then(|hook| hook.parse().ok());
+        let is_inherited =
+            record.site.inherited_start_commands == Some(self.digest_start_commands());
+        self.hook.has_new_start_command(passed.as_ref()) && !is_inherited
+    }
+
+    pub(super) fn digest_start_commands(&self) -> String {
+        let commands = self.hook.list_start_commands();
+        digest(commands.map(|command| command.unwrap_or_default().as_bytes()))
     }
 
     /// Returns a digest that covers the `verify` command, its environment and its user.

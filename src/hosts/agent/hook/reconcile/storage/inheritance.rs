@@ -54,6 +54,30 @@ pub(crate) fn inherit_preparation(
     file.save(record).map_err(StateError::Write)
 }
 
+/// Lets a site's renamed service skip the start commands that have passed under its old name, and
+/// with them the restart. Call this before `claim`.
+pub(crate) fn inherit_start_commands(
+    plan: &StatePlan,
+    file: &RecordFile,
+    record: &mut RenderRecord,
+) -> Result<(), StateError> {
+    if !record.has_never_passed() || !plan.has_untried_start_commands(record) {
+        return Ok(());
+    }
+
+    let has_run_them = |earlier: &RenderRecord| {
+        let passed = earlier.hook.as_ref().and_then(|hook| hook.parse().ok());
+        !plan.hook.has_new_start_command(passed.as_ref())
+    };
+    let predecessor =
+        find_predecessor(plan, has_run_them).or_else(|| find_by_unit(plan, has_run_them));
+    if predecessor.is_none() {
+        return Ok(());
+    }
+    record.site.inherited_start_commands = Some(plan.digest_start_commands());
+    file.save(record).map_err(StateError::Write)
+}
+
 /// Returns the record of a stopped hook that has last written one of this hook's files.
 fn find_predecessor(
     plan: &StatePlan,

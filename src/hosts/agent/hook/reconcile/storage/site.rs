@@ -47,6 +47,9 @@ pub(crate) struct SiteRecord {
     /// Whether only `changed_paths` call for the pending command, and all of them ask for a reload.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) needs_only_reload: bool,
+    /// The digest of the start commands with which the service has passed under its former name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inherited_start_commands: Option<String>,
 }
 
 /// The action that returns a unit to the state in which a switch has found it.
@@ -96,7 +99,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"running_units":["a.socket"],"needs_only_reload":true}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"running_units":["a.socket"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

@@ -184,8 +184,11 @@ impl Guard {
             found.untried = found.untried.max(UntriedSteps::Checks);
         }
         let only_adopts = !found.has_changes && attempt.plan.is_adopting(&attempt.record);
-        if only_adopts && Box::pin(attempt.is_any_unit_down()).await? {
-            // A new service must start its units, even if no file changes.
+        if only_adopts
+            && (attempt.plan.has_untried_start_commands(&attempt.record)
+                || Box::pin(attempt.is_any_unit_down()).await?)
+        {
+            // A new service must start its units and run its start commands, even if no file changes.
             found.untried = UntriedSteps::Command;
         }
         found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();

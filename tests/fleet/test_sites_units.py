@@ -84,6 +84,41 @@ def test_a_chosen_path_only_reloads_even_in_its_rollback(site):
     assert take_steps(site)[1:3] == ["web restart", "worker restart"]
 
 
+def test_a_new_service_runs_its_start_command_beside_a_running_unit_and_a_renamed_one_does_not(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    (host.root / "etc/systemd/system/db.service").write_text(UNIT)
+    host.run("systemctl", "start", "db")
+    host.take_steps()
+
+    def write(name, step):
+        site.write(f"services/{name}/service.yaml", {"reload": "db", "after-start": to_step("db", step), "healthy-for": 0})
+        site.write_groups({"db": {"hosts": ["w1"], "services": [name]}})
+
+    write("roles", "create")
+    assert "? after-start" in site.ctl("apply", ".")
+    assert host.take_steps() == ["db reload", "db create"]
+
+    (site.path / "services/roles").rename(site.path / "services/accounts")
+    write("accounts", "grant")
+    assert "apply the rename and the change of `before-start` or `after-start` separately" in site.ctl("apply", ".", status=MISTAKE)
+
+    write("accounts", "create")
+    site.apply()
+    assert host.take_steps() == []
+
+
+def test_the_plan_names_a_unit_that_leaves_the_list_and_keeps_running(site):
+    site.write("services/app/service.yaml", SETTINGS | {"restart": "web"})
+    assert "worker is no longer listed, and keeps running until you stop it" in site.attempt("plan", ".").stdout
+
+    worker = site.path / "services/app/files/etc/systemd/system/worker.service"
+    worker.unlink()
+    printed = site.attempt("plan", ".").stdout
+    worker.write_text(UNIT)
+    assert "stop worker" in printed and "no longer listed" not in printed
+
+
 @pytest.mark.parametrize("unit", ["web", "worker"])
 def test_every_unit_counts_for_health(site, unit):
     probe = ["etcdctl", "site", "probe", "--unit", "web.service", "--unit", "worker.service"]

@@ -89,6 +89,12 @@ impl Comparer {
             file.details.extend(edit.describe_untouched_unit(file));
         }
 
+        // The announcer's file has the list of units, so it changes whenever that list does.
+        let dropped = edit.describe_dropped_units(&files);
+        if let Some(announcer) = files.iter_mut().find(|file| is_announcer_path(&file.path)) {
+            announcer.details.extend(dropped);
+        }
+
         Effect {
             action: if old.is_some() {
                 Action::Change

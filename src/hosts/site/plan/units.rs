@@ -82,6 +82,23 @@ impl Edit<'_> {
         is_untouched.then(|| format!("{} is not restarted{exception}", shorten(&file.unit)))
     }
 
+    /// Names the units that leave `restart` or `reload`, but that no removal of a unit file stops.
+    pub(super) fn describe_dropped_units(&self, files: &[FileChange]) -> Vec<String> {
+        let is_stopped = |unit: &str| {
+            let removed = files.iter().filter(|file| file.action == Action::Remove);
+            let mut unit_files = removed.filter_map(|file| UnitFile::parse_installed(&file.path));
+            unit_files.any(|file| !file.is_drop_in && file.configures(unit))
+        };
+
+        let earlier = self.old.map(Hook::site_units).unwrap_or_default();
+        earlier
+            .iter()
+            .filter(|unit| !self.new.site_units().contains(unit) && !is_stopped(unit))
+            .map(|unit| shorten(unit))
+            .map(|unit| format!("{unit} is no longer listed, and keeps running until you stop it"))
+            .collect()
+    }
+
     /// Lists the restart or the reload of a listed unit, or both if only the host can tell.
     fn list_for_unit(&self, unit: &str, condition: Option<&'static str>) -> Vec<PlannedCommand> {
         let overwrites = self.new.site.as_ref().is_some_and(|site| site.overwrites);

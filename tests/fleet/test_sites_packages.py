@@ -110,6 +110,20 @@ def test_a_restart_that_a_package_asks_for_replaces_one_reload(site):
     assert apply("web", "module", "tool") == ["web reload"]
 
 
+def test_a_new_service_installs_packages_beside_a_running_one_on_one_host_at_a_time(programs, processes, tmp_path):
+    names = ["w1", "w2", "w3", "w4"]
+    site = PackagedSite(programs, processes, names)
+    site.write_service("web", {}, restart="web")
+    site.apply()
+
+    # `mkdir` fails if another host is restarting its daemon.
+    site.publish("module", postinst=f"mkdir {tmp_path}/lock; systemctl restart web; sleep 2; rmdir {tmp_path}/lock")
+    site.write_service("module", {}, packages="module")
+    site.write_groups({"web": {"hosts": names, "services": ["web", "module"]}})
+    assert "except where it installs packages beside a running service" in site.ctl("apply", ".")
+    assert all("module=1 installed" in list_installed(host) for host in site.hosts.values())
+
+
 def test_no_alias_or_other_unit_starts_a_daemon_ahead_of_before_start(site):
     host = site.hosts["w1"]
     (host.root / "run/alias.service.properties").write_text("Id=web.service\n")

@@ -74,8 +74,15 @@ impl Transition<'_> {
             join_names(hosts)
         };
         let mut text = format!("{name} begins on one host, and then on {others} at once");
+        let mut exceptions = Vec::new();
         if !hook.site_units().is_empty() {
-            text += ", except where its unit already runs";
+            exceptions.push("where its unit already runs");
+        }
+        if !hook.packages().is_empty() {
+            exceptions.push("where it installs packages beside a running service");
+        }
+        if !exceptions.is_empty() {
+            text = format!("{text}, except {}", exceptions.join(" or "));
         }
         Some(text)
     }

@@ -51,6 +51,17 @@ impl Guard {
         }
     }
 
+    /// Returns whether the next turn may have to install a package.
+    pub(super) async fn lacks_packages(&self) -> bool {
+        let listed = self.attempt.plan.hook.packages();
+        if listed.is_empty() {
+            return false;
+        }
+
+        let inventory = read_inventory().await;
+        !inventory.is_ok_and(|inventory| inventory.list_missing(listed).is_empty())
+    }
+
     /// Runs the installer, and ends it as soon as the hook service stops. It may be waiting for the
     /// upgrade that causes the stop, and a transaction that it has begun continues without it.
     async fn run_installer(&mut self, words: &[String]) -> Result<(), ApplyError> {

@@ -236,8 +236,9 @@ impl Guard {
             RolloutStep::Ask { .. } => {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();
+                let is_serving = !facts.services.is_empty();
                 if let Some(pace) = &mut facts.pace
-                    && Box::pin(self.may_join_all_hosts()).await
+                    && Box::pin(self.may_join_all_hosts(is_serving)).await
                 {
                     pace.at_once = AtOnce::ALL;
                 }
@@ -271,10 +272,17 @@ impl Guard {
     }
 
     /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
-    async fn may_join_all_hosts(&self) -> bool {
+    /// `is_serving` says whether this host announces any service.
+    async fn may_join_all_hosts(&self, is_serving: bool) -> bool {
         let hook = &self.attempt.plan.hook;
         let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
-        !has_limit && self.attempt.record.has_never_passed() && !has_running_unit(hook).await
+        if has_limit || !self.attempt.record.has_never_passed() {
+            return false;
+        }
+
+        // A package may restart the daemon of another service, as a module does.
+        let may_restart_others = is_serving && self.lacks_packages().await;
+        !may_restart_others && !has_running_unit(hook).await
     }
 
     /// Warns of names in `services` that match nothing, and then declares all services as affected.

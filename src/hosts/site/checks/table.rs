@@ -179,7 +179,7 @@ checks! {
     OneshotUnit "oneshot-unit" Error V0_5 Yes
         "A unit in `restart` or `reload` has `Type=oneshot` without `RemainAfterExit`, and so is never healthy.";
     MissingHealth "missing-health" Warning V0_6 Yes
-        "A service has neither `port` nor `health`, and its units stay active without a process, as a oneshot around Compose does.";
+        "A service has neither `port` nor `health`, and its units stay active without a process, as a wrapper around Compose does, or a target without parts.";
     MissingExecReload "missing-exec-reload" Error V0_5 Yes
         "A service with `reload` and `port` has no `ExecReload`, and is no balancer.";
     MissingInstall "missing-install" Warning V0_6 Yes

@@ -606,14 +606,36 @@ fn a_unit_without_a_process_is_no_evidence_of_health() {
     let file = "services/edge/files/etc/systemd/system/stack.service";
     let unit = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/a\n[Install]\n";
     for (settings, line) in [
-        ("reload: stack", Some(2)),
+        ("reload: stack", Some(3)),
         ("reload: stack\nhealth: exec /bin/b", None),
         ("reload: stack\nport: 80", None),
         ("reload: [stack, nginx]", None),
     ] {
         let settings = format!("{settings}\nallow: [unchecked-balancer]");
-        let found = list(&[(EDGE, &settings), (file, unit)]);
-        assert_eq!(found, expect(file, line, "missing-health"), "{settings}");
+        for unit in [unit, &unit.replace("oneshot", "simple")] {
+            let found = list(&[(EDGE, &settings), (file, unit)]);
+            assert_eq!(found, expect(file, line, "missing-health"), "{settings}");
+        }
+    }
+}
+
+#[test]
+fn a_target_is_evidence_of_health_only_through_its_parts() {
+    let target = "services/edge/files/etc/systemd/system/app.target";
+    let web = "services/edge/files/etc/systemd/system/web.service";
+    for (units, relation, line) in [
+        ("app.target", "After", Some(1)),
+        ("app.target", "PartOf", None),
+        ("[app.target, web]", "After", None),
+    ] {
+        let settings = format!("reload: {units}\nallow: [unchecked-balancer]");
+        let service = format!("[Unit]\n{relation}=app.target\n[Service]\nExecStart=/bin/a\n");
+        let found = list(&[
+            (EDGE, &settings),
+            (target, "[Unit]\nWants=web.service\n[Install]\n"),
+            (web, &service),
+        ]);
+        assert_eq!(found, expect(target, line, "missing-health"), "{units}");
     }
 }
 

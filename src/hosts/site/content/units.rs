@@ -40,24 +40,22 @@ fn check_evidence<'a>(
     listed: &[ListedUnit<'_>],
     unit_files: &[UnitFile<'a>],
 ) -> Option<Problem<'a>> {
-    let mut first = None;
-    for entry in listed
-        .iter()
-        .filter(|entry| entry.name.ends_with(".service"))
-    {
-        let unit = Unit::assemble(entry.name, unit_files)?;
-        let kind = unit.find_oneshot()?;
-        if entry.has_probe || !unit.remains() {
-            return None;
-        }
-        first.get_or_insert(kind);
+    if listed.iter().any(|entry| entry.has_probe) {
+        return None;
     }
 
-    Some(first?.report(
-        Check::MissingHealth,
-        "this unit stays active without a process, so the service counts as healthy even if what it has started dies; \
-         add `health` to service.yaml",
-    ))
+    let mut first = None;
+    for entry in listed {
+        let problem = if entry.name.ends_with(".service") {
+            Unit::assemble(entry.name, unit_files)?.check_remaining()?
+        } else if entry.name.ends_with(".target") {
+            Unit::assemble(entry.name, unit_files)?.check_parts(entry.name, unit_files)?
+        } else {
+            continue;
+        };
+        first.get_or_insert(problem);
+    }
+    first
 }
 
 impl<'u, 'a> Unit<'u, 'a> {
@@ -100,6 +98,37 @@ impl<'u, 'a> Unit<'u, 'a> {
                 "the unit already has an ExecStart; use ExecStartPre, or clear the first with an empty ExecStart=",
             )),
         }
+    }
+
+    /// Describes a service unit that stays active after its process has ended.
+    fn check_remaining(&self) -> Option<Problem<'a>> {
+        if !self.remains() {
+            return None;
+        }
+
+        Some(self.list("RemainAfterExit").pop()?.report(
+            Check::MissingHealth,
+            "this unit stays active without a process, so the service counts as healthy even if what it has started dies; \
+             add `health` to service.yaml",
+        ))
+    }
+
+    /// Describes the target `name` if no unit is `PartOf` it.
+    fn check_parts(&self, name: &str, unit_files: &[UnitFile<'a>]) -> Option<Problem<'a>> {
+        let mut directives = unit_files.iter().flat_map(|file| &file.directives);
+        let has_part = directives.any(|directive| {
+            directive.name == "PartOf"
+                && directive.value.split_whitespace().any(|unit| unit == name)
+        });
+        if has_part {
+            return None;
+        }
+
+        let message = format!(
+            "a target has no process, and neither restarts nor watches the units that it only wants; \
+             list those units in service.yaml too, or give them PartOf={name}"
+        );
+        Some(self.report(Check::MissingHealth, &message))
     }
 
     fn remains(&self) -> bool {

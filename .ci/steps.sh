@@ -244,7 +244,7 @@ step_dependencies() {
   fi
 }
 
-define v3 root 'git python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
+define v3 root 'git python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools dnf rpm createrepo-c' \
   'the pytest suites: v3 with real clients and under faults, and fleets'
 step_v3() {
   await_release

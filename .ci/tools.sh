@@ -6,6 +6,7 @@ has_tool() {
   case $1 in
     acl) command -v setfacl ;;
     build-essential) command -v cc ;;
+    createrepo-c) command -v createrepo_c ;;
     e2fsprogs) command -v chattr ;;
     etcd-client) test -x "${ETCDCTL:-/usr/bin/etcdctl}" ;;
     etcd-server) test -x "${OLD_ETCD:-/usr/bin/etcd}" ;;

@@ -217,12 +217,25 @@ install_with_apt() {
 download_with_apt() { run_apt install --download-only $(select_for_apt); }
 unpack_with_apt() { detach run_apt install $(select_for_apt); }
 
+# Prints the packages that dnf's last plan replaces by a package of another name. dnf has no option that forbids this.
+list_obsoleted() {
+  awk '/^ [^ ]/ { new = $1 }
+    $1 == "replacing" && $2 != new { sub(/\.[^.]*$/, "", $2); if ($2 != new) print $2 }' "$directory/output"
+}
+
 install_with_dnf() {
   [ -n "$missing" ] || return 0
 
   set -- --assumeyes --setopt=best=False --setopt=obsoletes=False --setopt=install_weak_deps=False
   for name in $pinned; do set -- "$@" "--exclude=$name"; done
-  retry_if_locked dnf "$@" --refresh install --downloadonly $missing && retry_if_locked detach dnf "$@" install $missing
+  retry_if_locked dnf "$@" --refresh install --downloadonly $missing || return
+
+  obsoleted=$(list_obsoleted)
+  if [ -n "$obsoleted" ]; then
+    echo "error: the installation would remove" $obsoleted"; if you want that, run dnf in \`prepare\`"
+    return 1
+  fi
+  retry_if_locked detach dnf "$@" install $missing
 }
 
 # install apt|dnf unit|session HELD LISTED MISSING OWN_UNITS ALL_UNITS: install the MISSING packages.

@@ -49,7 +49,7 @@ pub(crate) fn command() -> Command {
             ),
         ])
     };
-    let key = || args::key("Key of the hook, or a service of a site as [SITE.]SERVICE.");
+    let key = || args::key("Service of a site as [SITE.]SERVICE, or the key of a hook.");
     let host = || {
         Arg::new("host")
             .value_name("HOST")
@@ -78,20 +78,20 @@ pub(crate) fn command() -> Command {
             verb(
                 "pause",
                 "Let running turns finish, and grant no more except for an undo or a rollback.",
-                "Example: etcdctl rollout pause /config/app\n\
+                "Example: etcdctl rollout pause web\n\
                  Needs write permission for the hook's first key, and cluster version 6. Hooks without rollout go on.",
             )
             .arg(key().required(true)),
             verb(
                 "unpause",
                 "End a pause. A halt stays until an undo, another change of the keys, or resume.",
-                "Example: etcdctl rollout unpause /config/app",
+                "Example: etcdctl rollout unpause web",
             )
             .arg(key().required(true)),
             verb(
                 "resume",
                 "Try a halted change again, beginning with the host that rolled back. Hosts that are set aside try again too.",
-                "Example: etcdctl rollout resume /config/app\n\n\
+                "Example: etcdctl rollout resume web\n\n\
                  It tries the same values, so use it after you have repaired a host. etcdctl undo takes a bad change back, \
                  and etcdctl rollout unpause ends a pause.",
             )
@@ -107,7 +107,7 @@ pub(crate) fn command() -> Command {
             verb(
                 "override",
                 "Let a waiting host apply one change or reboot, even if that takes a service down.",
-                "Example: etcdctl rollout override w1 /config/app\n\
+                "Example: etcdctl rollout override w1 web\n\
                  etcdctl rollout status shows beforehand what this would take down. Halts and at-once still apply.\n\
                  Without a key or an option, it covers all waiting hooks of the host, and its reboot. Needs root and cluster version 6.",
             )

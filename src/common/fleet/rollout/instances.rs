@@ -41,15 +41,10 @@ impl<'a> ServicePattern<'a> {
     /// example, `services/web/host1` gives `services/web/*`.
     pub fn of(key: &'a str, host: &str) -> Option<Self> {
         let segments = Vec::from_iter(key.split('/'));
-        let is_host = |segment: &str| {
-            let segment = segment.to_ascii_lowercase();
-            let host = host.to_ascii_lowercase();
-            let has_same_short_name = segment.split('.').next() == host.split('.').next();
-            has_same_short_name || segment == host.replace('.', "-")
-        };
         let is_instance = |at: &usize| {
             // Traefik's keys name the instance right after `loadbalancer/servers`.
-            is_host(segments[*at]) || segments[..*at].ends_with(&["loadbalancer", "servers"])
+            names_host(segments[*at], host)
+                || segments[..*at].ends_with(&["loadbalancer", "servers"])
         };
 
         let is_standard = key.starts_with("services/");
@@ -84,6 +79,14 @@ impl<'a> ServicePattern<'a> {
             Some(suffix) => format!("/{}*{suffix}", self.directory),
         }
     }
+}
+
+/// Returns whether a segment of a key is the name of `host`, in full, shortened or as a DNS label.
+pub fn names_host(segment: &str, host: &str) -> bool {
+    let segment = segment.to_ascii_lowercase();
+    let host = host.to_ascii_lowercase();
+    let has_same_short_name = segment.split('.').next() == host.split('.').next();
+    has_same_short_name || segment == host.replace('.', "-")
 }
 
 /// Returns the name of the service that `host` announces at `key`: `web` for `services/web/host1`,

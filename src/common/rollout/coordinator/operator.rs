@@ -4,6 +4,7 @@
 //! keeps a command from acting on newer state. For example, `resume` does not end a halt that the
 //! operator has not seen yet.
 
+use oxetcd_fleet::rollout::instances::names_host;
 use oxetcd_fleet::rollout::state::{
     FleetState, FollowerPresence, Health, Participant, ParticipantState, Priority, Redundancy,
 };
@@ -105,11 +106,10 @@ pub(super) fn forget(state: &mut FleetState, evidence: &Evidence<'_>, host: &str
     };
 
     // A key without a known owner counts as a healthy instance. So keep a dead host's own keys on
-    // record until they expire. A shared key, such as a primary's, still has a known owner.
+    // record until they expire. A key without its name, such as a primary's, may pass to another host.
     for (key, mut instance) in record.instances.clone() {
-        let mut others = state.hosts.values();
-        let is_shared = others.any(|other| other.instances.contains_key(&key));
-        if record.is_silent && !is_shared && evidence.is_announced(&key) {
+        let is_own_key = key.split('/').any(|segment| names_host(segment, host));
+        if record.is_silent && is_own_key && evidence.is_announced(&key) {
             instance.health = Health::Released;
             // Without this flag, the key alone would pass for a sign of health.
             instance.is_reported = true;

@@ -46,7 +46,7 @@ fn a_dead_peer_stops_turns_and_reboots_until_one_change_is_overridden() {
 
 #[test]
 fn the_unexpired_key_of_a_forgotten_host_is_no_healthy_instance() {
-    for key in ["services/web/c", "services/web/10.0.0.3"] {
+    for key in ["services/web/c", "services/web/C.example.com"] {
         let mut site = backends("a b");
         let mut report = site.reports["b"].clone();
         report.services[0].key = key.to_owned();

@@ -92,12 +92,12 @@ def test_a_new_service_runs_its_start_command_beside_a_running_unit_and_a_rename
     host.take_steps()
 
     def write(name, step):
-        site.write(f"services/{name}/service.yaml", {"reload": "db", "after-start": to_step("db", step), "healthy-for": 0})
+        site.write(f"services/{name}/service.yaml", {"restart": "db", "after-start": to_step("db", step), "healthy-for": 0})
         site.write_groups({"db": {"hosts": ["w1"], "services": [name]}})
 
     write("roles", "create")
     assert "? after-start" in site.ctl("apply", ".")
-    assert host.take_steps() == ["db reload", "db create"]
+    assert host.take_steps() == ["db restart", "db create"]
 
     (site.path / "services/roles").rename(site.path / "services/accounts")
     write("accounts", "grant")
@@ -109,7 +109,7 @@ def test_a_new_service_runs_its_start_command_beside_a_running_unit_and_a_rename
 
 
 def test_the_plan_names_a_unit_that_leaves_the_list_and_keeps_running(site):
-    site.write("services/app/service.yaml", SETTINGS | {"restart": "web"})
+    site.write("services/app/service.yaml", SETTINGS | {"restart": "web", "allow": ["unread-file"]})
     assert "worker is no longer listed, and keeps running until you stop it" in site.attempt("plan", ".").stdout
 
     worker = site.path / "services/app/files/etc/systemd/system/worker.service"

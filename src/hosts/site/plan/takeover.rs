@@ -43,7 +43,7 @@ pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -
         return Some(String::from("`prepare`"));
     }
 
-    if after.hook.has_new_start_command(Some(before.hook)) {
+    if after.hook.list_start_commands() != before.hook.list_start_commands() {
         return Some(String::from("`before-start` or `after-start`"));
     }
 

@@ -623,13 +623,16 @@ fn a_unit_without_a_process_is_no_evidence_of_health() {
 fn a_target_is_evidence_of_health_only_through_its_parts() {
     let target = "services/edge/files/etc/systemd/system/app.target";
     let web = "services/edge/files/etc/systemd/system/web.service";
-    for (units, relation, line) in [
-        ("app.target", "After", Some(1)),
-        ("app.target", "PartOf", None),
-        ("[app.target, web]", "After", None),
+    for (units, relation, remains, line) in [
+        ("app.target", "After", "no", Some(1)),
+        ("app.target", "PartOf", "no", None),
+        ("app.target", "PartOf", "yes", Some(1)),
+        ("[app.target, web]", "After", "no", None),
     ] {
         let settings = format!("reload: {units}\nallow: [unchecked-balancer]");
-        let service = format!("[Unit]\n{relation}=app.target\n[Service]\nExecStart=/bin/a\n");
+        let service = format!(
+            "[Unit]\n{relation}=app.target\n[Service]\nExecStart=/bin/a\nRemainAfterExit={remains}\n"
+        );
         let found = list(&[
             (EDGE, &settings),
             (target, "[Unit]\nWants=web.service\n[Install]\n"),

@@ -113,13 +113,19 @@ impl<'u, 'a> Unit<'u, 'a> {
         ))
     }
 
-    /// Describes the target `name` if no unit is `PartOf` it.
+    /// Describes the target `name` if no unit with a process is `PartOf` it.
     fn check_parts(&self, name: &str, unit_files: &[UnitFile<'a>]) -> Option<Problem<'a>> {
-        let mut directives = unit_files.iter().flat_map(|file| &file.directives);
-        let has_part = directives.any(|directive| {
-            directive.name == "PartOf"
-                && directive.value.split_whitespace().any(|unit| unit == name)
-        });
+        let is_part = |file: &UnitFile<'a>| {
+            let owners = file.directives.iter().filter(|line| line.name == "PartOf");
+            let mut owners = owners.flat_map(|line| line.value.split_whitespace());
+            owners.any(|owner| owner == name)
+        };
+        let has_process = |file: &UnitFile<'a>| {
+            Unit::assemble(file.unit, unit_files).is_none_or(|part| !part.remains())
+        };
+        let has_part = unit_files
+            .iter()
+            .any(|file| is_part(file) && has_process(file));
         if has_part {
             return None;
         }

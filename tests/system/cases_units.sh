@@ -186,6 +186,27 @@ scenario_units_crashes() { # optional
   is '' host_run h1 "systemctl list-units --no-legend --state=active 'etcd-announce@*'; find /etc/systemd -name 'etcd-announce@*'"
 }
 
+# systemd restarts the worker within 0.1 s, so hardly any health check finds it down.
+scenario_units_worker_crashes() { # optional
+  printf '%s\n' 'restart: [web, worker]' | units_write services/pair/service.yaml
+  units_daemon pair web.service '[Install]' WantedBy=multi-user.target
+  units_unit pair worker.service '[Service]' Restart=always \
+    'ExecStart=/bin/sh -c "sleep 4; until test {{ version }} = 2 -o -e /srv/outage; do sleep 1; done; exit 1"' \
+    '[Install]' WantedBy=multi-user.target
+  units_apply 0 pair 1 >/dev/null
+  says "$(units_apply 5 pair 2)" 'was undone' 'worker.service is not active'
+  is 1 units_print_version web
+
+  host_run h1 touch /srv/outage
+  within 60 host_run h1 'systemctl show -P NRestarts worker | grep -x "[5-9]"'
+  print_failure 5 units_run 'etcdctl status .' >/dev/null
+  units_apply 5 pair 1 >/dev/null
+
+  host_run h1 rm /srv/outage
+  within 60 units_run 'etcdctl status .'
+  units_apply 0 '' 1 >/dev/null
+}
+
 # The mocks of systemd must agree with these recordings. With UPDATE_RECORDING=1, this writes the one of the host's version.
 scenario_units_recording() { # optional
   local recording shown

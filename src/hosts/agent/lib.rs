@@ -10,6 +10,7 @@
 
 pub mod announce;
 pub mod backups;
+mod crashes;
 pub mod drain;
 #[doc(hidden)]
 pub mod hook;

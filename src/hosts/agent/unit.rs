@@ -99,6 +99,14 @@ impl UnitState {
         now.checked_sub(Duration::from_micros(self.active_at))
     }
 
+    /// Returns the time between the unit's last two starts, if systemd has restarted it since `earlier`.
+    pub(super) fn find_restart_period(&self, earlier: &Self) -> Option<Duration> {
+        if !self.has_restarted || self.active_at <= earlier.active_at {
+            return None;
+        }
+        Some(Duration::from_micros(self.active_at - earlier.active_at))
+    }
+
     /// Returns whether the unit is reloading or has a job.
     pub(crate) fn is_changing(&self) -> bool {
         self.active_state == "reloading" || self.has_job

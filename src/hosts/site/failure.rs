@@ -400,7 +400,7 @@ fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
         TurnStep::BeforeStart => &["before-start"],
         TurnStep::AfterStart => &["after-start"],
         TurnStep::Command | TurnStep::Restart | TurnStep::Reload => &["restart", "reload"],
-        TurnStep::Health if is_inactive => &["restart", "reload", "health"],
+        TurnStep::Health | TurnStep::Hold if is_inactive => &["restart", "reload", "health"],
         TurnStep::Health if is_port_closed => &["port", "health", "restart", "reload"],
         TurnStep::Health | TurnStep::Hold | TurnStep::Return => {
             &["health", "port", "restart", "reload"]

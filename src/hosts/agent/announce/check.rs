@@ -16,6 +16,9 @@ use super::health::Reason;
 use super::output::LastLine;
 use crate::inherit::use_own_api;
 
+/// The beginning of the health check of every generated announcer.
+pub(super) const GENERATED_CHECK: &str = "etcdctl site probe ";
+
 /// The time to wait for a failed check's pipes to close. A process that has left the process group may keep them open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -90,4 +93,16 @@ fn read(
         }
     });
     line
+}
+
+/// Lists the units that the health check of a generated announcer names.
+pub(super) fn list_checked_units(check: &str) -> Vec<String> {
+    let arguments = check.strip_prefix(GENERATED_CHECK).unwrap_or_default();
+    let mut words = arguments.split(' ');
+
+    let mut units = Vec::new();
+    while let (Some("--unit"), Some(unit)) = (words.next(), words.next()) {
+        units.push(unit.trim_matches('\'').to_owned());
+    }
+    units
 }

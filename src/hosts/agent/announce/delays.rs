@@ -10,10 +10,8 @@ use oxetcd_base::access::site_layout::parse_instance_key;
 use oxetcd_fleet::report::Audience;
 use oxetcd_template::site::to_backend;
 
+use super::check::GENERATED_CHECK;
 use super::keyspace::Entry;
-
-/// The beginning of the health check of every generated announcer.
-const GENERATED_CHECK: &str = "etcdctl site probe ";
 
 /// The stop delay of every generated announcer. A longer one comes from an operator's drop-in.
 const GENERATED_STOP_DELAY: Duration = Duration::from_secs(3);

@@ -56,6 +56,7 @@ use oxetcd_system::host::{stderr, systemd};
 
 use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
 pub use self::check::Check;
+use self::check::list_checked_units;
 use self::delays::AnnouncerKind;
 use self::health::{CheckIntervals, Health, Thresholds, Tracker};
 pub use self::keyspace::Entry;
@@ -65,6 +66,7 @@ use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
 use self::status::AnnouncerStatus;
 pub use self::status::describe_follower;
 use self::stop::StopTrigger;
+use super::crashes::{CrashWatch, RECOVERY_TIME};
 use super::drain::DrainWatch;
 use super::lock::Signals;
 use super::unit::UnitState;
@@ -80,10 +82,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
 /// traffic, because systemd stops the service only after its announcer has exited.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The time for which a site's unit must stay up after a crash. It is shorter than the wait of
-/// `apply` for an instance, so that a single crash fails no apply.
-const RECOVERY_TIME: Duration = Duration::from_secs(20);
 
 pub struct Service<'a> {
     pub entry: Entry<'a>,
@@ -243,13 +241,17 @@ impl<'a> Service<'a> {
         };
 
         let mut tracker = Tracker::new(self.thresholds);
+        let mut crashes = CrashWatch::new(&list_checked_units(check.command));
         let (mut result, recovery_end) =
             tokio::join!(check.run(), Box::pin(self.find_recovery_end()));
 
         loop {
+            let crash = Box::pin(crashes.poll()).await;
+            let is_recovering = recovery_end.is_some_and(|end| Instant::now() < end)
+                || crash.is_some_and(|crash| crash.restarted_at.elapsed() < RECOVERY_TIME);
             parts.status.update_facts(|facts| {
                 facts.has_failed_check = result.is_err();
-                facts.is_recovering = recovery_end.is_some_and(|end| Instant::now() < end);
+                facts.is_recovering = is_recovering;
             });
             if let Some(progress) = tracker.record(result) {
                 stderr::line(progress);
@@ -270,7 +272,7 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Returns when a site's unit will count as recovered, if it has just crashed. One query is
+    /// Returns when a site's main unit will count as recovered, if it has just crashed. One query is
     /// enough, because each crash also restarts the announcer.
     async fn find_recovery_end(&self) -> Option<Instant> {
         layout::parse_instance_key(self.entry.key)?;

@@ -20,6 +20,7 @@ use super::apply::{ApplyError, Attempt};
 use super::observer::Observer;
 use super::process::TurnProcess;
 use crate::announce::withhold::{Selection, is_supported_by};
+use crate::crashes::CrashWatch;
 use crate::hook::command::{self, Outcome};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::output::is_in_place;
@@ -74,6 +75,7 @@ pub(crate) struct Activation {
     pub(crate) turn: Turn,
     terms: TrialTerms,
     observer: Observer,
+    crashes: CrashWatch,
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
@@ -138,6 +140,28 @@ impl Activation {
         }
     }
 
+    /// Fails the next run of `verify` in advance if a further unit has crashed since `verify` first
+    /// passed. Returns whether it has done so.
+    async fn fail_after_crash(&mut self) -> bool {
+        let is_holding = self.turn.phase() == TurnPhase::Returning && !self.terms.is_rollback;
+        let Some(crash) = self.crashes.poll().await else {
+            return false;
+        };
+        if !is_holding {
+            self.crashes.forget_crash();
+            return false;
+        }
+
+        let output = format!(
+            "{} is not active for more than a few seconds: it ends, and systemd restarts it\n",
+            crash.unit
+        );
+        self.failure = Some((Outcome::Exited(1), output));
+        self.turn.finished(false);
+        self.observer.probe_cluster().await;
+        true
+    }
+
     async fn decide(&mut self, attempt: &Attempt) -> TurnAction {
         let is_after_command = self.is_after_command();
         if is_after_command {
@@ -198,6 +222,7 @@ impl Attempt {
             turn: Turn::new(plan, Instant::now()),
             terms: terms.clone(),
             observer,
+            crashes: CrashWatch::new(self.plan.hook.site_units()),
             process: TurnProcess::idle(),
             lock: None,
             service_lock: None,
@@ -407,6 +432,7 @@ impl Attempt {
                     activation.turn.confirmed(response.as_ref(), Instant::now());
                 }
                 TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
+                TurnAction::Verify if Box::pin(activation.fail_after_crash()).await => {}
                 TurnAction::Verify => match &self.plan.verify {
                     Some(verify) => activation.process = TurnProcess::start_verify(self, verify),
                     None => activation.turn.finished(true),

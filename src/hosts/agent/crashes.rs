@@ -23,7 +23,7 @@ pub(crate) struct CrashWatch {
 
 pub(crate) struct Crash {
     pub(crate) unit: String,
-    pub(crate) restarted_at: Instant,
+    restarted_at: Instant,
 }
 
 impl CrashWatch {
@@ -39,7 +39,7 @@ impl CrashWatch {
         }
     }
 
-    /// Queries the units, and returns the last crash that any query has shown.
+    /// Queries the units, and returns the last crash unless its unit has recovered.
     pub(crate) async fn poll(&mut self) -> Option<&Crash> {
         for (unit, known) in &mut self.units {
             let Some(state) = UnitState::query(unit).await else {
@@ -56,7 +56,9 @@ impl CrashWatch {
             }
             *known = Some(state);
         }
-        self.last_crash.as_ref()
+
+        let last_crash = self.last_crash.as_ref();
+        last_crash.filter(|crash| crash.restarted_at.elapsed() < RECOVERY_TIME)
     }
 
     pub(crate) fn forget_crash(&mut self) {

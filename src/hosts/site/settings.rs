@@ -182,7 +182,7 @@ pub(super) const SERVICE: &[Setting] = &[
     scalar(
         "healthy-for",
         Kind::Time,
-        "The time for which each host must stay healthy (default: 10 s until a host has passed with the same files).",
+        "The time for which each host must stay healthy (default: 10 s on the first host, and 1 s after a restart on the others).",
     ),
     scalar(
         "canary-healthy-for",

@@ -246,9 +246,8 @@ impl<'a> Service<'a> {
             tokio::join!(check.run(), Box::pin(self.find_recovery_end()));
 
         loop {
-            let crash = Box::pin(crashes.poll()).await;
-            let is_recovering = recovery_end.is_some_and(|end| Instant::now() < end)
-                || crash.is_some_and(|crash| crash.restarted_at.elapsed() < RECOVERY_TIME);
+            let has_crashed = Box::pin(crashes.poll()).await.is_some();
+            let is_recovering = has_crashed || recovery_end.is_some_and(|end| Instant::now() < end);
             parts.status.update_facts(|facts| {
                 facts.has_failed_check = result.is_err();
                 facts.is_recovering = is_recovering;

@@ -76,6 +76,8 @@ pub(crate) struct Activation {
     terms: TrialTerms,
     observer: Observer,
     crashes: CrashWatch,
+    /// Whether the hold has begun. It begins again after a failure during a cluster outage.
+    has_begun_hold: bool,
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
@@ -140,14 +142,14 @@ impl Activation {
         }
     }
 
-    /// Fails the next run of `verify` in advance if a further unit has crashed since `verify` first
-    /// passed. Returns whether it has done so.
+    /// Fails the next run of `verify` in advance if a further unit has just crashed, and `verify` had
+    /// passed before. Returns whether it has done so.
     async fn fail_after_crash(&mut self) -> bool {
-        let is_holding = self.turn.phase() == TurnPhase::Returning && !self.terms.is_rollback;
+        self.has_begun_hold |= self.turn.phase() == TurnPhase::Returning;
         let Some(crash) = self.crashes.poll().await else {
             return false;
         };
-        if !is_holding {
+        if !self.has_begun_hold || self.terms.is_rollback {
             self.crashes.forget_crash();
             return false;
         }
@@ -223,6 +225,7 @@ impl Attempt {
             terms: terms.clone(),
             observer,
             crashes: CrashWatch::new(self.plan.hook.site_units()),
+            has_begun_hold: false,
             process: TurnProcess::idle(),
             lock: None,
             service_lock: None,

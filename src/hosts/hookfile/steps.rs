@@ -25,7 +25,7 @@ pub fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) 
     let untried = old.map_or(UntriedSteps::Checks, |old| compare_in_site(old, new));
 
     let changes_service = prepare
-        || new.has_new_start_command(old)
+        || has_new_start_command(old, new)
         || untried == UntriedSteps::Command
         || changed_paths.iter().any(|path| !is_announcer_path(path));
     let takes_turn = prepare || untried != UntriedSteps::None || !changed_paths.is_empty();
@@ -34,6 +34,21 @@ pub fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) 
         prepare,
         check: takes_turn && new.files.check.is_some(),
         command: changes_service && !new.words.is_empty(),
+    }
+}
+
+/// Returns whether `new` has a `before-start` or an `after-start` that `old` lacks.
+pub fn has_new_start_command(old: Option<&Hook>, new: &Hook) -> bool {
+    let known = old.map(list_start_commands).unwrap_or_default();
+    let mut pairs = list_start_commands(new).into_iter().zip(known);
+    pairs.any(|(command, known)| command.is_some() && command != known)
+}
+
+/// Returns `before-start` and `after-start`.
+pub fn list_start_commands(hook: &Hook) -> [Option<&str>; 2] {
+    match &hook.site {
+        Some(site) => [site.before_start.as_deref(), site.after_start.as_deref()],
+        None => [None, None],
     }
 }
 
@@ -48,7 +63,7 @@ pub fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
         let modes = old.find_default_mode(dest).zip(new.find_default_mode(dest));
         modes.is_some_and(|(before, after)| before != after)
     });
-    let has_other_start_commands = old.list_start_commands() != new.list_start_commands();
+    let has_other_start_commands = list_start_commands(old) != list_start_commands(new);
     if has_other_default_mode || has_other_start_commands {
         return UntriedSteps::Command;
     }

@@ -163,21 +163,6 @@ impl Hook {
         }
     }
 
-    /// Returns whether this hook has a `before-start` or an `after-start` that `earlier` lacks.
-    pub fn has_new_start_command(&self, earlier: Option<&Self>) -> bool {
-        let known = earlier.map(Self::list_start_commands).unwrap_or_default();
-        let mut pairs = self.list_start_commands().into_iter().zip(known);
-        pairs.any(|(command, known)| command.is_some() && command != known)
-    }
-
-    /// Returns `before-start` and `after-start`.
-    pub fn list_start_commands(&self) -> [Option<&str>; 2] {
-        match &self.site {
-            Some(site) => [site.before_start.as_deref(), site.after_start.as_deref()],
-            None => [None, None],
-        }
-    }
-
     pub fn packages(&self) -> &[String] {
         self.site.as_ref().map_or(&[], |site| &site.packages)
     }

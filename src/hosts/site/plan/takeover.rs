@@ -4,6 +4,7 @@
 //! the balancers still list. A balancer that takes over follows only after its first turn.
 
 use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::steps::list_start_commands;
 
 use super::effect::Comparer;
 use super::model::{Action, CommandKind, ServiceChange};
@@ -43,7 +44,7 @@ pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -
         return Some(String::from("`prepare`"));
     }
 
-    if after.hook.list_start_commands() != before.hook.list_start_commands() {
+    if list_start_commands(after.hook) != list_start_commands(before.hook) {
         return Some(String::from("`before-start` or `after-start`"));
     }
 

@@ -4,6 +4,7 @@
 //! to a digest only if the hook uses that setting. Otherwise an upgrade would look like an edit.
 
 use oxetcd_base::util::digest::digest;
+use oxetcd_hookfile::steps::{has_new_start_command, list_start_commands};
 use oxetcd_rollout::host::evidence::Definition;
 
 use super::plan::StatePlan;
@@ -50,7 +51,7 @@ impl StatePlan {
 
         parts.extend(self.digest_prepare().map(String::into_bytes));
         parts.extend(self.hook.packages().iter().cloned().map(String::into_bytes));
-        let commands = self.hook.list_start_commands().into_iter().flatten();
+        let commands = list_start_commands(&self.hook).into_iter().flatten();
         parts.extend(commands.map(Vec::from));
 
         let turn = &self.hook.turn;
@@ -112,11 +113,11 @@ impl StatePlan {
         let passed = record.hook.as_ref().and_then(|hook| hook.parse().ok());
         let is_inherited =
             record.site.inherited_start_commands == Some(self.digest_start_commands());
-        self.hook.has_new_start_command(passed.as_ref()) && !is_inherited
+        has_new_start_command(passed.as_ref(), &self.hook) && !is_inherited
     }
 
     pub(super) fn digest_start_commands(&self) -> String {
-        let commands = self.hook.list_start_commands();
+        let commands = list_start_commands(&self.hook);
         digest(commands.map(|command| command.unwrap_or_default().as_bytes()))
     }
 

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use oxetcd_hookfile::steps::has_new_start_command;
+
 use super::claim::to_lock_path;
 use super::record::{RecordFile, RenderRecord};
 use crate::hook::event::state::StateError;
@@ -67,7 +69,7 @@ pub(crate) fn inherit_start_commands(
 
     let has_run_them = |earlier: &RenderRecord| {
         let passed = earlier.hook.as_ref().and_then(|hook| hook.parse().ok());
-        !plan.hook.has_new_start_command(passed.as_ref())
+        !has_new_start_command(passed.as_ref(), &plan.hook)
     };
     let predecessor =
         find_predecessor(plan, has_run_them).or_else(|| find_by_unit(plan, has_run_them));

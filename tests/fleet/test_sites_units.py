@@ -107,6 +107,12 @@ def test_a_new_service_runs_its_start_command_beside_a_running_unit_and_a_rename
     site.apply()
     assert host.take_steps() == []
 
+    # A service without a unit runs its command, and leaves the database alone.
+    site.write("services/reports/service.yaml", {"after": ["accounts"], "after-start": to_step("db", "report")})
+    site.write_groups({"db": {"hosts": ["w1"], "services": ["accounts", "reports"]}})
+    site.apply()
+    assert host.take_steps() == ["db report"]
+
 
 def test_the_plan_names_a_unit_that_leaves_the_list_and_keeps_running(site):
     site.write("services/app/service.yaml", SETTINGS | {"restart": "web", "allow": ["unread-file"]})

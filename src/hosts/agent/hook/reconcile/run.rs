@@ -34,9 +34,7 @@ use super::schedule::Schedule;
 use super::site::balancer::Balancer;
 use super::storage::backup;
 use super::storage::claim::{claim, wait_for_release};
-use super::storage::inheritance::{
-    inherit_pending_command, inherit_preparation, inherit_start_commands,
-};
+use super::storage::inheritance::{inherit_passed_commands, inherit_pending_command};
 use super::storage::origin::Origin;
 use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};
@@ -131,8 +129,7 @@ pub(in crate::hook) async fn run(
     notify.record_lock(&plan.name);
     record.adapt(&plan).map_err(RunError::State)?;
     Box::pin(wait_for_release(&plan, &stage)).await;
-    inherit_preparation(&plan, &file, &mut record).map_err(RunError::State)?;
-    inherit_start_commands(&plan, &file, &mut record).map_err(RunError::State)?;
+    inherit_passed_commands(&plan, &file, &mut record).map_err(RunError::State)?;
     inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
     Box::pin(note_revert(&client, &plan, &stage, &file, &mut record)).await;
 

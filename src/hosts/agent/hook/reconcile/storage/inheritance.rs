@@ -32,52 +32,49 @@ pub(crate) fn inherit_pending_command(
     file.save(record).map_err(StateError::Write)
 }
 
-/// Lets a site's renamed service skip the `prepare` that has passed under its old name, and with
-/// it the restart. Call this before `claim`.
-pub(crate) fn inherit_preparation(
+/// Lets a site's renamed service skip the `prepare` and the start commands that have passed under its
+/// old name, and with them the restart. Call this before `claim`.
+pub(crate) fn inherit_passed_commands(
     plan: &StatePlan,
     file: &RecordFile,
     record: &mut RenderRecord,
 ) -> Result<(), StateError> {
-    let (Some(command), Some(_)) = (plan.digest_prepare(), &plan.hook.site) else {
-        return Ok(());
-    };
-    if !record.has_never_passed() || !record.preparation.is_empty() {
+    if plan.hook.site.is_none() || !record.has_never_passed() {
         return Ok(());
     }
+    let mut has_inherited = false;
 
-    let is_prepared = |earlier: &RenderRecord| earlier.preparation.has_passed(&command);
-    let predecessor =
-        find_predecessor(plan, is_prepared).or_else(|| find_by_unit(plan, is_prepared));
-    let Some(earlier) = predecessor else {
-        return Ok(());
-    };
-    record.preparation = earlier.preparation;
-    file.save(record).map_err(StateError::Write)
-}
-
-/// Lets a site's renamed service skip the start commands that have passed under its old name, and
-/// with them the restart. Call this before `claim`.
-pub(crate) fn inherit_start_commands(
-    plan: &StatePlan,
-    file: &RecordFile,
-    record: &mut RenderRecord,
-) -> Result<(), StateError> {
-    if !record.has_never_passed() || !plan.has_untried_start_commands(record) {
-        return Ok(());
+    if record.preparation.is_empty()
+        && let Some(command) = plan.digest_prepare()
+        && let Some(former) = find_former(plan, |former| former.preparation.has_passed(&command))
+    {
+        record.preparation = former.preparation;
+        has_inherited = true;
     }
 
-    let has_run_them = |earlier: &RenderRecord| {
-        let passed = earlier.hook.as_ref().and_then(|hook| hook.parse().ok());
+    let has_run_start_commands = |former: &RenderRecord| {
+        let passed = former.hook.as_ref().and_then(|hook| hook.parse().ok());
         !has_new_start_command(passed.as_ref(), &plan.hook)
     };
-    let predecessor =
-        find_predecessor(plan, has_run_them).or_else(|| find_by_unit(plan, has_run_them));
-    if predecessor.is_none() {
-        return Ok(());
+    if plan.has_untried_start_commands(record)
+        && find_former(plan, has_run_start_commands).is_some()
+    {
+        record.site.inherited_start_commands = Some(plan.digest_start_commands());
+        has_inherited = true;
     }
-    record.site.inherited_start_commands = Some(plan.digest_start_commands());
-    file.save(record).map_err(StateError::Write)
+
+    if has_inherited {
+        file.save(record).map_err(StateError::Write)?;
+    }
+    Ok(())
+}
+
+/// Returns the record that a site's service had under its old name.
+fn find_former(
+    plan: &StatePlan,
+    is_wanted: impl Fn(&RenderRecord) -> bool,
+) -> Option<RenderRecord> {
+    find_predecessor(plan, &is_wanted).or_else(|| find_by_unit(plan, &is_wanted))
 }
 
 /// Returns the record of a stopped hook that has last written one of this hook's files.

@@ -22,6 +22,9 @@ const SIMULTANEOUS_SECONDS: u64 = 30;
 /// The name of the hook step that waits for the host's services to be announced again.
 const RETURN_STEP: &str = "return";
 
+/// The name of the hook step in which the health check must keep passing.
+const HOLD_STEP: &str = "hold";
+
 /// The name of the hook step that installs packages, creates users and runs `prepare`.
 const PREPARE_STEP: &str = "prepare";
 
@@ -91,6 +94,7 @@ pub(super) fn record_failure(
             ..rollout.describe_halt(host, view, report.reason, evidence.observed.unix_time)
         };
         failure.set_aside = act_on_blame(rollout, blame, halt);
+        failure.has_relapsed = old.hook.pace.is_some() && report.facts.failed_step == HOLD_STEP;
     }
     report.reason.clone_into(&mut failure.reason);
 

@@ -339,7 +339,15 @@ impl Watched<'_> {
             instance.health.is_passing() || instance.health == Health::Withdrawn
         });
         if has_recovered && self.participant.setback.is_none() {
-            return timers.elapsed(self.timer(Timer::Recovered)) >= RECOVERY_MIN;
+            // A service that has failed its hold is known to pass its check for a while.
+            let failure = self.participant.state.failure();
+            let has_relapsed = failure.is_some_and(|failure| failure.has_relapsed);
+            let required = if has_relapsed {
+                RETRY_INTERVAL
+            } else {
+                RECOVERY_MIN
+            };
+            return timers.elapsed(self.timer(Timer::Recovered)) >= required;
         }
 
         let setback = self.participant.setback.as_ref();

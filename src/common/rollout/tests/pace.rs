@@ -160,6 +160,25 @@ fn down_hosts_try_once_beside_the_others_when_the_canary_has_started() {
 }
 
 #[test]
+fn a_repair_that_fails_its_hold_is_retried_only_after_a_lasting_recovery() {
+    let mut site = paced("a b x", AtOnce::ONE, false);
+    site.report("x", Down);
+    site.update("a", 2);
+    assert_eq!(site.ask("x", 2), "ok");
+
+    site.report("x", Announced);
+    site.facts.failed_step = String::from("hold");
+    site.report_failure("x", 2, Phase::Failed);
+    site.facts.failed_step.clear();
+    site.update("b", 2);
+
+    site.wait(40);
+    assert_eq!(retry(&mut site, "x"), WAS_DOWN);
+    site.wait(25);
+    assert_eq!(retry(&mut site, "x"), "ok");
+}
+
+#[test]
 fn a_crash_loop_that_passes_its_repair_is_no_canary_and_halts_nothing() {
     let mut site = paced("a b c x", AtOnce::ALL, false);
     site.report("x", Down);

@@ -232,6 +232,9 @@ pub struct Failure {
     pub set_aside: Option<SetAside>,
     /// Whether the host may retry the same change, after the rollout has continued without it.
     pub may_retry: bool,
+    /// Whether the host has a [`Pace`], and its service came up in the turn and then failed again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_relapsed: bool,
 }
 
 /// The reason why a failure is not blamed on the change.

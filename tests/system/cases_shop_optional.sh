@@ -43,6 +43,32 @@ scenario_shop_start_limit() { # optional
   shop_check_no_outage
 }
 
+# A local fault ends the worker of h1 every 7 s. systemd restarts it at once, so nearly every probe passes.
+scenario_shop_crash_loop() { # optional
+  local said start
+  start=$(shop_run 'git rev-parse HEAD')
+  printf '%s\n' '[Service]' Restart=always 'ExecStart=/bin/sh -c "sleep 7; until test -e /srv/outage; do sleep 1; done; exit 1"' \
+    '[Install]' WantedBy=multi-user.target | shop_write services/shop/files/etc/systemd/system/worker.service
+  shop_set shop restart '[shop, worker]'
+  shop_place web hosts 'h1, h2, h3'
+  shop_apply
+  shop_start_load
+
+  host_run h1 touch /srv/outage
+  within 90 shop_serves h4 h2 h3
+  shop_edit shop /^healthy-for/d
+  shop_edit page 's/^shop/new shop/'
+  said=$(print_failure 5 shop_run 'etcdctl apply .')
+  [[ $said != *'was undone'* ]] || fail "the good change was undone: $said"
+  says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'new shop .* on h2' 'new shop .* on h3'
+
+  host_run h1 rm /srv/outage
+  within 180 shop_run 'etcdctl status .'
+  shop_run "git restore --source $start --staged --worktree ."
+  shop_apply
+  shop_check_no_outage
+}
+
 # The announcer's unit follows the service's unit, port and health command. That command must survive systemd's quoting.
 scenario_shop_announcer() { # optional
   shop_start_load

@@ -139,6 +139,29 @@ scenario_units_alias() { # optional
   [ "$(units_print_pid ssh)" != "$before" ] || fail "sshd has not restarted"
 }
 
+# A second service asks for the reload of a unit, which only the host knows to lack ExecReload.
+scenario_units_cannot_reload() { # optional
+  local before said
+  units_service server 'restart: server'
+  units_unit server server.service '[Service]' 'ExecStart=/bin/sleep infinity' '[Install]' WantedBy=multi-user.target
+  units_apply 0 server 1 >/dev/null
+
+  units_service roles 'reload: server'
+  echo '{{ version }}' | units_write services/roles/files/etc/roles.j2
+  before=$(units_print_pid server)
+  says "$(units_apply 0 'server, roles' 1)" '[?] restart server' 'server cannot reload'
+  [ "$(units_print_pid server)" != "$before" ] || fail "the unit has not restarted"
+
+  units_unit server server.service.d/reload.conf '[Service]' ExecReload=/bin/true
+  units_apply 0 'server, roles' 1 >/dev/null
+  before=$(units_print_pid server)
+  said=$(units_apply 0 'server, roles' 2)
+  says "$said" '  reload server'
+  [[ $said != *'cannot reload'* ]] || fail "the plan still warns: $said"
+  is "$before" units_print_pid server
+  units_apply 0 '' 1 >/dev/null
+}
+
 units_check_generated() { is "$1" units_print_version box; }
 
 # The generator stands for Podman's, which the case `stack` runs.

@@ -85,6 +85,9 @@ pub struct SiteHost {
     pub started_by: BTreeSet<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_modes: Vec<KeptMode>,
+    /// The units of the host's services that systemd can only restart.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub cannot_reload: BTreeSet<String>,
 }
 
 /// The keys of a site at one index.

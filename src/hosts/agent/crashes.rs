@@ -11,10 +11,9 @@ use crate::unit::UnitState;
 
 /// The time for which a site's unit must stay up after a crash. It is shorter than the wait of
 /// `apply` for an instance, so that a single crash fails no apply.
-pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(20);
+const RECOVERY_TIME: Duration = Duration::from_secs(20);
 
 /// A watch on the service units that are listed beside the main unit.
-#[derive(Default)]
 pub(crate) struct CrashWatch {
     /// Each unit, with its state at the last query.
     units: Vec<(String, Option<UnitState>)>,
@@ -22,8 +21,37 @@ pub(crate) struct CrashWatch {
 }
 
 pub(crate) struct Crash {
-    pub(crate) unit: String,
+    unit: String,
     restarted_at: Instant,
+    /// The first restart of the series, in which no run has lasted for `RECOVERY_TIME`.
+    first_restarted_at: Instant,
+}
+
+impl Crash {
+    fn new(unit: &str, restarted_at: Instant, previous: Option<&Self>) -> Self {
+        let series = previous.filter(|previous| !previous.has_recovered_at(restarted_at));
+        Self {
+            unit: unit.to_owned(),
+            restarted_at,
+            first_restarted_at: series.map_or(restarted_at, |series| series.first_restarted_at),
+        }
+    }
+
+    fn has_recovered_at(&self, time: Instant) -> bool {
+        time - self.restarted_at >= RECOVERY_TIME
+    }
+
+    /// Returns whether the crashes have gone on for longer than the restart of a database explains.
+    pub(crate) fn is_loop(&self) -> bool {
+        self.restarted_at - self.first_restarted_at >= RECOVERY_TIME
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        format!(
+            "{} is not active for more than a few seconds: it ends, and systemd restarts it",
+            self.unit
+        )
+    }
 }
 
 impl CrashWatch {
@@ -49,21 +77,50 @@ impl CrashWatch {
             if known.as_ref().is_some_and(|known| is_crash(known, &state)) {
                 let uptime = state.find_uptime_after_crash().unwrap_or_default();
                 let now = Instant::now();
-                self.last_crash = Some(Crash {
-                    unit: unit.clone(),
-                    restarted_at: now.checked_sub(uptime).unwrap_or(now),
-                });
+                let restarted_at = now.checked_sub(uptime).unwrap_or(now);
+                self.last_crash = Some(Crash::new(unit, restarted_at, self.last_crash.as_ref()));
+            }
+
+            // A requested start ends the series, because it may follow a repair.
+            let last_crash = self.last_crash.as_ref();
+            if !state.has_restarted && last_crash.is_some_and(|crash| crash.unit == *unit) {
+                self.last_crash = None;
             }
             *known = Some(state);
         }
 
         let last_crash = self.last_crash.as_ref();
-        last_crash.filter(|crash| crash.restarted_at.elapsed() < RECOVERY_TIME)
+        last_crash.filter(|crash| !crash.has_recovered_at(Instant::now()))
     }
 
     pub(crate) fn forget_crash(&mut self) {
         self.last_crash = None;
     }
+
+    /// Lists the units with their states at the last query.
+    pub(crate) fn list_states(&self) -> impl Iterator<Item = (&str, &UnitState)> {
+        let units = self.units.iter();
+        units.filter_map(|(unit, state)| Some((unit.as_str(), state.as_ref()?)))
+    }
+}
+
+/// Returns whether systemd has restarted a unit by itself within the last `RECOVERY_TIME`.
+pub(crate) fn is_recovering(state: &UnitState) -> bool {
+    let uptime = state.find_uptime_after_crash();
+    uptime.is_some_and(|uptime| uptime < RECOVERY_TIME)
+}
+
+pub(crate) async fn is_any_recovering(units: &[String]) -> bool {
+    for unit in units {
+        if UnitState::query(unit)
+            .await
+            .as_ref()
+            .is_some_and(is_recovering)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns whether systemd has restarted a unit that ran only briefly. A longer run does not count,
@@ -92,5 +149,19 @@ mod tests {
         assert!(!is_crash(&earlier, &to_state(100, 1)));
         assert!(!is_crash(&earlier, &to_state(106, 0)));
         assert!(!is_crash(&earlier, &to_state(160, 2)));
+    }
+
+    #[test]
+    fn only_a_lasting_series_of_crashes_is_a_loop() {
+        let start = Instant::now();
+        let mut previous = None;
+
+        // The unit recovers between the seconds 24 and 50.
+        for (second, is_loop) in [(0, false), (8, false), (16, false), (24, true), (50, false)] {
+            let time = start + Duration::from_secs(second);
+            let crash = Crash::new("worker.service", time, previous.as_ref());
+            assert_eq!(crash.is_loop(), is_loop, "{second}");
+            previous = Some(crash);
+        }
     }
 }

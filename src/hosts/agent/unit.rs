@@ -16,7 +16,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// systemd waits for its generators.
 pub(super) const SLOW_TIMEOUT: Duration = Duration::from_secs(90);
 
-const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,MainPID,StateChangeTimestampMonotonic,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic,NRestarts,BindsTo,Requires,PartOf";
+const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,MainPID,StateChangeTimestampMonotonic,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic,NRestarts,CanReload,BindsTo,Requires,PartOf";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnitState {
@@ -30,7 +30,8 @@ pub(crate) struct UnitState {
     /// The monotonic time, in microseconds, at which the unit last became active.
     active_at: u64,
     /// Whether `Restart=` has caused the last start. A requested start clears systemd's counter.
-    has_restarted: bool,
+    pub(super) has_restarted: bool,
+    pub(super) cannot_reload: bool,
     /// The ID of the main process, or zero if there is none.
     pub(super) main_pid: u32,
     /// The units in `BindsTo=`. This unit stops when any of them becomes inactive.
@@ -69,6 +70,7 @@ impl UnitState {
                 .and_then(|time| time.parse().ok())
                 .unwrap_or(0),
             has_restarted: get("NRestarts").is_some_and(|count| count != "0"),
+            cannot_reload: get("CanReload") == Some("no"),
             main_pid: get("MainPID").and_then(|pid| pid.parse().ok()).unwrap_or(0),
             binds_to: properties.list("BindsTo"),
             depends_on: [properties.list("Requires"), properties.list("PartOf")].concat(),

@@ -143,4 +143,9 @@ fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
             host.other_hooks.insert(hook.name.clone());
         }
     }
+
+    let services = report.items.services.iter();
+    for announcer in services.filter_map(|service| service.announcer.as_ref()) {
+        host.cannot_reload.extend(announcer.cannot_reload.clone());
+    }
 }

@@ -13,6 +13,9 @@ use oxetcd_base::api::Api;
 use super::{NAME_BYTES_MAX, clean};
 use crate::rollout::progress::HookProgress;
 
+/// The maximum number of units that one announcer reports.
+const UNITS_MAX: usize = 32;
+
 /// The settings and the current state of an announcer, as included in its host's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -36,6 +39,9 @@ pub struct AnnouncerFacts {
     /// Whether systemd has just restarted a site's unit after a crash. Rollouts ignore this.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_recovering: bool,
+    /// The units of a site's instance that systemd can only restart. Releases before 0.6.0 omit it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cannot_reload: Vec<String>,
     /// Whether the cluster has refused the announcement. Releases before 0.6.0 omit it.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_refused: bool,
@@ -145,7 +151,9 @@ impl Audience {
 
 impl AnnouncerFacts {
     pub(super) fn bound(&mut self) {
-        for text in self.unit.iter_mut().chain([&mut self.run]) {
+        self.cannot_reload.truncate(UNITS_MAX);
+        let units = self.unit.iter_mut().chain(&mut self.cannot_reload);
+        for text in units.chain([&mut self.run]) {
             clean(text, NAME_BYTES_MAX);
         }
 

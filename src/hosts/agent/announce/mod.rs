@@ -58,7 +58,7 @@ use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
 pub use self::check::Check;
 use self::check::list_checked_units;
 use self::delays::AnnouncerKind;
-use self::health::{CheckIntervals, Health, Thresholds, Tracker};
+use self::health::{CheckIntervals, Health, Reason, Thresholds, Tracker};
 pub use self::keyspace::Entry;
 use self::lease_watch::LeaseWatch;
 pub use self::settling::select_awaited;
@@ -66,7 +66,7 @@ use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
 use self::status::AnnouncerStatus;
 pub use self::status::describe_follower;
 use self::stop::StopTrigger;
-use super::crashes::{CrashWatch, RECOVERY_TIME};
+use super::crashes::{CrashWatch, is_recovering};
 use super::drain::DrainWatch;
 use super::lock::Signals;
 use super::unit::UnitState;
@@ -82,6 +82,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
 /// traffic, because systemd stops the service only after its announcer has exited.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The interval at which a site's main unit is queried for edited settings. A crash is noticed at
+/// once, because it also restarts the announcer.
+const MAIN_UNIT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Service<'a> {
     pub entry: Entry<'a>,
@@ -242,15 +246,34 @@ impl<'a> Service<'a> {
 
         let mut tracker = Tracker::new(self.thresholds);
         let mut crashes = CrashWatch::new(&list_checked_units(check.command));
-        let (mut result, recovery_end) =
-            tokio::join!(check.run(), Box::pin(self.find_recovery_end()));
+        let (mut result, mut main) = tokio::join!(check.run(), Box::pin(self.query_main_unit()));
+        let mut queried_at = Instant::now();
 
         loop {
-            let has_crashed = Box::pin(crashes.poll()).await.is_some();
-            let is_recovering = has_crashed || recovery_end.is_some_and(|end| Instant::now() < end);
+            if queried_at.elapsed() >= MAIN_UNIT_INTERVAL {
+                main = Box::pin(self.query_main_unit()).await.or(main);
+                queried_at = Instant::now();
+            }
+
+            let crash = Box::pin(crashes.poll()).await;
+            let has_crashed = crash.is_some() || main.as_ref().is_some_and(is_recovering);
+
+            // Treat a worker in a crash loop like a dead one, so that a rollout knows that this host is broken.
+            if let Some(crash) = crash
+                && crash.is_loop()
+            {
+                result = Err(Reason {
+                    end: crash.describe(),
+                    output: Vec::new(),
+                });
+            }
+
+            let units = crashes.list_states().chain(self.unit.zip(main.as_ref()));
+            let cannot_reload = units.filter(|(_, state)| state.cannot_reload);
             parts.status.update_facts(|facts| {
                 facts.has_failed_check = result.is_err();
-                facts.is_recovering = is_recovering;
+                facts.is_recovering = has_crashed;
+                facts.cannot_reload = cannot_reload.map(|(unit, _)| unit.to_owned()).collect();
             });
             if let Some(progress) = tracker.record(result) {
                 stderr::line(progress);
@@ -271,13 +294,10 @@ impl<'a> Service<'a> {
         }
     }
 
-    /// Returns when a site's main unit will count as recovered, if it has just crashed. One query is
-    /// enough, because each crash also restarts the announcer.
-    async fn find_recovery_end(&self) -> Option<Instant> {
+    /// Returns the state of a site's main unit.
+    async fn query_main_unit(&self) -> Option<UnitState> {
         layout::parse_instance_key(self.entry.key)?;
-        let unit = UnitState::query(self.unit?).await?;
-        let remaining = RECOVERY_TIME.checked_sub(unit.find_uptime_after_crash()?)?;
-        Some(Instant::now() + remaining)
+        UnitState::query(self.unit?).await
     }
 
     fn to_facts(&self) -> AnnouncerFacts {

@@ -182,6 +182,8 @@ checks! {
         "A service has neither `port` nor `health`, and its units stay active without a process, as a wrapper around Compose does, or a target without parts.";
     MissingExecReload "missing-exec-reload" Error V0_5 Yes
         "A service with `reload` and `port` has no `ExecReload`, and is no balancer.";
+    RestartingReload "restarting-reload" Warning V0_6 Yes
+        "A change asks for the reload of a service that systemd can only restart on a host.";
     MissingInstall "missing-install" Warning V0_6 Yes
         "A unit in `restart` or `reload` has no `[Install]`, and no other unit of the service starts it. An empty `[Install]` also exempts it.";
     IgnoredEnvironmentLine "ignored-environment-line" Error V0_5 Yes

@@ -17,6 +17,7 @@ use super::model::{Action, CommandKind, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::survey::{self, SiteReaders};
+use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{addresses, binding, delivery, modes, releases, secrets, takeover};
 use crate::supplied::Misreading;
@@ -284,6 +285,7 @@ impl Planner<'_> {
                 effect.unknown = Some(BROKEN);
             }
 
+            self.check_reloads(new, host, &mut effect);
             self.mark_handovers(&new.name, host, &mut effect);
             self.note_adoption(&new.name, host, &effect);
             if !effect.is_empty() {
@@ -301,6 +303,23 @@ impl Planner<'_> {
             self.render(&renderer, &to_host_name(target), target);
         }
         Ok(effects)
+    }
+
+    /// Shows a restart, with a warning, for each reload that `host` cannot carry out.
+    fn check_reloads(&mut self, service: &ServiceVersion, host: &str, effect: &mut Effect) {
+        let Some(reported) = self.input.status.hosts.get(host) else {
+            return;
+        };
+
+        for unit in replace_impossible_reloads(&mut effect.commands, &reported.cannot_reload) {
+            let message = format!(
+                "{unit} cannot reload, so this change restarts it; give the unit an ExecReload, or \
+                 run the command that loads your files as `after-start` of a service without a unit"
+            );
+            let fault = Fault::new(&service.hook_key(), &message);
+            self.faults
+                .add(host, &[fault.with_check(Check::RestartingReload)]);
+        }
     }
 
     /// Fails if `new` takes the unit of a service that leaves `host`, and has to restart it.

@@ -440,3 +440,36 @@ fn only_absent_promises_to_remove_an_adopted_file() {
     );
     assert!(find_details(&fleet).is_empty());
 }
+
+#[test]
+fn a_unit_that_cannot_reload_is_planned_as_a_restart() {
+    for settings in [
+        "reload: shop",
+        "restart: shop\nfiles: {/srv/page: {on-change: reload}}",
+    ] {
+        let mut fleet = Fleet::new();
+        for host in fleet.status.hosts.values_mut() {
+            host.schema = u32::MAX;
+        }
+        fleet.write(
+            SHOP,
+            &format!("port: 80\nsecrets: [password]\n{settings}\n"),
+        );
+        let (_, wanted) = fleet.try_plan().expect("a valid site");
+        fleet.stored.keys = wanted.keys.into_iter().collect();
+
+        fleet.host("w2").cannot_reload = ["shop.service".to_owned()].into();
+        assert_eq!(fleet.plan().warnings, []);
+
+        fleet.edit_site("v1", "v2");
+        assert_eq!(
+            fleet.summarize(),
+            ["w1: /srv/page reload", "w2: /srv/page restart"]
+        );
+
+        let warnings = fleet.plan().warnings;
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].message.contains("shop cannot reload"));
+        assert!(warnings[0].message.contains("w2"));
+    }
+}

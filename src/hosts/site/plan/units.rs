@@ -13,6 +13,8 @@ use super::model::{Action, CommandKind, FileChange, IF_PATHS_CHANGE, PlannedComm
 const IF_RELATED: &str =
     "if it runs, and triggers a listed unit, is wanted by one or is part of one";
 const IF_NOT_RESTARTED: &str = "unless it restarts";
+const IF_NEW_AND_RELOADS: &str =
+    "unless the host already has this state; a running unit that cannot reload is restarted";
 const IF_IN_USE: &str = "if it runs, and its file changes";
 
 /// A change of a service on one host.
@@ -132,6 +134,8 @@ impl Edit<'_> {
         let may_reload = !restarts
             || self.rate_paths(|path| asks_for_reload(self.old, self.new, path)) != Chance::Never;
         match own_files.max(service) {
+            // A host reports whether a unit can reload only once one of its services lists that unit.
+            Chance::Never if self.old.is_none() => vec![to_reload(Some(IF_NEW_AND_RELOADS))],
             Chance::Never => vec![to_reload(condition)],
             Chance::Certain => vec![to_restart(None)],
             Chance::Possible if !may_reload => vec![to_restart(Some(IF_PATHS_CHANGE))],
@@ -207,6 +211,36 @@ impl Edit<'_> {
     fn has_timer(&self, unit: &str) -> bool {
         self.ships_main_file(&format!("{}.timer", shorten(unit)))
     }
+}
+
+/// Turns the reloads of the services that a host can only restart into restarts, and returns those services.
+pub(super) fn replace_impossible_reloads<'u>(
+    commands: &mut Vec<PlannedCommand>,
+    cannot_reload: &'u BTreeSet<String>,
+) -> Vec<&'u str> {
+    let mut replaced = Vec::new();
+
+    for unit in cannot_reload
+        .iter()
+        .filter_map(|unit| unit.strip_suffix(".service"))
+    {
+        let find = |kind| {
+            let mut commands = commands.iter();
+            commands.position(|command| command.kind == kind && command.text == unit)
+        };
+        let Some(reload) = find(CommandKind::Reload) else {
+            continue;
+        };
+        let possible_restart = find(CommandKind::Restart);
+
+        let condition = commands[reload].unknown.and(Some(IF_PATHS_CHANGE));
+        commands[reload] = to_command(CommandKind::Restart, unit, condition);
+        if let Some(position) = possible_restart {
+            commands.remove(position);
+        }
+        replaced.push(unit);
+    }
+    replaced
 }
 
 /// Returns the name of a unit as users write it.

@@ -154,11 +154,7 @@ impl Activation {
             return false;
         }
 
-        let output = format!(
-            "{} is not active for more than a few seconds: it ends, and systemd restarts it\n",
-            crash.unit
-        );
-        self.failure = Some((Outcome::Exited(1), output));
+        self.failure = Some((Outcome::Exited(1), crash.describe() + "\n"));
         self.turn.finished(false);
         self.observer.probe_cluster().await;
         true

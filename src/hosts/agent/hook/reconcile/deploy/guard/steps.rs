@@ -10,6 +10,7 @@ use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind};
 
 use super::Guard;
+use crate::crashes::is_any_recovering;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
 use crate::hook::reconcile::storage::good::FileSet;
@@ -90,9 +91,18 @@ impl Guard {
         let attempt = &mut self.attempt;
         match step {
             Step::NoteServices => self.note_services(trial.terms.must_withdraw).await?,
-            Step::ProbeBefore | Step::ProbeInterrupted => {
-                trial.findings.passes = attempt.probe_service().await
+            Step::ProbeBefore => {
+                // A unit in a crash loop passes most probes, so they cannot refute the leader's doubt.
+                let units = attempt.plan.hook.site_units();
+                let is_crashing =
+                    trial.terms.granted.is_degraded && Box::pin(is_any_recovering(units)).await;
+                trial.findings.passes = if is_crashing {
+                    Some(false)
+                } else {
+                    attempt.probe_service().await
+                };
             }
+            Step::ProbeInterrupted => trial.findings.passes = attempt.probe_service().await,
             Step::Prepare => {
                 let result = Box::pin(self.run_prepare(trial)).await;
                 result.and(self.attempt.note_prepared_files().await)?;

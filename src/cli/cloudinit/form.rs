@@ -70,7 +70,7 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
     let message = match first {
         _ if is_ignition(&text) => {
             "Ignition configurations are not supported; let Ignition write a cloud-config to \
-             /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/start/install.md#flatcar"
+             /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/start/flatcar.md"
         }
         _ if first.starts_with("## template:") => {
             "templates are not supported; use the document that cloud-init makes of it, or values in place of the \

@@ -238,7 +238,7 @@ fn daemon() -> Command {
              0  The daemon was stopped.\n  \
              1  Any other error.\n  \
              65  The data directory is damaged, or not one of etcd.\n  \
-             75  The environment files of the unit have changed since it was started; it must be restarted.\n  \
+             75  The environment files of the unit have changed since it was started, or a credential is missing; it must be restarted.\n  \
              78  An option is not valid.",
         )
 }

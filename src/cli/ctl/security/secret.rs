@@ -12,7 +12,7 @@ const EXAMPLE: &str = "\
 Example: (umask 077; etcdctl secret new > peer-secret)
 
 Start all members with -peer-secret-file naming a copy of the same file. To replace the secret, put the new one on the \
-first line of every copy, reload the members, and remove the old line once all have the new one. With \
+first line of every copy, restart the members one at a time, and remove the old line once all have the new one. With \
 -tls managed, first add it as the second line: see docs/operate/access.md. In a site, etcdctl site replace-secret does it all.";
 
 /// The command line.

@@ -150,6 +150,13 @@ class Site:
 
         return wait_for(compare, "diff gives a result", interval=1).returncode == 0
 
+    def wait_for_turns(self):
+        def have_ended():
+            printed = self.ctl("-o", "json", "rollout", "status").stdout
+            return printed and not any(host["hasTurn"] for rollout in json.loads(printed)["rollouts"] for host in rollout["hosts"])
+
+        wait_for(have_ended, "all turns end", timeout=self.timers.patience, interval=0.5)
+
     def save_evidence(self):
         """Keep the cluster's view, the keys files and the state of the hooks beside the log."""
         # The hooks still run, so a file may vanish during the copy.

@@ -123,6 +123,9 @@ class Trial:
 
         if not witness.wait_until(lambda: not list_problems(), self.site.timers.patience):
             self.findings.append(Finding(Anomaly.STUCK, "; ".join(list_problems())))
+        elif self.disturbance.host:
+            # No job waits for a host that catches up, so the next trial's fault could interrupt its hold.
+            self.site.wait_for_turns()
 
     def has_anomaly(self):
         return any(isinstance(finding.kind, Anomaly) for finding in self.findings)

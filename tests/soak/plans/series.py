@@ -84,7 +84,8 @@ class PlanSeries:
             model.move(service, self.dice)
         service.package, service.user = self.dice.sample(range(2, 10**6), 2)
         service.start_commands = service.start_commands or 1
-        service.release += 1
+        # Use a number that no undone change has had, because a host skips the `prepare` that it ran last.
+        service.release = service.package
         service.heading += 1
 
         kind = next(self.crash_points)

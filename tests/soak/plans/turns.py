@@ -67,7 +67,10 @@ class Change:
         def to_essentials(service: Service) -> tuple[object, ...]:
             return service.verb, service.start_commands, service.has_shared_file
 
-        return self.needs_turn(name, host) or to_essentials(self.old[name]) != to_essentials(self.new[name])
+        # A host that has installed the package in a failed change still owes the restart that loads it.
+        old, new = self.old[name], self.new[name]
+        has_new_package = new.package not in (0, old.package)
+        return self.needs_turn(name, host) or has_new_package or to_essentials(old) != to_essentials(new)
 
     def list_turn(self, name: str, host: str) -> list[str]:
         """Return the actions that a turn must have, in their order."""

@@ -162,6 +162,18 @@ scenario_units_cannot_reload() { # optional
   units_apply 0 '' 1 >/dev/null
 }
 
+# Both users of a unit leave together. The `check` of one stops the unit just before its last reload, as the other may.
+scenario_units_shared_retirement() { # optional
+  units_service owner 'restart: shared'
+  units_daemon owner shared.service ExecReload=/bin/true '[Install]' WantedBy=multi-user.target
+  units_service guest 'reload: shared' 'after: [owner]' 'check: test -e /etc/guest || systemctl stop shared'
+  echo text | units_write services/guest/files/etc/guest
+  units_apply 0 'owner, guest' 1 >/dev/null
+
+  units_apply 0 '' 1 >/dev/null
+  is not-found print_property h1 shared LoadState
+}
+
 units_check_generated() { is "$1" units_print_version box; }
 
 # The generator stands for Podman's, which the case `stack` runs.

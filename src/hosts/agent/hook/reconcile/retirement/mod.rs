@@ -24,7 +24,7 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
 use self::reload::Reload;
-use self::units::{has_property, to_unit_call};
+use self::units::{are_stopped, has_property, to_unit_call};
 use super::deploy::apply::{ApplyError, Attempt, Change, TrialRecovery};
 use super::deploy::process::TurnProcess;
 use super::output::Signature;
@@ -345,7 +345,14 @@ impl Retirement {
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
     async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
         Arc::make_mut(&mut self.attempt.plan).spec = spec;
-        TurnProcess::reload(&self.attempt).await
+        let result = TurnProcess::reload(&self.attempt).await;
+
+        // Two services that share a unit may leave together, and the one with the unit's file stops it.
+        let has_failed = result.as_ref().is_err_and(|error| !error.is_shutdown());
+        if has_failed && are_stopped(self.plan.hook.site_units()).await? {
+            return Ok(());
+        }
+        result
     }
 }
 

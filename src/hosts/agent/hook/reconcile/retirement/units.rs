@@ -33,6 +33,16 @@ pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, Appl
     Ok(!has_any_property(unit, &running).await?)
 }
 
+/// Returns whether there are `units`, and all of them are stopping or have stopped without a failure.
+pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
+    for unit in units {
+        if !has_any_property(unit, &["ActiveState=inactive", "ActiveState=deactivating"]).await? {
+            return Ok(false);
+        }
+    }
+    Ok(!units.is_empty())
+}
+
 /// Returns the call that stops, restarts or reloads `units`, with enough time for their own limits.
 pub(in crate::hook::reconcile) async fn to_unit_call(
     verb: &str,

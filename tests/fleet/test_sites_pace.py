@@ -1,5 +1,7 @@
 """Hosts that change side by side, and hosts that were already broken. Needs root."""
 
+import re
+
 import pytest
 from fixture.balanced import BalancedSite, to_gate
 from fixture.processes import wait_for
@@ -99,6 +101,23 @@ def test_broken_hosts_try_once_beside_the_others_and_recover(site):
         host.run("rm", "/run/broken")
         host.run("systemctl", "start", "job")
     wait_for(lambda: site.attempt("status", ".").returncode == 0, "the repaired hosts return", interval=0.5)
+
+
+def test_a_bad_change_beside_a_broken_host_is_located_on_its_canary(site):
+    settings = {"restart": "job", "health": "! grep -q bad /srv/job", "health-timeout": 5}
+    site.write_service("job", SOURCES, **settings)
+    site.apply()
+
+    broken = site.hosts["w1"]
+    broken.run("touch", "/run/broken")
+    broken.run("kill", str(broken.list_units()["job"]))
+    wait_for(lambda: "is down" in site.attempt("status", ".").stdout, "the status has the fault", interval=0.5)
+
+    # The canary waits in `health` while the broken host fails in `check`.
+    site.place("bad", job=HOSTS)
+    site.write_service("job", SOURCES, check="test ! -e /run/broken", **settings)
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert re.search(r"service\.yaml:\d+: error: `health` failed on w[234]", printed), printed
 
 
 def test_a_host_after_the_canary_must_outlast_its_first_second(site):

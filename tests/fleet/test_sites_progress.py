@@ -97,7 +97,7 @@ def test_a_log_has_one_line_for_each_step(site):
         printed = site.ctl(*arguments, wrapper=["bash", "-o", "pipefail", "-c", opener, "bash"])
 
         assert not re.search(r"[\x00-\x09\x0b-\x1f]", printed)
-        return [step for step in re.findall(r"^w1: web: ([a-z-]+)", printed, re.MULTILINE) if step != "return"]
+        return [step for step in re.findall(r"^w1: web: ([a-z-]+) took ", printed, re.MULTILINE) if step != "return"]
 
     commands = {"check": to_gate("step"), "before-start": "true", "after-start": "true"}
     site.write_service("web", {"/srv/web.conf": "three\n"}, restart="web", **commands)

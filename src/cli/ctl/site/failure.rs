@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_fleet::report::legacy::read_cause;
-use oxetcd_fleet::rollout::HookStage;
+use oxetcd_fleet::rollout::{HookResult, HookStage};
 use oxetcd_site::plan::Plan;
 use oxetcd_site::{Compiled, HostFailure};
 
@@ -21,8 +21,21 @@ pub(super) async fn locate(
     hooks: &AwaitedHooks,
     id: u64,
 ) -> Option<String> {
-    let results = hooks.fetch_results(session, id).await.ok()?;
+    let mut results = hooks.fetch_results(session, id).await.ok()?;
     let overview = session.client.fetch_rollouts().await.ok()?;
+    let find_halt = |result: &HookResult| {
+        let reason = result.reason.as_deref().unwrap_or_default();
+        overview
+            .rollouts
+            .iter()
+            .filter(|rollout| rollout.group == result.group)
+            .flat_map(|rollout| rollout.halt.iter().chain(&rollout.ended_halt))
+            .find(|halt| halt.host == result.host && halt.reason == reason)
+    };
+
+    // Prefer the host that has halted the rollout, because another one may have been broken before.
+    results.sort_by_key(|result| find_halt(result).is_none());
+
     let mut located = BTreeSet::new();
     let mut text = String::new();
 
@@ -39,12 +52,7 @@ pub(super) async fn locate(
         }
 
         let reason = result.reason.as_deref().unwrap_or_default();
-        let halt = overview
-            .rollouts
-            .iter()
-            .filter(|rollout| rollout.group == result.group)
-            .flat_map(|rollout| rollout.halt.iter().chain(&rollout.ended_halt))
-            .find(|halt| halt.host == result.host && halt.reason == reason);
+        let halt = find_halt(result);
 
         // The reason may go on with the failure of the rollback.
         let reports = read_failures(session, &result.host)

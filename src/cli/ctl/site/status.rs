@@ -149,12 +149,11 @@ fn format_hosts(service: &ListedService) -> String {
 fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
     let mut lines = vec![format!("{}: {}", finding.services.join(", "), finding.text)];
 
-    let output = fold_repeats(output);
-    let omitted = output.len().saturating_sub(OUTPUT_LINES_MAX);
-    if omitted > 0 {
-        lines.push("  | ...".to_owned());
-    }
-    lines.extend(output[omitted..].iter().map(|line| format!("  | {line}")));
+    // Shorten the two parts separately, because the journals of several units would displace the step's own error.
+    let journals_start = output.find("-- journal of ").unwrap_or(output.len());
+    let (own, journals) = output.split_at(journals_start);
+    lines.extend(quote_end(own));
+    lines.extend(quote_end(journals));
 
     for advice in &finding.advice {
         lines.push(format!("  {}: {}", advice.purpose, advice.command));
@@ -162,9 +161,38 @@ fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
     lines
 }
 
+/// Returns the last lines of `output`, marked as a quotation.
+fn quote_end(output: &str) -> Vec<String> {
+    let mut lines = fold_repeats(output);
+    let omitted = lines.len().saturating_sub(OUTPUT_LINES_MAX);
+    if omitted > 0 {
+        lines.splice(..omitted, [String::from("...")]);
+    }
+    lines.iter().map(|line| format!("  | {line}")).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_journal_does_not_displace_the_error_of_the_step() {
+        let finding = Finding {
+            services: vec![String::from("shop")],
+            level: Level::Problem,
+            text: String::from("failed"),
+            output: None,
+            advice: Vec::new(),
+        };
+        let journal = String::from_iter(('a'..='z').flat_map(|letter| [letter, '\n']));
+
+        let lines = list_lines(
+            &finding,
+            &format!("status 500\n-- journal of shop --\n{journal}"),
+        );
+        assert_eq!(lines[..3], ["shop: failed", "  | status 500", "  | ..."]);
+        assert_eq!(lines.last().expect("a line"), "  | z");
+    }
 
     #[test]
     fn an_output_is_printed_once_for_each_service() {

@@ -28,6 +28,8 @@ struct KnownStep {
     /// The start on this machine's clock. Reports are late, so the earliest estimate is the best.
     started: Instant,
     logged: Option<Instant>,
+    /// Whether the log needs no further line about the step.
+    is_closed: bool,
 }
 
 impl Board {
@@ -53,7 +55,8 @@ impl Board {
                 let is_earlier = is_first && !step.is_running;
                 let known = self.steps.entry(to_id(hook, step)).or_insert(KnownStep {
                     started,
-                    logged: if is_earlier { Some(now) } else { None },
+                    logged: None,
+                    is_closed: is_earlier,
                 });
                 known.started = known.started.min(started);
             }
@@ -80,7 +83,7 @@ impl Board {
         lines
     }
 
-    /// Returns one line for each new step, and further ones while a step or the wait goes on.
+    /// Returns one line for each step that has ended, and further ones while a step or the wait goes on.
     pub(super) fn take_log_lines(&mut self, now: Instant) -> Vec<String> {
         let mut lines = Vec::new();
         let first_delay = if self.logs_each_step {
@@ -96,15 +99,16 @@ impl Board {
                 };
                 let elapsed = now - known.started;
                 let is_due = match known.logged {
-                    Some(logged) => step.is_running && now - logged >= REPEAT_INTERVAL,
-                    None if step.is_running => elapsed >= first_delay,
-                    None => self.logs_each_step,
+                    _ if !step.is_running => self.logs_each_step,
+                    Some(logged) => now - logged >= REPEAT_INTERVAL,
+                    None => elapsed >= first_delay,
                 };
-                if !is_due {
+                if known.is_closed || !is_due {
                     continue;
                 }
 
                 known.logged = Some(now);
+                known.is_closed = !step.is_running;
                 lines.push(if step.is_running {
                     describe_running(hook, step, elapsed)
                 } else {
@@ -222,7 +226,11 @@ mod tests {
             (TurnStep::Files, 0),
         ];
         board.update(report(&steps, None), at(29));
-        assert_eq!(board.take_log_lines(at(29)), NO_LINES);
+        assert_eq!(
+            board.take_log_lines(at(29)),
+            ["w1: shop: prepare took 28.0 s"]
+        );
+        assert_eq!(board.take_log_lines(at(30)), NO_LINES);
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 
 const SILENT: &str = "the host is silent";
-const BEHIND: &str = "the host has not applied the stored version";
+const BEHIND: &str = "the host has not applied the stored version, or its instance is down";
 const BROKEN: &str = "the stored version cannot be rendered";
 const TAKEN_OVER: &str = "it comes from another service, and stays if it is equal";
 const HANDED_OVER: &str = "another service takes it over";
@@ -313,8 +313,8 @@ impl Planner<'_> {
 
         for unit in replace_impossible_reloads(&mut effect.commands, &reported.cannot_reload) {
             let message = format!(
-                "{unit} cannot reload, so this change restarts it; give the unit an ExecReload, or \
-                 run the command that loads your files as `after-start` of a service without a unit"
+                "{unit} cannot reload, so this change restarts it; to avoid that in later changes, give the unit \
+                 an ExecReload, or load your files with the `after-start` of a service without a unit"
             );
             let fault = Fault::new(&service.hook_key(), &message);
             self.faults

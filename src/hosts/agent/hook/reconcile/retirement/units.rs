@@ -19,7 +19,7 @@ pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, App
 
 /// Returns whether `unit` has one of `properties`. It asks once, so the state cannot change in between.
 pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<bool, ApplyError> {
-    let names = "--property=LoadState,ActiveState,CanReload";
+    let names = "--property=LoadState,ActiveState,CanReload,Result";
     match run_systemctl(&["show", names, "--", unit]).await {
         Some(shown) => Ok(shown.lines().any(|line| properties.contains(&line))),
         None => Err(ApplyError::Postponed(format!(
@@ -36,7 +36,9 @@ pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, Appl
 /// Returns whether there are `units`, and all of them are stopping or have stopped without a failure.
 pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
     for unit in units {
-        if !has_any_property(unit, &["ActiveState=inactive", "ActiveState=deactivating"]).await? {
+        let stopped = ["ActiveState=inactive", "ActiveState=deactivating"];
+        let is_stopped = has_any_property(unit, &stopped).await?;
+        if !is_stopped || !has_property(unit, "Result=success").await? {
             return Ok(false);
         }
     }

@@ -151,6 +151,23 @@ fn after_a_restore_each_known_host_counts_until_it_reports_or_is_released() {
 }
 
 #[test]
+fn a_request_with_a_revision_that_a_restore_has_lost_never_becomes_current() {
+    for mut site in sites(4, "a b") {
+        let lost_revisions = site.revision()..site.revision() + 10;
+        site.recover(1000, 1000);
+        site.pass("b", 1);
+        assert_eq!(site.ask("a", 1001), "ok");
+
+        for seen in lost_revisions {
+            let late = RolloutStep::Applied { view: 1.to_view() };
+            assert_eq!(site.apply(&site.to_change("a", seen, late)), "outdated");
+            assert_eq!(site.set_drain("a", Cause::Operator, None, seen), "outdated");
+        }
+        assert_eq!(site.ask("b", 1001), "a has the turn");
+    }
+}
+
+#[test]
 fn a_state_that_a_restore_has_lost_ends_no_halt() {
     for mut site in sites(4, "") {
         site.send("a", failed(view(10, "bad"), Phase::RolledBack));

@@ -95,6 +95,16 @@ impl Records {
 
     /// Prepares for the hosts of a lost history, after a restore or a recovery has skipped to this index and revision.
     pub fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        if !self.is_used() {
+            return;
+        }
+
+        // Skip the revisions of the lost history, as `FleetState::recover` does. No log entry calls this function,
+        // so releases may differ here.
+        self.revision = self.revision.saturating_add(1).max(v2_index);
+        self.removed = self.revision;
+        self.drained = self.revision;
+
         for (group, mut rollout) in self.rollouts.clone() {
             let index = match group.api {
                 Api::V2 => v2_index,

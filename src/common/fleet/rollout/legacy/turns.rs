@@ -252,6 +252,7 @@ impl Rollout {
         }
         for (name, mut own) in self.hosts.clone() {
             own.reclaim_turn(revision);
+            own.revision = revision;
             own.holder = None;
             own.standing.leave_queue();
             self.hosts.insert(name, own);

@@ -228,6 +228,16 @@ impl FleetState {
     ///
     /// The arguments are the index and revision at which the restored keyspaces resume.
     pub fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        if *self == Self::default() {
+            return;
+        }
+
+        // Skip the revisions of the lost history, and outdate all requests that carry one. If a revision were used
+        // again, a delayed request could pass for a current one, and end a host's turn.
+        self.revision = self.next_revision().max(v2_index);
+        self.removed = self.revision;
+        self.drained = self.revision;
+
         let first_index = |group: &Group| match group.api {
             Api::V2 => v2_index,
             Api::V3 => v3_revision,

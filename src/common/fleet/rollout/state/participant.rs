@@ -614,6 +614,7 @@ impl Participant {
     /// Treats the host as holding a turn after a cluster restore, because it could have begun a
     /// change since the backup. This assumption lasts until the host reports again.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
+        self.revision = revision;
         self.request = None;
         self.watch = None;
 

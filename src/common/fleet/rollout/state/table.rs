@@ -156,6 +156,7 @@ impl RecordTable {
         for (name, document) in self.diff(&recovered).documents {
             self.store(&name, document.as_deref());
         }
+        self.state.revision = recovered.revision;
     }
 
     /// Transfers a member's records, including its turns and halts, from the name `old` to `new`.

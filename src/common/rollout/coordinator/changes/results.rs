@@ -90,7 +90,7 @@ fn keep_since_success(
     }
     let applied = participant.applied_index.unwrap_or(0);
 
-    // A number above `revision` predates a restore from backup.
+    // A number from before a restore lies outside this range.
     let follows_last_step = failure
         .seen
         .map(|seen| (participant.revision..=revision).contains(&seen));

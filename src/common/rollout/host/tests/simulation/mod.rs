@@ -30,6 +30,9 @@ const PATIENCE: u64 = 200_000;
 /// The time after which a host gives up on a request.
 const TIMEOUT: u64 = 2000;
 
+/// The jump of the index in a restore. As in the store, it exceeds the number of lost writes.
+const SKIPPED_INDICES: u64 = 1_000_000;
+
 /// A value of the key. Its last digit tells what it does to a host.
 type Value = u64;
 const BREAKS: Value = 1;
@@ -85,6 +88,8 @@ struct Host {
     is_new: bool,
     /// Whether it has not passed since it failed with a value that has worked before. Cluster version 6 lets another host try.
     is_faulty: bool,
+    /// Whether its service was down before its last attempt began.
+    was_down: bool,
     is_lost: bool,
     machine: Option<Machine>,
     /// The number of its current action; results of others are void.
@@ -362,10 +367,11 @@ impl World {
         (self.events).retain(|_, event| !matches!(event, Event::Deliver(..)));
         let value = self.random.pick(&self.history).1;
         self.write(value);
-        if let Some(&(index, _)) = self.history.last()
-            && self.bug != Some(Bug::Trusting)
-        {
-            self.records.recover(index);
+
+        let (index, _) = self.history.last_mut().expect("a value");
+        *index += SKIPPED_INDICES;
+        if self.bug != Some(Bug::Trusting) {
+            self.records.recover(*index);
         }
     }
 
@@ -391,6 +397,9 @@ impl World {
         if self.bug == Some(Bug::Forgetful) {
             host.progress = Progress::default();
         }
+        // The command of a hook is pending from its first touch of a file until its service works again.
+        host.progress.recover(host.is_down);
+
         let options = Options {
             at_once: Some(host.at_once),
             recursive: true,
@@ -421,14 +430,18 @@ fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_6() {
 fn run_seeds(version: u8) {
     let seeds = Seeds::from_environment();
     let mut coverage = BTreeSet::new();
+    let mut failures = Vec::new();
+
     for seed in seeds.range() {
         let mut world = World::new(version, seed, None);
         world.is_traced = seeds.is_traced;
         if let Err(error) = world.run() {
-            panic!("OXETCD_SEED={seed}, at {} ms: {error}", world.now);
+            failures.push(format!("OXETCD_SEED={seed}, at {} ms: {error}", world.now));
         }
         coverage.extend(world.coverage);
     }
+
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(!seeds.is_full() || coverage.len() == 22, "{coverage:?}");
 }
 

@@ -134,6 +134,7 @@ impl World {
             }
             Action::Apply => {
                 *self.attempts.entry((value, number)).or_default() += 1;
+                host.was_down = host.is_down;
                 if value % 10 != FAILS_CHECK {
                     (host.files, host.is_down) = (Some(value), true);
                 }

@@ -125,7 +125,8 @@ impl World {
     }
 
     /// Returns whether a host's failure with the current value need not halt it, because that value has worked before.
-    /// Cluster version 5 allows this for a new host, and version 6 for any.
+    /// Cluster version 5 allows this for a new host, and version 6 for any. Version 6 also does not blame a value for a
+    /// host that was already down by its own fault.
     fn may_blame_host(&self, host: usize) -> bool {
         let has_worked = self
             .history
@@ -134,7 +135,7 @@ impl World {
         match self.records.version() {
             4 => false,
             5 => has_worked && self.hosts[host].is_new,
-            _ => has_worked,
+            _ => has_worked || self.hosts[host].is_faulty && self.hosts[host].was_down,
         }
     }
 

@@ -43,6 +43,33 @@ scenario_shop_start_limit() { # optional
   shop_check_no_outage
 }
 
+# A local fault ends the main unit of h1 every 9 s, so the instance is in the balancer most of the time.
+scenario_shop_main_crash_loop() { # optional
+  local said start round
+  start=$(shop_run 'git rev-parse HEAD')
+  shop_place web hosts 'h1, h2, h3'
+  shop_edit shop /^healthy-for/d
+  shop_apply
+
+  host_run h1 'mkdir -p /run/systemd/system/shop.service.d
+    printf "[Service]\nRuntimeMaxSec=9\nRestartSec=0\n" >/run/systemd/system/shop.service.d/fault.conf
+    systemctl daemon-reload; systemctl restart shop'
+  within 60 host_run h1 'systemctl show shop | grep -qx NRestarts=2'
+
+  # The status depends on whether the turn of h1 falls between two crashes.
+  for round in 1 2 3; do
+    shop_edit page "s/^/round$round /"
+    said=$(shop_run 'etcdctl apply . 2>&1 || [ $? = 5 ]')
+    [[ $said != *'was undone'* ]] || fail "the good change was undone: $said"
+    says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" "round$round .* on h2" "round$round .* on h3"
+  done
+
+  host_run h1 'rm -r /run/systemd/system/shop.service.d; systemctl daemon-reload; systemctl restart shop'
+  within 180 shop_run 'etcdctl status .'
+  shop_run "git restore --source $start --staged --worktree ."
+  shop_apply
+}
+
 # A local fault ends the worker of h1 every 7 s. systemd restarts it at once, so nearly every probe passes.
 scenario_shop_crash_loop() { # optional
   local said start

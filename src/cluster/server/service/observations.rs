@@ -290,6 +290,7 @@ fn to_service(item: &Item) -> Option<ObservedService> {
         check_period: facts.map(|facts| Duration::from_millis(facts.check_period_ms)),
         declared_redundant: facts.and_then(|facts| facts.redundant),
         is_ephemeral: facts.is_some_and(|facts| facts.is_ephemeral),
+        is_recovering: facts.is_some_and(|facts| facts.is_recovering),
     })
 }
 

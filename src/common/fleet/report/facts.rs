@@ -36,7 +36,7 @@ pub struct AnnouncerFacts {
     /// Whether the last health check failed, even if the key is still announced.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_failed_check: bool,
-    /// Whether systemd has just restarted a site's unit after a crash. Rollouts ignore this.
+    /// Whether systemd has just restarted a site's unit after a crash.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_recovering: bool,
     /// The units of a site's instance that systemd can only restart. Releases before 0.6.0 omit it.

@@ -94,7 +94,10 @@ pub(super) fn record_failure(
             ..rollout.describe_halt(host, view, report.reason, evidence.observed.unix_time)
         };
         failure.set_aside = act_on_blame(rollout, blame, halt);
-        failure.has_relapsed = old.hook.pace.is_some() && report.facts.failed_step == HOLD_STEP;
+
+        let has_failed_hold = old.hook.pace.is_some() && report.facts.failed_step == HOLD_STEP;
+        let follows_crash = old.state.turn().is_some_and(|turn| turn.follows_crash);
+        failure.has_relapsed = has_failed_hold || follows_crash;
     }
     report.reason.clone_into(&mut failure.reason);
 

@@ -68,6 +68,8 @@ pub struct ObservedService {
     /// `None`, the cluster detects redundancy itself.
     pub declared_redundant: Option<bool>,
     pub is_ephemeral: bool,
+    /// Whether systemd has just restarted a site's unit after a crash.
+    pub is_recovering: bool,
 }
 
 impl ObservedHost {

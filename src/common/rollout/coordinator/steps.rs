@@ -394,6 +394,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         note_peers(state, evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
         let is_repair = is_repair(state, &state.rollouts[group], host, &participant);
+        let follows_crash = has_own_crash(state, evidence, step, &participant);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
@@ -401,7 +402,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
             availability: if is_repair {
                 Availability::Down
             } else {
-                rate_before_turn(state, step, &participant)
+                rate_before_turn(state, step, &participant, follows_crash)
             },
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
@@ -409,6 +410,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
                 .collect(),
             stage: TurnStage::default(),
             is_repair,
+            follows_crash,
         })
     };
 
@@ -433,12 +435,35 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
+/// Returns whether a site's service has just crashed on the step's host, but not on all others. A crash
+/// everywhere, as after the restart of a database, shows no fault of this host.
+fn has_own_crash(
+    state: &FleetState,
+    evidence: &Evidence<'_>,
+    step: &Step<'_>,
+    participant: &Participant,
+) -> bool {
+    let has_crashed = |host: &str, participant: &Participant| {
+        let report = evidence.observed.hosts.get(host);
+        state
+            .affected_instances(host, &participant.hook)
+            .filter_map(|(key, _)| report?.service(key))
+            .any(|announcer| announcer.is_recovering)
+    };
+
+    let mut others = state.rollouts[step.group].others(step.host);
+    participant.hook.pace.is_some()
+        && has_crashed(step.host, participant)
+        && !others.all(|(host, other)| has_crashed(host, other))
+}
+
 /// Returns the availability of the host's services before its turn. If the turn fails, the result
 /// helps to decide whether the change is to blame.
 fn rate_before_turn(
     state: &FleetState,
     step: &Step<'_>,
     participant: &Participant,
+    follows_crash: bool,
 ) -> Availability {
     let &Step { group, host, .. } = step;
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
@@ -467,7 +492,8 @@ fn rate_before_turn(
     // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
     // not blamed on the change.
     let availability = state.availability(host, &participant.hook);
-    let has_just_recovered = participant.is_losing_service() || participant.has_failed_repair();
+    let has_just_recovered =
+        follows_crash || participant.is_losing_service() || participant.has_failed_repair();
     if availability == Availability::Up && has_just_recovered {
         return Availability::Degraded;
     }
@@ -489,7 +515,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
 
     let has_changed = matches!(before.state, ParticipantState::Changing { .. })
         && before.view.content == view.content;
-    let is_repair = before.state.turn().is_some_and(|turn| turn.is_repair);
+    let turn = before.state.turn();
+    let is_repair = turn.is_some_and(|turn| turn.is_repair || turn.follows_crash);
     let had_halted_values = state.rollouts.get(group).is_some_and(|rollout| {
         rollout
             .halts()

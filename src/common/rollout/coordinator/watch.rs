@@ -339,7 +339,7 @@ impl Watched<'_> {
             instance.health.is_passing() || instance.health == Health::Withdrawn
         });
         if has_recovered && self.participant.setback.is_none() {
-            // A service that has failed its hold is known to pass its check for a while.
+            // A service that has relapsed is known to pass its check for a while.
             let failure = self.participant.state.failure();
             let has_relapsed = failure.is_some_and(|failure| failure.has_relapsed);
             let required = if has_relapsed {

@@ -335,3 +335,36 @@ fn a_host_whose_prepare_has_failed_goes_last_and_halts_no_further_change() {
     site.wait(20);
     assert_eq!(site.ask("x", 3), "ok");
 }
+
+/// Returns a site in which the services of the `crashed` hosts have just been restarted, and pass their checks.
+fn after_crashes(crashed: &str) -> Site {
+    let mut site = paced("a b x", AtOnce::ONE, false);
+    for host in crashed.split(' ') {
+        site.reports.get_mut(host).expect("a report").services[0].is_recovering = true;
+    }
+    site
+}
+
+#[test]
+fn a_failed_turn_is_excused_only_by_an_earlier_crash_of_that_host() {
+    for (crashed, halts) in [("x", false), ("a x", false), ("a", true), ("a b x", true)] {
+        let mut site = after_crashes(crashed);
+        assert_eq!(site.ask("x", 2), "ok");
+
+        site.facts.was_failing = Some(true);
+        site.report_failure("x", 2, Phase::RolledBack);
+        assert_eq!(site.is_halted(), halts, "{crashed}");
+    }
+}
+
+#[test]
+fn a_crash_loop_that_passes_its_turn_halts_no_change() {
+    for (crashed, halts) in [("x", false), ("a", true)] {
+        let mut site = after_crashes(crashed);
+        site.update("x", 2);
+
+        site.report("x", Down);
+        site.wait(40);
+        assert_eq!(site.is_halted(), halts, "{crashed}");
+    }
+}

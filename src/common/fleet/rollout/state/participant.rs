@@ -93,8 +93,8 @@ pub struct Participant {
     pub is_stopped: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setback: Option<Setback>,
-    /// Whether the last turn that has passed was a repair. If the service then fails again, its old
-    /// fault is the likely cause.
+    /// Whether the last turn that has passed was a repair, or followed a crash. If the service then
+    /// fails again, its old fault is the likely cause.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_repaired: bool,
 }
@@ -206,6 +206,9 @@ pub struct Turn {
     /// beside the others, and has no rollback.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repair: bool,
+    /// Whether the host has a [`Pace`], and its service had just been restarted after a crash.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_crash: bool,
 }
 
 /// The combined health of the instances that a hook affects on one host.
@@ -232,7 +235,7 @@ pub struct Failure {
     pub set_aside: Option<SetAside>,
     /// Whether the host may retry the same change, after the rollout has continued without it.
     pub may_retry: bool,
-    /// Whether the host has a [`Pace`], and its service came up in the turn and then failed again.
+    /// Whether the host has a [`Pace`], and its service came up and then failed again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_relapsed: bool,
 }

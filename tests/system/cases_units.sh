@@ -174,6 +174,25 @@ scenario_units_shared_retirement() { # optional
   is not-found print_property h1 shared LoadState
 }
 
+# The last reload of a leaving service kills the unit that it shares, which is then slow to stop.
+scenario_units_fatal_retirement() { # optional
+  units_service keeper 'restart: fragile'
+  # shellcheck disable=SC2016 # A variable of systemd.
+  units_daemon keeper fragile.service 'ExecReload=/bin/sh -c "test -e /etc/needed || { kill -KILL $MAINPID; sleep 1; exit 1; }"' \
+    'ExecStopPost=/bin/sleep 5' '[Install]' WantedBy=multi-user.target
+  units_service needed 'reload: fragile' 'after: [keeper]'
+  echo text | units_write services/needed/files/etc/needed
+  units_apply 0 'keeper, needed' 1 >/dev/null
+
+  says "$(units_apply 5 keeper 1)" 'needed.*fail'
+  host_run h1 test -e /etc/needed
+
+  host_run h1 systemctl restart fragile
+  units_daemon keeper fragile.service ExecReload=/bin/true '[Install]' WantedBy=multi-user.target
+  units_apply 0 'keeper, needed' 1 >/dev/null
+  units_apply 0 '' 1 >/dev/null
+}
+
 units_check_generated() { is "$1" units_print_version box; }
 
 # The generator stands for Podman's, which the case `stack` runs.

@@ -11,6 +11,7 @@ use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
 use crate::hook::reconcile::site::announcer_copy;
 use crate::hook::reconcile::units::{extend_limit, to_systemctl};
 use crate::unit::run_systemctl;
+use crate::unit_properties::UnitProperties;
 
 /// Returns whether systemd shows `unit` with a property, such as `CanReload=yes`.
 pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, ApplyError> {
@@ -19,9 +20,14 @@ pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, App
 
 /// Returns whether `unit` has one of `properties`. It asks once, so the state cannot change in between.
 pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<bool, ApplyError> {
+    let shown = show(unit).await?;
+    Ok(shown.lines().any(|line| properties.contains(&line)))
+}
+
+async fn show(unit: &str) -> Result<String, ApplyError> {
     let names = "--property=LoadState,ActiveState,CanReload,Result";
     match run_systemctl(&["show", names, "--", unit]).await {
-        Some(shown) => Ok(shown.lines().any(|line| properties.contains(&line))),
+        Some(shown) => Ok(shown),
         None => Err(ApplyError::Postponed(format!(
             "systemctl does not show the state of {unit}"
         ))),
@@ -36,9 +42,13 @@ pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, Appl
 /// Returns whether there are `units`, and all of them are stopping or have stopped without a failure.
 pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
     for unit in units {
-        let stopped = ["ActiveState=inactive", "ActiveState=deactivating"];
-        let is_stopped = has_any_property(unit, &stopped).await?;
-        if !is_stopped || !has_property(unit, "Result=success").await? {
+        let shown = show(unit).await?;
+        let properties = UnitProperties(&shown);
+        let is_stopped = matches!(
+            properties.get("ActiveState"),
+            Some("inactive" | "deactivating")
+        );
+        if !is_stopped || properties.get("Result") != Some("success") {
             return Ok(false);
         }
     }

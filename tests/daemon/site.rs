@@ -117,6 +117,13 @@ fn start_host(cluster: &Cluster, host: &Path) -> (Cluster, Watcher) {
         worker.members[0].start();
     } else {
         // Only root may run a site's services. In a user namespace, the worker sees the user of this test as root.
+        let probe = isolated("unshare")
+            .args(["--map-root-user", "true"])
+            .status();
+        assert!(
+            probe.is_ok_and(|status| status.success()),
+            "this test needs root or user namespaces; on Ubuntu, set the sysctl kernel.apparmor_restrict_unprivileged_userns to 0"
+        );
         worker.members[0].start_under(&["unshare", "--map-root-user"]);
     }
     worker.wait_for(0, |worker| {

@@ -68,6 +68,7 @@ class Change:
             return service.verb, service.start_commands, service.has_shared_file
 
         # A host that has installed the package in a failed change still owes the restart that loads it.
+        # No other host can have it, because each of these packages has a new random name.
         old, new = self.old[name], self.new[name]
         has_new_package = new.package not in (0, old.package)
         return self.needs_turn(name, host) or has_new_package or to_essentials(old) != to_essentials(new)

@@ -172,6 +172,7 @@ scenario_units_shared_retirement() { # optional
 
   units_apply 0 '' 1 >/dev/null
   is not-found print_property h1 shared LoadState
+  host_run h1 '! journalctl --unit etcd-hooks | grep "guest.*may still use"'
 }
 
 # The last reload of a leaving service kills the unit that it shares, which is then slow to stop.

@@ -350,7 +350,10 @@ impl Retirement {
         // Two services that share a unit may leave together, and the one with the unit's file stops it.
         let has_failed = result.as_ref().is_err_and(|error| !error.is_shutdown());
         if has_failed && are_stopped(self.plan.hook.site_units()).await? {
-            self.missed_reload = Some(String::from("its unit has stopped"));
+            (self.attempt.print)(
+                Some(&self.plan.name),
+                "the reload has failed, but its unit has stopped and needs none",
+            );
             return Ok(());
         }
         result

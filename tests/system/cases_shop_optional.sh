@@ -43,12 +43,11 @@ scenario_shop_start_limit() { # optional
   shop_check_no_outage
 }
 
-# A local fault ends the main unit of h1 every 9 s, so the instance is in the balancer most of the time.
+# A local fault ends the main unit of h1 every 9 s, so the instance is in the balancer most of the time, but passes no hold.
 scenario_shop_main_crash_loop() { # optional
-  local said start round
+  local said start
   start=$(shop_run 'git rev-parse HEAD')
   shop_place web hosts 'h1, h2, h3'
-  shop_edit shop /^healthy-for/d
   shop_apply
 
   host_run h1 'mkdir -p /run/systemd/system/shop.service.d
@@ -56,13 +55,14 @@ scenario_shop_main_crash_loop() { # optional
     systemctl daemon-reload; systemctl restart shop'
   within 60 host_run h1 'systemctl show shop | grep -qx NRestarts=2'
 
-  # The status depends on whether the turn of h1 falls between two crashes.
-  for round in 1 2 3; do
-    shop_edit page "s/^/round$round /"
-    said=$(shop_run 'etcdctl apply . 2>&1 || [ $? = 5 ]')
-    [[ $said != *'was undone'* ]] || fail "the good change was undone: $said"
-    says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" "round$round .* on h2" "round$round .* on h3"
-  done
+  shop_set shop healthy-for 12
+  shop_edit page 's/^shop/steady shop/'
+  said=$(print_failure 5 shop_run 'etcdctl apply .')
+  [[ ! $said =~ [0-9]' was undone' ]] || fail "the good change was undone: $said"
+  says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'steady shop .* on h2' 'steady shop .* on h3'
+
+  shop_edit unit s/http.server/http.servr/
+  says "$(print_failure 5 shop_run 'etcdctl apply .')" '[0-9] was undone'
 
   host_run h1 'rm -r /run/systemd/system/shop.service.d; systemctl daemon-reload; systemctl restart shop'
   within 180 shop_run 'etcdctl status .'
@@ -86,7 +86,7 @@ scenario_shop_crash_loop() { # optional
   shop_edit shop /^healthy-for/d
   shop_edit page 's/^shop/new shop/'
   said=$(print_failure 5 shop_run 'etcdctl apply .')
-  [[ $said != *'was undone'* ]] || fail "the good change was undone: $said"
+  [[ ! $said =~ [0-9]' was undone' ]] || fail "the good change was undone: $said"
   says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'new shop .* on h2' 'new shop .* on h3'
 
   host_run h1 rm /srv/outage

@@ -435,8 +435,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns whether a site's service has just crashed on the step's host, but not on all others. A crash
-/// everywhere, as after the restart of a database, shows no fault of this host.
+/// Returns whether a site's service has just crashed on the step's host, while it runs steadily on
+/// another. A crash everywhere, as after the restart of a database, shows no fault of this host.
 fn has_own_crash(
     state: &FleetState,
     evidence: &Evidence<'_>,
@@ -450,11 +450,15 @@ fn has_own_crash(
             .filter_map(|(key, _)| report?.service(key))
             .any(|announcer| announcer.is_recovering)
     };
+    let is_steady = |(host, other): (&String, &Participant)| {
+        let mut instances = state.affected_instances(host, &other.hook);
+        let is_passing = instances.any(|(_, instance)| instance.health.is_passing());
+        is_passing && other.state.failure().is_none() && !has_crashed(host, other)
+    };
 
-    let mut others = state.rollouts[step.group].others(step.host);
     participant.hook.pace.is_some()
         && has_crashed(step.host, participant)
-        && !others.all(|(host, other)| has_crashed(host, other))
+        && state.rollouts[step.group].others(step.host).any(is_steady)
 }
 
 /// Returns the availability of the host's services before its turn. If the turn fails, the result

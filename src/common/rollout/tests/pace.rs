@@ -358,7 +358,28 @@ fn a_failed_turn_is_excused_only_by_an_earlier_crash_of_that_host() {
 }
 
 #[test]
-fn a_crash_loop_that_passes_its_turn_halts_no_change() {
+fn a_dead_host_does_not_make_a_shared_crash_a_local_one() {
+    let mut site = after_crashes("a x");
+    site.switch_off("b");
+    assert_eq!(site.ask("x", 2), "ok");
+
+    site.facts.was_failing = Some(true);
+    site.report_failure("x", 2, Phase::RolledBack);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn a_host_that_has_just_crashed_is_no_canary_for_a_batch() {
+    let mut site = paced("a b c x", AtOnce::Percent(50), false);
+    site.reports.get_mut("x").expect("a report").services[0].is_recovering = true;
+    site.update("x", 2);
+
+    assert_eq!(site.ask("a", 2), "ok");
+    assert_eq!(site.ask("b", 2), A_IS_CANARY);
+}
+
+#[test]
+fn a_host_that_fails_both_before_and_after_its_turn_halts_no_change() {
     for (crashed, halts) in [("x", false), ("a", true)] {
         let mut site = after_crashes(crashed);
         site.update("x", 2);

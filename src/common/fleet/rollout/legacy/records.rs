@@ -95,6 +95,7 @@ impl Records {
 
     /// Prepares for the hosts of a lost history, after a restore or a recovery has skipped to this index and revision.
     pub fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        // Unused records must keep their first revision, which leaves them out of snapshots.
         if !self.is_used() {
             return;
         }

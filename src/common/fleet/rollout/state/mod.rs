@@ -228,6 +228,7 @@ impl FleetState {
     ///
     /// The arguments are the index and revision at which the restored keyspaces resume.
     pub fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        // Unused records must keep their first revision, which leaves them out of snapshots.
         if *self == Self::default() {
             return;
         }

@@ -77,7 +77,9 @@ def test_a_backup_has_the_records_of_a_forgotten_host(member, worker):
     assert ([host["name"] for host in now["rollouts"][0]["hosts"]], now["drains"]) == (["n1"], [])
     # After a restore, a host counts as having a turn until it reports.
     saved["rollouts"][0]["hosts"][1]["hasTurn"] = True
-    assert list_records(restore(fleet, "restored", fleet.folder / "backup")) == saved
+    restored = list_records(restore(fleet, "restored", fleet.folder / "backup"))
+    assert restored["revision"] > now["revision"], "no lost revision is used again"
+    assert restored == saved | {"revision": restored["revision"]}
 
 
 def restore(fleet, label, backup):

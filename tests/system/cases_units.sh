@@ -194,6 +194,18 @@ scenario_units_fatal_retirement() { # optional
   units_apply 0 '' 1 >/dev/null
 }
 
+# The recipe of docs/run/secrets.md: `prepare` reads the file that an earlier service writes in the same apply.
+scenario_units_download_token() { # optional
+  local version
+  units_service token
+  echo '{{ version }}' | units_write services/token/files/etc/release.header.j2
+  units_service download 'after: [token]' 'prepare: grep -x {{ version }} /etc/release.header >>/srv/downloads'
+
+  for version in 1 2; do units_apply 0 'download, token' "$version" >/dev/null; done
+  is '1 2' host_run h1 'xargs </srv/downloads'
+  units_apply 0 '' 1 >/dev/null
+}
+
 units_check_generated() { is "$1" units_print_version box; }
 
 # The generator stands for Podman's, which the case `stack` runs.

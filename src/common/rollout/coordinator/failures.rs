@@ -330,7 +330,9 @@ fn assign_blame(
             // hook's own service was up, and the failed instances belong to other services.
             Availability::Down => report.facts.was_failing != Some(false),
         };
-        let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);
+        let keeps_crashing = turn.follows_crash && report.facts.failed_step == HOLD_STEP;
+        let is_excused =
+            was_down || keeps_crashing || fails_only_from_other_hooks(state, participant, report);
         if is_excused && Rule::DownHostsFirst.applies() {
             return Blame::Host(SetAside::WasDown);
         }

@@ -376,8 +376,10 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
     // Keep the existing turn for an interrupted or retried change. The turn records the host's
     // health before the first attempt, which decides whether a failure is blamed on the change.
+    // An assumed turn has no such record, and would make a host that was set aside look healthy.
+    let hides_fault = participant.is_unconfirmed() && participant.set_aside().is_some();
     let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
-        || participant.has_failed_with(view);
+        || participant.has_failed_with(view) && !hides_fault;
     let is_edit = participant.is_edit(view);
     let turn = if participant
         .request
@@ -455,10 +457,19 @@ fn has_own_crash(
         let is_passing = instances.any(|(_, instance)| instance.health.is_passing());
         is_passing && other.state.failure().is_none() && !has_crashed(host, other)
     };
+    let is_due_to_last_change = matches!(participant.watch, Some(Watch::Lost { .. }))
+        || runs_halted_values(&state.rollouts[step.group], participant);
 
     participant.hook.pace.is_some()
+        && !is_due_to_last_change
         && has_crashed(step.host, participant)
         && state.rollouts[step.group].others(step.host).any(is_steady)
+}
+
+fn runs_halted_values(rollout: &Rollout, participant: &Participant) -> bool {
+    rollout
+        .halts()
+        .any(|halt| participant.has_passed_with(&halt.view))
 }
 
 /// Returns the availability of the host's services before its turn. If the turn fails, the result
@@ -520,17 +531,16 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     let has_changed = matches!(before.state, ParticipantState::Changing { .. })
         && before.view.content == view.content;
     let turn = before.state.turn();
-    let is_repair = turn.is_some_and(|turn| turn.is_repair || turn.follows_crash);
-    let had_halted_values = state.rollouts.get(group).is_some_and(|rollout| {
-        rollout
-            .halts()
-            .any(|halt| before.has_passed_with(&halt.view))
-    });
+    let had_own_fault = turn.is_some_and(|turn| turn.is_repair || turn.follows_crash);
+    let had_halted_values = state
+        .rollouts
+        .get(group)
+        .is_some_and(|rollout| runs_halted_values(rollout, &before));
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
         participant.setback = None;
-        participant.was_repaired = is_repair;
+        participant.was_repaired = had_own_fault;
 
         // `participant.pass` has just marked the current hook file as successfully applied. Undo
         // that if the file was edited during the turn, because the edit is still untested.
@@ -572,7 +582,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     //
     // A site's host that has only run its checks shows nothing about the restarts of the others, and
     // neither does a repaired host, whose later failure would not halt the change.
-    let is_evidence = has_changed && !is_repair && (facts.has_held || facts.pace.is_none());
+    let is_evidence = has_changed && !had_own_fault && (facts.has_held || facts.pace.is_none());
     if is_evidence && availability == Availability::Up && !owes_restart {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {

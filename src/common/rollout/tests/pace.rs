@@ -160,6 +160,27 @@ fn down_hosts_try_once_beside_the_others_when_the_canary_has_started() {
 }
 
 #[test]
+fn a_host_that_is_set_aside_in_a_backup_tries_once_more_and_then_delays_no_other() {
+    let mut site = paced("a b x", AtOnce::ONE, false);
+    site.report("x", Down);
+    site.update("a", 2);
+    assert_eq!(site.ask("x", 2), "ok");
+    site.report_failure("x", 2, Phase::Failed);
+    site.recover(100, 100);
+
+    let restored = (100, "2");
+    let unfinished = ask(restored.to_view(), Condition::Unfinished);
+    site.pass("a", restored);
+    assert_ne!(site.ask("b", restored), "ok");
+    assert_eq!(site.send("x", unfinished.clone()), "ok");
+
+    site.report_failure("x", restored, Phase::Failed);
+    assert!(!site.is_halted());
+    assert_eq!(site.send("x", unfinished), WAS_DOWN);
+    assert_eq!(site.ask("b", restored), "ok");
+}
+
+#[test]
 fn a_repair_that_fails_its_hold_is_retried_only_after_a_lasting_recovery() {
     let mut site = paced("a b x", AtOnce::ONE, false);
     site.report("x", Down);
@@ -388,4 +409,34 @@ fn a_host_that_fails_both_before_and_after_its_turn_halts_no_change() {
         site.wait(40);
         assert_eq!(site.is_halted(), halts, "{crashed}");
     }
+}
+
+#[test]
+fn a_crash_loop_that_passes_its_first_check_excuses_only_a_failed_hold() {
+    for (step, halts) in [("hold", false), ("verify", true)] {
+        let mut site = after_crashes("x");
+        assert_eq!(site.ask("x", 2), "ok");
+
+        site.facts.was_failing = Some(false);
+        site.facts.failed_step = String::from(step);
+        site.report_failure("x", 2, Phase::RolledBack);
+        assert_eq!(site.is_halted(), halts, "{step}");
+    }
+}
+
+#[test]
+fn a_crash_that_one_change_has_caused_does_not_excuse_the_next() {
+    let mut site = paced("a b x", AtOnce::ONE, false);
+    site.update("x", 2);
+    site.report("x", Down);
+    site.wait(40);
+    assert!(site.is_halted());
+
+    site.report("x", Announced);
+    site.reports.get_mut("x").expect("a report").services[0].is_recovering = true;
+    assert_eq!(site.ask("x", 3), "ok");
+    site.facts.was_failing = Some(false);
+    site.facts.failed_step = String::from("hold");
+    site.report_failure("x", 3, Phase::RolledBack);
+    assert!(site.ask("a", 3).starts_with("the change failed on x"));
 }

@@ -436,6 +436,11 @@ impl Participant {
         self.state.turn().is_some()
     }
 
+    /// Returns whether the host's turn is only assumed, because the cluster was restored from a backup.
+    pub fn is_unconfirmed(&self) -> bool {
+        matches!(self.state, ParticipantState::Unconfirmed { .. })
+    }
+
     /// Returns the stage of the host's turn while it applies a change.
     pub fn stage(&self) -> Option<TurnStage> {
         let turn = self.state.turn()?;

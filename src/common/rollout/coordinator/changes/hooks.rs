@@ -607,14 +607,13 @@ impl<'a> KnownHook<'a> {
 ///   turn can tell its restart from a late failure.
 /// - The cluster was restored from a backup, and the host has not reported since.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
-    let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
     let may_have_died = participant.hook.has_before_start() && !participant.disrupted.is_empty();
 
     participant.state.failure().is_none()
         && !participant.has_lost_passed_files
         && !began_turn_unhealthy(participant)
         && !may_have_died
-        && !is_unconfirmed
+        && !participant.is_unconfirmed()
 }
 
 fn began_turn_unhealthy(participant: &Participant) -> bool {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, ParticipantState, Replacement};
+use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Participant, Replacement};
 
 use super::hooks::FleetHooks;
 use super::sources::may_lack_loads;
@@ -98,7 +98,7 @@ fn find_restored_halt(state: &FleetState, record: &ChangeRecord) -> Option<u64> 
         let was_restored = rollout
             .participants
             .values()
-            .any(|participant| matches!(participant.state, ParticipantState::Unconfirmed { .. }));
+            .any(Participant::is_unconfirmed);
         (was_restored && index > record.since).then_some(index)
     })
 }

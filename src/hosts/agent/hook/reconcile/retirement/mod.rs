@@ -354,6 +354,7 @@ impl Retirement {
                 Some(&self.plan.name),
                 "the reload has failed, but its unit has stopped and needs none",
             );
+            self.missed_reload = None;
             return Ok(());
         }
         result

@@ -26,12 +26,10 @@ pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<
 
 async fn show(unit: &str) -> Result<String, ApplyError> {
     let names = "--property=LoadState,ActiveState,CanReload,Result";
-    match run_systemctl(&["show", names, "--", unit]).await {
-        Some(shown) => Ok(shown),
-        None => Err(ApplyError::Postponed(format!(
-            "systemctl does not show the state of {unit}"
-        ))),
-    }
+    let shown = run_systemctl(&["show", names, "--", unit]).await;
+    shown.ok_or_else(|| {
+        ApplyError::Postponed(format!("systemctl does not show the state of {unit}"))
+    })
 }
 
 pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, ApplyError> {

@@ -81,6 +81,15 @@ def test_a_time_limit_that_cannot_be_met_fails_its_own_change(group, limit):
     assert group.change(json.dumps(hook | {limit: 100}), "2") == [("w1", "start", "A2")]
 
 
+@pytest.mark.parametrize(("step", "limit"), [("command", "timeout"), ("verify", "verify-timeout")])
+def test_a_step_that_times_out_fails_even_if_it_exits_with_0(group, step, limit):
+    hook = json.loads(group.to_hook())
+    group.change(json.dumps(hook))
+
+    hanging = hook | {step: "trap 'exit 0' TERM; sleep 600 & wait", limit: 1}
+    group.change(json.dumps(hanging), "2", status=5)
+
+
 def test_an_untried_limit_from_a_key_does_not_govern_a_rollback(group):
     [host] = group.hosts
     verify = "[ ! -e slow ] || sleep 3.5"

@@ -101,6 +101,16 @@ fn a_command_that_hangs_is_killed_with_its_children() {
     watcher.stop(0);
 }
 
+#[test]
+fn a_timeout_is_a_failure_even_if_the_command_then_exits_with_0() {
+    let scene = Scene::new(&[]);
+    let script = "trap 'exit 0' TERM; sleep 1000 & wait";
+    let mut watcher = scene.watch_script("--timeout 1 /a", script);
+    scene.put("/a", "1");
+    watcher.wait_until_said("timed out after 1 s");
+    watcher.stop(0);
+}
+
 /// Whether a process runs and is not a zombie.
 fn runs(id: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();

@@ -300,7 +300,13 @@ async fn wait(
         () = sleep(spec.timeout) => Outcome::TimedOut(spec.timeout.unwrap_or_default()),
         _ = stage.wait_for(|stage| *stage >= Stage::Terminating) => Outcome::Stopped,
     };
-    terminate(&mut child, group, stage).await.unwrap_or(outcome)
+    let success = terminate(&mut child, group, stage).await;
+
+    // Many programs exit with 0 on SIGTERM, which does not show that they have finished their work in time.
+    match outcome {
+        Outcome::TimedOut(_) => outcome,
+        _ => success.unwrap_or(outcome),
+    }
 }
 
 fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {

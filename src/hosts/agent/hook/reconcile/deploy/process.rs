@@ -90,9 +90,18 @@ impl TurnProcess {
             timeout: None,
             ..spec.clone()
         });
-        process
-            .task
-            .spawn_local(run(unlimited, process.stage.subscribe()));
+        let stage = process.stage.subscribe();
+        let running = run(unlimited, stage.clone());
+        process.task.spawn_local(async move {
+            let outcome = running.await;
+
+            // An exit status of 0 after SIGTERM does not show that the step has passed.
+            let was_terminated = *stage.borrow() >= Stage::Terminating;
+            if was_terminated && outcome.is_success() {
+                return Outcome::Stopped;
+            }
+            outcome
+        });
         process
     }
 

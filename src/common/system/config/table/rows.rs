@@ -74,7 +74,7 @@ ETCD_OPTIONS = [
         "Maximum length of a value, in bytes; at most 31457280."),
     MaxRequestBytes = value(&["max-request-bytes"], &["ETCD_MAX_REQUEST_BYTES"], "BYTES", Some("268435456"), Client,
         "Maximum total size of the requests that are being received, in bytes; one address may use half of it. Requests up \
-         to 64 KiB (v3: 1 KiB) are not counted."),
+         to 64 KiB (v3: 1 KiB) are not counted. With the URL options of etcd 3, it limits one v3 request instead, as in etcd."),
     MaxLongResponses = value(&["max-long-responses"], &["ETCD_MAX_LONG_RESPONSES"], "COUNT", Some("1024"), Client,
         "Maximum number of responses above 64 KiB that are being sent; one address may use half of them. A v3 response \
          counts as one for each MiB of its size."),

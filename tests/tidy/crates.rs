@@ -118,9 +118,12 @@ fn a_crate_exports_only_what_another_one_names() {
         let member = members
             .iter()
             .find(|member| source.path.starts_with(*member));
+        let lines = source.text.lines();
+        let without_comments =
+            Vec::from_iter(lines.filter(|line| !line.trim_start().starts_with("//")));
         note(
             member.map_or("the root package", String::as_str),
-            &source.text,
+            &without_comments.join("\n"),
         );
     }
     for baseline in fs::read_dir(root().join("tests/data/api")).expect("the baselines") {

@@ -169,7 +169,8 @@ impl SimDisk {
     }
 
     /// Number of successful syncs, over all incarnations.
-    pub fn syncs(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn syncs(&self) -> u64 {
         self.lock().syncs
     }
 

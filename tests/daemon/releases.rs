@@ -1,12 +1,15 @@
 //! The stored data of every release opens whole. `tests/data/releases/make` recorded it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use oxetcd_testing::process::isolated;
 use serde_json::{Value, json};
+use tempfile::NamedTempFile;
 
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::copies::succeed;
@@ -56,11 +59,31 @@ fn shell(directory: &Path, script: &str) -> String {
 }
 
 fn unpack((name, ..): Release, arguments: &str, directory: &Path) {
-    let root = env!("CARGO_MANIFEST_DIR");
+    static ARCHIVES: Mutex<BTreeMap<&str, Vec<u8>>> = Mutex::new(BTreeMap::new());
+
+    let copy = NamedTempFile::new().expect("a file");
+    {
+        let mut archives = ARCHIVES.lock().expect("no earlier failure");
+        let archive = archives.entry(name).or_insert_with(|| repack_sparse(name));
+        fs::write(&copy, archive).expect("written");
+    }
     shell(
         directory,
-        &format!("tar -xf '{root}/tests/data/releases/{name}.tar.gz' {arguments}"),
+        &format!("tar -xf '{}' {arguments}", copy.path().display()),
     );
+}
+
+/// Returns a release's files as a sparse tar archive. The recorded one has over 80 MB of preallocated
+/// zeros, which take longer to decompress than most tests take to run.
+fn repack_sparse(name: &str) -> Vec<u8> {
+    let root = env!("CARGO_MANIFEST_DIR");
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = format!(
+        "mkdir full; tar -xf '{root}/tests/data/releases/{name}.tar.gz' -C full
+         cp -a --sparse=always full sparse; cd sparse; tar --sparse -cf ../sparse.tar *"
+    );
+    shell(directory.path(), &script);
+    fs::read(directory.path().join("sparse.tar")).expect("the archive")
 }
 
 /// Reduces TTLs to their leading digits, and expiration times to their presence.

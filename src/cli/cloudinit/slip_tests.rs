@@ -13,6 +13,7 @@ use oxetcd_base::yaml::report::Report;
 use oxetcd_system::config::sources::env::Variables;
 use oxetcd_system::config::sources::protection;
 use oxetcd_system::config::{Action, Listen, MemberConfig, read_action};
+use oxetcd_testing::effort::quick_or_full;
 
 use super::addresses::Kind;
 use super::document::Sections;
@@ -137,7 +138,7 @@ fn check_slips(examples: &[String], mut start: impl FnMut(&str, &mut String) -> 
         let mut said = String::new();
         let before = start(example, &mut said).unwrap_or_else(|| panic!("{example}\n{said}"));
         let lines: Vec<&str> = example.lines().collect();
-        for (index, line) in lines.iter().enumerate() {
+        for (index, line) in lines.iter().enumerate().step_by(quick_or_full(4, 1)) {
             if matches!(line.split_whitespace().next(), None | Some("#")) {
                 continue;
             }

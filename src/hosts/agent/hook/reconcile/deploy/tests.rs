@@ -17,6 +17,7 @@ use oxetcd_hookfile::schema::file::parse;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file;
 use oxetcd_template::watched::tree::Tree;
+use oxetcd_testing::effort::quick_or_full;
 
 use super::stage::{prepare_commit, stage};
 use crate::hook::plan::HookPlan;
@@ -447,8 +448,8 @@ fn run_seed(seed: u64, failures: &mut Failures) -> Result<(), String> {
 
 #[test]
 fn a_fault_at_any_step_leaves_the_old_or_the_new_set() {
-    let seeds: u64 =
-        std::env::var("OXETCD_PATH_SEEDS").map_or(3, |text| text.parse().expect("a number"));
+    let seeds: u64 = std::env::var("OXETCD_PATH_SEEDS")
+        .map_or(quick_or_full(1, 3), |text| text.parse().expect("a number"));
 
     let mut failures = Failures::new();
     for seed in 0..seeds {

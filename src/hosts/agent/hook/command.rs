@@ -303,10 +303,10 @@ async fn wait(
     let success = terminate(&mut child, group, stage).await;
 
     // Many programs exit with 0 on SIGTERM, which does not show that they have finished their work in time.
-    match outcome {
-        Outcome::TimedOut(_) => outcome,
-        _ => success.unwrap_or(outcome),
+    if outcome.is_timeout() {
+        return outcome;
     }
+    success.unwrap_or(outcome)
 }
 
 fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {

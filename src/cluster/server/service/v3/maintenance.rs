@@ -60,12 +60,14 @@ impl Service {
         let leader = || self.applied().raft_status.leader;
         let is_moved = leader() != Some(target);
         let transfer = async {
-            while leader() != Some(target) {
-                self.handle.request_leader(if leader() == Some(local_id) {
-                    target
-                } else {
-                    local_id
-                });
+            loop {
+                match leader() {
+                    Some(current) if current == target => break,
+                    Some(current) if current == local_id => self.handle.request_leader(target),
+                    Some(_) => self.handle.request_leader(local_id),
+                    // The target may be winning this election, and a request could then take its leadership away.
+                    None => {}
+                }
                 sleep(TRANSFER_INTERVAL).await;
             }
         };

@@ -44,6 +44,30 @@ scenario_single_rebuild() { # optional
   is "$before" shop_print_starts shop h2
 }
 
+# docs/reference/site-services.md#keep-an-emergency-edit
+scenario_single_emergency_edit() { # optional
+  host_run h2 'systemctl stop etcd-hooks; echo hotfix >/srv/shop/index.html'
+  is hotfix host_run h6 curl http://h2:8000/
+
+  host_run h2 systemctl start etcd-hooks
+  within 90 host_run h6 'curl http://h2:8000/ | grep -x "shop 1.3.0 on h2"'
+  within 60 shop_run 'etcdctl status .'
+}
+
+# docs/operate/access.md#recover-the-fleets-secret
+scenario_single_lost_secret() { # optional
+  shop_run 'rm -r ~/.config/etcdctl; umask 077; ssh root@h2 cat /etc/credstore/etcd.peer-secret >~/copy'
+  print_failure 0 shop_run 'etcdctl site login --secret-file ~/copy --name new-laptop; etcdctl plan .' >/dev/null
+}
+
+# docs/start/install.md#data-on-another-disk
+scenario_single_moved_data() { # optional
+  host_run h2 'set -e; systemctl stop etcd; mkdir -p /volume/lost+found; cp -a /var/lib/etcd/. /volume
+    echo "/volume /var/lib/etcd none bind 0 0" >>/etc/fstab
+    systemctl daemon-reload; systemctl start etcd; mountpoint -q /var/lib/etcd'
+  within 60 shop_run 'etcdctl status .; etcdctl plan .'
+}
+
 scenario_single_growth() { # optional
   local host before
   before=$(shop_print_starts shop h2)
@@ -62,4 +86,26 @@ scenario_single_growth() { # optional
   host_run h1 test ! -e /etc/etcd/hooks.d/hooks-from
   host_crash h2
   within 60 shop_run 'etcdctl set /after growth'
+}
+
+# This continues the scenario `growth`.
+scenario_single_five_members() { # optional
+  local host
+  shop_make_host h5
+  command install -D -m 600 "$(host_disk h6)/root/.ssh/id_ed25519.pub" "$(host_disk h5)/root/.ssh/authorized_keys"
+  for host in h2 h4 h5; do host_boot "$host"; done
+  within 60 shop_run 'etcdctl cluster-health'
+
+  shop_run 'etcdctl config set activeSize 5' >/dev/null
+  single_set_members h1 h2 h3 h4 h5
+  shop_guide first-site/join 'h1 h2 h3 h4=h4 h5'
+  within 60 single_has_members 5
+  for host in h1 h2 h3; do
+    shop_join "$host"
+    within 60 shop_run 'etcdctl cluster-health'
+  done
+  print_failure 0 shop_run 'etcdctl apply .; etcdctl plan .' >/dev/null
+
+  for host in h1 h3; do host_crash "$host"; done
+  within 60 shop_run 'etcdctl set /after five'
 }

@@ -100,7 +100,9 @@ def test_broken_hosts_try_once_beside_the_others_and_recover(site):
         assert host.read("/run/starts").splitlines() == [f"one {host.name}", f"two {host.name}"]
         host.run("rm", "/run/broken")
         host.run("systemctl", "start", "job")
-    wait_for(lambda: site.attempt("status", ".").returncode == 0, "the repaired hosts return", interval=0.5)
+
+    # The broken unit may pass one check before it exits. A host that has failed its hold retries only after 60 s of health.
+    wait_for(lambda: site.attempt("status", ".").returncode == 0, "the repaired hosts return", interval=0.5, timeout=180)
 
 
 def test_a_bad_change_beside_a_broken_host_is_located_on_its_canary(site):

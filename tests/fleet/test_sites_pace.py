@@ -72,8 +72,8 @@ def test_hosts_change_in_batches_after_the_canary(site, tmp_path):
 
 
 def test_broken_hosts_try_once_beside_the_others_and_recover(site):
-    # Without a hold, a broken host would pass in the moment before its unit ends.
-    settings = {"restart": "job", "health-timeout": 5, "healthy-for": 3}
+    # Without `health`, a broken host could pass a check in the moment before its unit ends.
+    settings = {"restart": "job", "health": "test ! -e /run/broken", "health-timeout": 5}
     site.write_service("job", SOURCES, **settings)
     site.apply()
 
@@ -101,8 +101,7 @@ def test_broken_hosts_try_once_beside_the_others_and_recover(site):
         host.run("rm", "/run/broken")
         host.run("systemctl", "start", "job")
 
-    # The broken unit may pass one check before it exits. A host that has failed its hold retries only after 60 s of health.
-    wait_for(lambda: site.attempt("status", ".").returncode == 0, "the repaired hosts return", interval=0.5, timeout=180)
+    wait_for(lambda: site.attempt("status", ".").returncode == 0, "the repaired hosts return", interval=0.5)
 
 
 def test_a_bad_change_beside_a_broken_host_is_located_on_its_canary(site):

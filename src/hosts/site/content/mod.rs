@@ -19,6 +19,8 @@ mod tests;
 
 use std::borrow::Cow;
 
+use serde::de::IgnoredAny;
+
 use super::checks::Check;
 
 pub(super) use boot::{advise_boot_link, is_oneshot};
@@ -71,8 +73,12 @@ pub(super) struct Problem<'a> {
 
 /// Returns the text of a file, unless it is binary. The text is borrowed exactly if the file is UTF-8.
 pub(super) fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    if let Ok(text) = str::from_utf8(bytes) {
+        return Some(Cow::Borrowed(text));
+    }
+
     // Text in Latin-1 or a similar encoding has no NUL, unlike a program or UTF-16.
-    let is_binary = str::from_utf8(bytes).is_err() && bytes.contains(&0);
+    let is_binary = bytes.contains(&0);
     (!is_binary).then(|| String::from_utf8_lossy(bytes))
 }
 
@@ -197,6 +203,10 @@ fn check_json<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
         return None;
     }
 
+    // Skipping the values is much faster, but only parsing them gives precise errors, such as "trailing comma".
+    if serde_json::from_str::<IgnoredAny>(file.text).is_ok() {
+        return None;
+    }
     let error = serde_json::from_str::<serde_json::Value>(file.text).err()?;
     let message = format!(
         "{} is not valid JSON: {error}; check its commas, and print values with `to_json`",

@@ -37,11 +37,9 @@ impl UnitKind {
         }
 
         // A unit may be anywhere, because a link can bring it into one of systemd's directories.
-        let has_header = text
-            .lines()
-            .any(|line| matches!(line.trim(), "[Unit]" | "[Service]"));
+        let is_header = |line: &str| matches!(line.trim(), "[Unit]" | "[Service]");
         let in_systemd = dest.contains("/systemd/");
-        let is_unit = find_unit_type(unit).is_some() && (in_systemd || has_header);
+        let is_unit = find_unit_type(unit).is_some() && (in_systemd || text.lines().any(is_header));
         let is_manager = in_systemd && matches!(unit, "system.conf" | "user.conf");
         (is_unit || is_manager).then_some(Self::Systemd)
     }

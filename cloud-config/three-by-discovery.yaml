@@ -1,6 +1,8 @@
 #cloud-config
 #
-# Three members, with the same document on each host. Request a new token for each cluster:
+# Three members, with the same document on each host. The hosts' image must have the package.
+# They find each other through a further host, on which you set ETCD_DISCOVERY_ADDR=ADDRESS:8087 in
+# /etc/default/etcd-discovery, and start etcd-discovery.service. Request a new URL for each cluster:
 #   curl "http://DISCOVERY-HOST:8087/new?size=3"
 
 write_files:

@@ -81,6 +81,22 @@ def test_an_instance_gets_no_request_while_its_new_files_are_checked(programs, p
     check_backends(site, "one", ["w1", "w2"])
 
 
+def test_a_corrected_health_check_replaces_a_failing_announcer(programs, processes):
+    site, w1, _, w3 = start_shop(programs, processes)
+    site.write_shop(prepare=to_gate("shop"), health="test ! -e /run/obsolete")
+    site.apply()
+    process = w1.list_units()["shop"]
+
+    with site.under_traffic("w3"):
+        w1.run("touch", "/run/obsolete")
+        w3.wait_for_backends("w2")
+        site.write_shop(prepare=to_gate("shop"), health="/")
+        site.apply()
+
+    check_backends(site, "one", ["w1", "w2"])
+    assert w1.list_units()["shop"] == process
+
+
 def test_an_edit_of_a_balancers_health_runs_only_the_planned_check(programs, processes):
     site, _, _, w3 = start_shop(programs, processes)
 

@@ -226,3 +226,27 @@ scenario_shop_new_secret() { # optional
   shop_run 'etcdctl host forget h5' >/dev/null
   scenario_shop_rebuild
 }
+
+# shop_move_worker OLD NEW: give h4 another address.
+shop_move_worker() {
+  ip -n "$HOSTS_BRIDGE-h4" address del "$1/24" dev eth0
+  ip -n "$HOSTS_BRIDGE-h4" address add "$2/24" dev eth0
+}
+
+shop_is_edge_at() { [ "$(host_run h1 etcdctl get /services/production.edge/h4)" = "$1:80" ]; }
+
+# A worker gets another address, as from DHCP: first at a boot, and then while it runs. Its announcer follows without an operator.
+scenario_shop_new_address() { # optional
+  local old new
+  old=$(host_address h4) new=$(host_address h14)
+  host_crash h4
+  shop_move_worker "$old" "$new"
+  host_boot h4
+  within 120 shop_is_edge_at "$new"
+  within 60 shop_run 'etcdctl status .'
+
+  shop_move_worker "$new" "$old"
+  within 180 shop_is_edge_at "$old"
+  within 60 shop_run 'etcdctl status .'
+  shop_serves h4 h2 h3
+}

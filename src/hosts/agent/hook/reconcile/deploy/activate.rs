@@ -64,6 +64,8 @@ pub(crate) struct TrialTerms {
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
     pub(crate) skips_verify: bool,
+    /// Whether the turn also waits for services that were not announced when it began.
+    pub(crate) expects_arrivals: bool,
     /// The request that asks the cluster whether this host still holds its turn. The `Group`
     /// identifies the rollout.
     pub(crate) confirmation: Option<(Group, Request)>,
@@ -257,8 +259,7 @@ impl Attempt {
             .observer
             .note_units(self.plan.hook.site_unit())
             .await;
-        // A rollback cannot repair an announcement that was already missing before the change.
-        if !activation.terms.is_rollback {
+        if activation.terms.expects_arrivals {
             activation
                 .observer
                 .expect_services(&self.plan.list_arriving_services())

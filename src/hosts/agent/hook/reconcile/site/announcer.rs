@@ -9,7 +9,7 @@ use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::wanted::Content;
 
 use super::announcer_copy;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, Change};
 use crate::hook::reconcile::output::NewFile;
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
 use crate::hook::reconcile::plan::StatePlan;
@@ -66,6 +66,14 @@ impl StatePlan {
 }
 
 impl Attempt {
+    /// Returns whether `change` replaces or removes the announcer that was last started.
+    pub(crate) fn replaces_announcer(&self, change: &Change) -> bool {
+        self.record.site.announcer.as_ref().is_some_and(|started| {
+            let path = Path::new(UNIT_DIRECTORY).join(&started.name);
+            change.digests.get(&path) != Some(&started.digest)
+        })
+    }
+
     /// Restarts the announcer if its file has changed, and stops it if the hook no longer has it.
     pub(crate) async fn load_announcer(&mut self) -> Result<(), ApplyError> {
         Box::pin(self.revive_announcers()).await?;
@@ -105,6 +113,15 @@ impl Attempt {
 
         self.record.site.announcer = installed;
         Ok(())
+    }
+
+    /// Makes the next turn restart the announcer. Its installed file would otherwise count as applied.
+    pub(crate) async fn mark_announcer_stale(&mut self) {
+        if let Some(started) = &mut self.record.site.announcer {
+            started.digest.clear();
+        }
+        // Ignore an error, so that the turn reports its own failure.
+        let _ = self.save().await;
     }
 
     /// Returns whether the adapted copy of `announcer` has changed.

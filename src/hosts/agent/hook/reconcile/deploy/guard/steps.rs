@@ -134,7 +134,13 @@ impl Guard {
                     self.deployer.hold_after_restart(trial);
                 }
 
-                let terms = self.to_terms(trial);
+                // The old announcer may check an address or a path that no longer exists, and so never
+                // pass again. `replace_after_checks` waits for the new one.
+                let runs_obsolete_announcer = trial.kind == TrialKind::Checks
+                    && self.attempt.replaces_announcer(&work.staged().change);
+                let mut terms = self.to_terms(trial);
+                terms.expects_arrivals &= !runs_obsolete_announcer;
+
                 let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
                 work.activation = Some(withdrawing.await?);
             }
@@ -320,7 +326,11 @@ impl Guard {
             ..self.to_terms(trial)
         };
         work.activation = Some(self.attempt.withdraw(&terms, true).await?);
-        self.activate(trial, work).await
+        let result = self.activate(trial, work).await;
+        if result.is_err() {
+            self.attempt.mark_announcer_stale().await;
+        }
+        result
     }
 
     async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
@@ -389,6 +399,8 @@ impl Guard {
             renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),
             granted: terms.granted.clone(),
             skips_verify: terms.skips_verify,
+            // A rollback cannot repair an announcement that was already missing before the change.
+            expects_arrivals: !trial.kind.is_return(),
             confirmation: group.zip(terms.confirmation.clone()),
         }
     }

@@ -150,6 +150,7 @@ def test_a_follower_that_fails_during_the_withdrawal_postpones_the_turn(site, pr
     slow.unlink()
     wait_for_log(host, "because the hook app on n1 is failing")
     site.wait_for_blocker(host, "failing-follower", "second")
+    wait_for(lambda: "app on n1" in site.attempt("doctor").stdout, "doctor names the follower", interval=0.5)
     wait_for_announcer(host, "announced")
     assert host.read() == "first w1\n" and not site.read_host(host)["hasTurn"]
 

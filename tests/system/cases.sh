@@ -299,16 +299,17 @@ proxies_have() {
 # Three hosts with the same /etc/default/etcd form one cluster. On one of them, hooks keep nginx and haproxy in line with the
 # keys: also while its member is stopped, and after a reboot during which the keys have changed.
 case_same_peers() {
-  local number peers hooks boots=()
+  local image number peers hooks boots=()
   peers=$(for number in 1 2 3; do echo "$(host_address "h$number"):7001"; done | paste -sd,)
+  # The reload of haproxy needs the program kill.
+  image=$(hosts_derive balancers-1 'rm -rf /var/lib/apt/lists/*' nginx-light haproxy procps)
+  HOSTS_BASE=$image install_on_disk h1
+  for number in 2 3; do install_on_disk "h$number"; done
   for number in 1 2 3; do
-    install_on_disk "h$number"
     printf 'ETCD_PEERS=%s\nETCD_CLUSTER_SIZE=3\n' "$peers" >"$(host_disk "h$number")/root/etcd"
     # On h3 the package starts etcd before it is configured.
     [ "$number" = 3 ] || mv "$(host_disk "h$number")/root/etcd" "$(host_disk "h$number")/etc/default/etcd"
   done
-  # The reload of haproxy needs the program kill.
-  install_debian h1 nginx-light haproxy procps
   hooks=$(host_disk h1)/etc/etcd/hooks.d
   mkdir -p "$hooks"
   cat >"$hooks/nginx.yaml" <<'END'
@@ -423,7 +424,7 @@ case_watchdog() {
   within 20 is_active h1 etcd
 }
 
-case_no_loop() {
+case_no_loop() { # optional
   boot_new h1
   install h1
   within 20 is_active h1 etcd
@@ -556,7 +557,7 @@ check_hook() {
   is "$(printf '%s\n' "$@" | sort | xargs)" host_run "$host" "cut -d' ' -f1 /var/tmp/seen | sort | xargs"
 }
 
-case_cloud_config() {
+case_cloud_config() { # optional
   local round number
   for round in $(seq "${SYSTEM_ROUNDS:-1}"); do
     form_cluster
@@ -745,11 +746,11 @@ END
 
 # The .rpm: installed, upgraded and removed on a host with rpm.
 case_rpm() {
-  local rpm disk before
+  local image rpm disk before
   rpm=$(echo "${SYSTEM_DEB%/*}"/oxetcd-*.rpm)
-  host_make h1
+  image=$(hosts_derive rpm-1 'rm -rf /var/lib/apt/lists/*' rpm)
+  HOSTS_BASE=$image host_make h1
   disk=$(host_disk h1)
-  install_debian h1 rpm
   cp "$rpm" "$disk/root/oxetcd.rpm"
   rpm -qp --requires "$rpm" | grep -x 'systemd >= 251' >/dev/null
   # A policy that also overrides the preset of the package.

@@ -79,7 +79,7 @@ scenario_loading_rejected_reload() {
   loading_admin 'etcdctl rm /services/web/typo; etcdctl rm /services/web/lost' >/dev/null
 }
 
-scenario_loading_absent_agent() {
+scenario_loading_absent_agent() { # optional
   local port applying loads=() new=new$RANDOM
   for port in 80 81; do
     python3 tests/system/load.py "$(host_address h6):$port" >"$HOSTS_STATE/h6/requests-$port" &

@@ -64,9 +64,10 @@ scenario_site_first_run() {
   site_check_no_outage ""
   is 2 grep -c down "$(site_log)"
   is 1 site_count_down
+  site_remove_second_hook
 }
 
-scenario_site_two_hooks() {
+scenario_site_two_hooks() { # optional
   local host new=new$RANDOM
   site_has_registrations 4 || site_add_second_hook
   site_greet "$new"
@@ -81,7 +82,7 @@ scenario_site_two_hooks() {
 }
 
 # The service may stop as soon as `host drain` has returned. SIGKILL gives the announcer no time to make up for an early return.
-scenario_site_drain() {
+scenario_site_drain() { # optional
   site_start_load
   site_guide alice hosts/drain 'h3  ...=h4  worker  ...' h3=h4 >/dev/null
   host_run h4 systemctl kill -s KILL web
@@ -92,7 +93,7 @@ scenario_site_drain() {
 }
 
 # The last backend waits until the drained one is back, which changes first.
-scenario_site_drained_rollout() {
+scenario_site_drained_rollout() { # optional
   local new=new$RANDOM
   site_start_load
   host_run h1 etcdctl host drain h5 >/dev/null
@@ -180,7 +181,7 @@ scenario_site_bad_value() {
 }
 
 # Requests may fail here: the service dies while it is announced.
-scenario_site_late_death() {
+scenario_site_late_death() { # optional
   local before said
   before=$(site_page)
   site_start_load

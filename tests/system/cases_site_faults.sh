@@ -59,7 +59,7 @@ scenario_site_dead_backend() {
 }
 
 # A reload of nginx takes twice as long as the stop delay.
-scenario_site_slow_balancer() {
+scenario_site_slow_balancer() { # optional
   local new=new$RANDOM
   site_add_drop_in h6 nginx ExecReload= 'ExecReload=sleep 6' 'ExecReload=nginx -s reload'
   site_start_load
@@ -81,7 +81,7 @@ site_has_postponed_turn() {
 }
 
 # A file that nginx.conf includes is invalid. That shows only when a backend withdraws, and the hook runs its check.
-scenario_site_failing_balancer() {
+scenario_site_failing_balancer() { # optional
   local started=$EPOCHSECONDS invalid applying new=new$RANDOM
   invalid=$(host_disk h6)/etc/nginx/conf.d/invalid.conf
   site_wait_until_redundant

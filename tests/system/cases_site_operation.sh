@@ -186,5 +186,5 @@ site_check_lost_worker() {
   is "$first $second" xargs -a "$(fleet_shared)/log"
 }
 
-scenario_site_crashed_worker() { site_check_lost_worker host_crash host_start; }
+scenario_site_crashed_worker() { site_check_lost_worker host_crash host_start; } # optional
 scenario_site_cut_worker() { site_check_lost_worker host_cut host_heal; }

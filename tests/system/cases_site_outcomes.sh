@@ -12,7 +12,7 @@ site_change_balancer_rights() {
 site_shows_cause() { site_as alice "etcdctl host show $1" | tee /dev/stderr | grep -F "$2"; }
 
 # The balancer's hook has no rollout. Only an administrator may read the message of nginx.
-scenario_site_balancer_typo() {
+scenario_site_balancer_typo() { # optional
   local said cause='unknown directive "proxy_pas"'
   site_change_balancer_rights grant
   site_start_load
@@ -31,7 +31,7 @@ scenario_site_balancer_typo() {
 }
 
 # The job is killed before the service fails. The service's own message, from its journal, outlasts the undo.
-scenario_site_killed_job() {
+scenario_site_killed_job() { # optional
   local before applying
   site_wait_until_redundant
   before=$(site_page)

@@ -227,7 +227,7 @@ host_wait() {
   while [ $SECONDS -lt $end ]; do
     state=$(host_run "$name" systemctl is-system-running 2>/dev/null) || true
     case $state in running | degraded) return 0 ;; esac
-    sleep 0.1
+    sleep 0.4
   done
   echo "$name did not come up: ${state:-no answer}" >&2
   tail -n 5 "$HOSTS_STATE/$name/console" >&2

@@ -97,6 +97,20 @@ def test_a_corrected_health_check_replaces_a_failing_announcer(programs, process
     assert w1.list_units()["shop"] == process
 
 
+def test_a_corrected_health_check_repairs_a_service_that_is_down_everywhere(programs, processes):
+    site, w1, w2, _ = start_shop(programs, processes)
+    site.write_shop(prepare=to_gate("shop"), health="test ! -e /run/obsolete")
+    site.apply()
+
+    for host in w1, w2:
+        host.run("touch", "/run/obsolete")
+    wait_for(lambda: site.list_instances() == {("edge", "w3")}, "both instances are withdrawn")
+    site.write_shop(prepare=to_gate("shop"), health="/")
+    site.apply()
+
+    assert site.list_instances() == {("shop", "w1"), ("shop", "w2"), ("edge", "w3")}
+
+
 def test_an_edit_of_a_balancers_health_runs_only_the_planned_check(programs, processes):
     site, _, _, w3 = start_shop(programs, processes)
 

@@ -173,13 +173,9 @@ impl World {
     fn check_change(&mut self, change: &Change, sender: Sender, response: &Response) {
         match (change, sender) {
             (Change::Step { request, .. }, Sender::Hook { hook, wanted, .. }) => {
-                let has_stage = request
-                    .hook
-                    .as_ref()
-                    .is_some_and(|facts| facts.stage.is_some());
                 match &request.step {
                     // A running turn only confirms its grant.
-                    RolloutStep::Ask { .. } if has_stage || self.hooks[hook].turn.is_some() => {}
+                    RolloutStep::Ask { .. } if self.hooks[hook].turn.is_some() => {}
                     RolloutStep::Ask { .. } => {
                         self.note_turn_grant(hook, wanted);
                         self.check_grant(hook);

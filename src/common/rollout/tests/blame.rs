@@ -36,6 +36,23 @@ fn a_failed_announcer_does_not_excuse_a_verify_that_passed_before_the_change() {
 }
 
 #[test]
+fn a_host_without_an_announcer_is_excused_only_while_its_own_fault_lasts() {
+    for (phase, condition, halts) in [
+        (Phase::Failed, Condition::Unfinished, false),
+        (Phase::RolledBack, Condition::Working, true),
+    ] {
+        let mut site = Site::new(6, "a b");
+        site.update("a", 2);
+        site.fail("a", (3, "1"), phase);
+        assert!(!site.is_halted(), "the values have worked before");
+
+        assert_eq!(site.send("a", ask(view(4, "4"), condition)), "ok");
+        site.report_failure("a", 4, phase);
+        assert_eq!(site.is_halted(), halts, "{phase:?}");
+    }
+}
+
+#[test]
 fn other_values_that_render_the_same_files_do_not_spread_a_loss() {
     let mut site = backends("a b c");
     site.update("a", 2);

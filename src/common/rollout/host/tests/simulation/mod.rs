@@ -88,8 +88,10 @@ struct Host {
     is_new: bool,
     /// Whether it has not passed since it failed with a value that has worked before. Cluster version 6 lets another host try.
     is_faulty: bool,
-    /// Whether its service was down before its last attempt began.
-    was_down: bool,
+    /// Whether its service has been down ever since it failed with a value that has worked before.
+    has_lasting_fault: bool,
+    /// Whether it had a lasting fault when its last attempt began.
+    was_broken: bool,
     is_lost: bool,
     machine: Option<Machine>,
     /// The number of its current action; results of others are void.

@@ -68,17 +68,20 @@ impl World {
                 machine.applied(Outcome::Untouched("check".to_owned()), now);
             }
             Finished::Apply(value) if value % 10 == BREAKS || is_unlucky => {
-                host.is_faulty |= self.records.version() == 6 && self.proven.contains(&value);
+                if self.records.version() == 6 && self.proven.contains(&value) {
+                    (host.is_faulty, host.has_lasting_fault) = (true, true);
+                }
                 machine.applied(Outcome::Failed("verify".to_owned()), now);
             }
             Finished::Apply(value) => {
                 (host.good, host.is_down) = (Some(value), false);
-                host.is_faulty = false;
+                (host.is_faulty, host.has_lasting_fault) = (false, false);
                 self.proven.insert(value);
                 machine.applied(Outcome::Passed, now);
             }
             Finished::RollBack => {
                 host.is_down = is_unlucky;
+                host.has_lasting_fault &= host.is_down;
                 machine.rolled_back(luck, now);
             }
         }
@@ -134,7 +137,7 @@ impl World {
             }
             Action::Apply => {
                 *self.attempts.entry((value, number)).or_default() += 1;
-                host.was_down = host.is_down;
+                host.was_broken = host.has_lasting_fault;
                 if value % 10 != FAILS_CHECK {
                     (host.files, host.is_down) = (Some(value), true);
                 }

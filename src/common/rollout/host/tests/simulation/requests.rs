@@ -135,7 +135,7 @@ impl World {
         match self.records.version() {
             4 => false,
             5 => has_worked && self.hosts[host].is_new,
-            _ => has_worked || self.hosts[host].is_faulty && self.hosts[host].was_down,
+            _ => has_worked || self.hosts[host].was_broken,
         }
     }
 

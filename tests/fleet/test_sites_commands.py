@@ -190,6 +190,25 @@ def test_the_plan_names_a_pause_and_an_open_change(site):
     assert read_versions(site) == ["three", "three"]
 
 
+def test_the_plan_of_an_urgent_apply_names_no_wait_for_an_open_change(site):
+    write_version(site, "two")
+    (site.home / "gate").touch()
+    try:
+        site.ctl("apply", ".", "--timeout", "2s", status=FAILED)
+        wait_for(lambda: "two" in read_versions(site), "a host checks the change")
+        open_change = find_last_change(site)
+
+        write_version(site, "three")
+        printed = site.ctl("apply", ".", "--now", "--timeout", "2s", status=FAILED)
+    finally:
+        (site.home / "gate").unlink()
+
+    assert f"change {open_change} is still in progress; a new change does not wait for it" in printed
+    assert "goes first" not in printed
+    site.ctl("apply", ".")
+    assert read_versions(site) == ["three", "three"]
+
+
 def test_a_restore_keeps_the_rights_and_neither_restarts_nor_retires_a_service(site):
     site.member.ctl("snapshot", "save", site.home / "backup")
     site.write_service("late", {"/srv/late.conf": "kept"})

@@ -61,6 +61,10 @@ impl QueueWait {
         }
     }
 
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.is_urgent
+    }
+
     /// Returns whether the job restores the state before an open change.
     pub(super) fn is_revert(&self) -> bool {
         !self.reverted.is_empty()

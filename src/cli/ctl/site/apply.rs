@@ -163,9 +163,8 @@ impl<'a> SiteJob<'a> {
     /// Plans and writes the site. Returns `None` if the plan must be repeated, because another job went first.
     async fn try_write(&mut self, session: &Session) -> Result<Option<WrittenSite>, Exit> {
         let patience = self.limit.unwrap_or(JOIN_TIMEOUT).min(JOIN_TIMEOUT);
-        let may_revert = self.queue.may_revert();
         let missing = &self.allowed_missing;
-        let comparison = compare(session, &self.site, missing, patience, may_revert).await?;
+        let comparison = compare(session, &self.site, missing, patience, &self.queue).await?;
         self.approve(session, &comparison).await?;
 
         let mut hooks = AwaitedHooks::find_in_site(session, self.site.name()).await?;

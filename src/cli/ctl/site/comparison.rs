@@ -20,6 +20,7 @@ use oxetcd_template::site::SiteVars;
 use super::input::LoadedSite;
 use super::waits::add_cluster_waits;
 use crate::Exit;
+use crate::change::QueueWait;
 use crate::rollout::explain::to_line;
 use crate::rollout::print_progress;
 use crate::session::Session;
@@ -50,13 +51,13 @@ pub(super) struct Comparison {
 }
 
 /// Plans `site`, and waits up to `patience` for hosts that have not joined. `session` must hide values.
-/// `may_revert` is whether the apply would skip the queue if it reverts an open change.
+/// `queue` decides which open changes the apply would wait for.
 pub(super) async fn compare(
     session: &Session,
     site: &LoadedSite,
     allowed_missing: &[String],
     patience: Duration,
-    may_revert: bool,
+    queue: &QueueWait,
 ) -> Result<Comparison, Exit> {
     let join_deadline = Instant::now() + patience;
 
@@ -88,8 +89,7 @@ pub(super) async fn compare(
             plan.notes.push(NO_UNDO.to_owned());
         }
         mark_undone_prepares(session, site.name(), &mut plan).await?;
-        let reverting: &[KeyDiff] = if may_revert { &difference.keys } else { &[] };
-        add_cluster_waits(session, site.name(), reverting, &mut plan).await?;
+        add_cluster_waits(session, site.name(), queue, &difference.keys, &mut plan).await?;
         return Ok(Comparison {
             plan,
             wanted,

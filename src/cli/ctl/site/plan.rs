@@ -14,7 +14,7 @@ use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, secrets_option};
 use super::locate::require_site_at;
 use super::print::report_plan;
-use crate::change::ChangeReport;
+use crate::change::{ChangeReport, QueueWait};
 use crate::site_names::name_keys_in_error;
 use crate::terminal::diff::indent_safely;
 use crate::{Exit, GlobalOptions, args, session};
@@ -61,7 +61,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run(&global, async |session| {
-        let comparison = compare(session, &site, &allowed_missing, Duration::ZERO, true).await?;
+        let queue = QueueWait::default();
+        let comparison = compare(session, &site, &allowed_missing, Duration::ZERO, &queue).await?;
         report_plan(session, site.name(), &comparison, &mut report)?;
 
         if matches.get_flag("hooks") {

@@ -8,14 +8,15 @@ use oxetcd_fleet::rollout::{ChangeQueueQuery, OpenChange, OpenState};
 use oxetcd_site::plan::Plan;
 
 use crate::Exit;
-use crate::change::list_reverted;
+use crate::change::{QueueWait, list_reverted};
 use crate::session::Session;
 
 /// Adds the site's open changes to `plan`, and the pauses and halts of its services. `planned`
-/// has the keys that the plan changes, if the apply may revert an open change with them.
+/// has the keys that the plan changes.
 pub(super) async fn add_cluster_waits(
     session: &Session,
     site: &str,
+    queue: &QueueWait,
     planned: &[KeyDiff],
     plan: &mut Plan,
 ) -> Result<(), Exit> {
@@ -25,9 +26,11 @@ pub(super) async fn add_cluster_waits(
         job: None,
     };
     let open = session.client.fetch_change_queue(&query).await?.ahead;
-    let reverted = Box::pin(list_reverted(session, &open, planned)).await;
+    let reverting = if queue.may_revert() { planned } else { &[] };
+    let reverted = Box::pin(list_reverted(session, &open, reverting)).await;
+    let skips_queue = queue.is_urgent() || !reverted.is_empty();
     for change in &open {
-        add_open_change(change, &reverted, plan);
+        add_open_change(change, &reverted, skips_queue, plan);
     }
 
     for rollout in session.client.fetch_rollouts().await?.rollouts {
@@ -55,7 +58,7 @@ pub(super) async fn add_cluster_waits(
     Ok(())
 }
 
-fn add_open_change(change: &OpenChange, reverted: &[u64], plan: &mut Plan) {
+fn add_open_change(change: &OpenChange, reverted: &[u64], skips_queue: bool, plan: &mut Plan) {
     let id = change.id;
     if reverted.contains(&id) {
         plan.notes.push(format!(
@@ -65,7 +68,7 @@ fn add_open_change(change: &OpenChange, reverted: &[u64], plan: &mut Plan) {
     }
 
     let state = match change.state {
-        OpenState::Running | OpenState::Waiting if !reverted.is_empty() => "is still in progress",
+        OpenState::Running | OpenState::Waiting if skips_queue => "is still in progress",
         OpenState::Running | OpenState::Waiting => {
             plan.waits
                 .push(format!("change {id} is still in progress, and goes first"));

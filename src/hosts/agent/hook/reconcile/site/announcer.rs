@@ -98,12 +98,8 @@ impl Attempt {
             && has_systemd()
         {
             // Record the unit first, so that a rollback after a crash still stops or restarts it.
-            self.record.site.announcer = Some(AnnouncerUnit {
-                name: name.clone(),
-                digest: String::new(),
-            });
-            // Ignore an error, because a full disk must not prevent a rollback.
-            let _ = self.save().await;
+            self.record.site.announcer.clone_from(&installed);
+            self.mark_announcer_stale().await;
 
             // `reenable` also reloads systemd, and removes the link from an earlier service unit.
             Box::pin(self.call_systemctl(&["reenable", "--", name])).await?;
@@ -120,7 +116,7 @@ impl Attempt {
         if let Some(started) = &mut self.record.site.announcer {
             started.digest.clear();
         }
-        // Ignore an error, so that the turn reports its own failure.
+        // Ignore an error, because a full disk must not prevent a rollback or hide the turn's own failure.
         let _ = self.save().await;
     }
 

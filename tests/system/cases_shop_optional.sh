@@ -227,10 +227,10 @@ scenario_shop_new_secret() { # optional
   scenario_shop_rebuild
 }
 
-# shop_move_worker OLD NEW: give h4 another address.
-shop_move_worker() {
-  ip -n "$HOSTS_BRIDGE-h4" address del "$1/24" dev eth0
-  ip -n "$HOSTS_BRIDGE-h4" address add "$2/24" dev eth0
+# shop_move_host HOST OLD NEW: give a host another address.
+shop_move_host() {
+  ip -n "$HOSTS_BRIDGE-$1" address del "$2/24" dev eth0
+  ip -n "$HOSTS_BRIDGE-$1" address add "$3/24" dev eth0
 }
 
 shop_is_edge_at() { [ "$(host_run h1 etcdctl get /services/production.edge/h4)" = "$1:80" ]; }
@@ -240,12 +240,12 @@ scenario_shop_new_address() { # optional
   local old new
   old=$(host_address h4) new=$(host_address h14)
   host_crash h4
-  shop_move_worker "$old" "$new"
+  shop_move_host h4 "$old" "$new"
   host_boot h4
   within 120 shop_is_edge_at "$new"
   within 60 shop_run 'etcdctl status .'
 
-  shop_move_worker "$new" "$old"
+  shop_move_host h4 "$new" "$old"
   within 180 shop_is_edge_at "$old"
   within 60 shop_run 'etcdctl status .'
   shop_serves h4 h2 h3
@@ -256,13 +256,33 @@ scenario_shop_failed_move() { # optional
   local old new started=$EPOCHSECONDS folder=/run/systemd/system/etcd-announce@production.edge.service.d
   old=$(host_address h4) new=$(host_address h14)
   host_run h4 "mkdir $folder; printf '[Service]\nEnvironment=ETCD_ANNOUNCE_CHECK=false\n' >$folder/wrong.conf"
-  shop_move_worker "$old" "$new"
+  shop_move_host h4 "$old" "$new"
   within 180 host_run h4 "journalctl -u etcd-hooks --since @$started | grep 'edge: not announced'"
   print_failure 5 shop_run 'etcdctl status .' >/dev/null
 
   host_run h4 "rm -r $folder; systemctl daemon-reload"
   within 180 shop_is_edge_at "$new"
-  shop_move_worker "$new" "$old"
+  shop_move_host h4 "$new" "$old"
   within 180 shop_is_edge_at "$old"
   within 60 shop_run 'etcdctl status .'
+}
+
+# shop_move_member OLD NEW: move h3 by the steps of docs/reference/members.md, and check that it serves requests again.
+shop_move_member() {
+  local host
+  shop_move_host h3 "$1" "$2"
+  sed -i "s/$1/$2/" "$(shop_path site.yaml)" "$(host_disk h6)/etc/hosts"
+  for host in h3 h1 h2 h4; do print_failure 0 shop_join "$host" >/dev/null; done
+  shop_commit
+  print_failure 0 shop_run 'etcdctl apply .' >/dev/null
+
+  within 180 host_run h4 grep -F "$2:8000" /etc/nginx/conf.d/shop.conf
+  within 30 shop_run 'curl -m 3 http://h4/ | grep "on h3"'
+  within 60 shop_run 'etcdctl status .'
+}
+
+scenario_shop_moved_member() { # optional
+  shop_move_member "$(host_address h3)" "$(host_address h13)"
+  shop_move_member "$(host_address h13)" "$(host_address h3)"
+  within 30 shop_serves h4 h2 h3
 }

@@ -752,7 +752,7 @@ case_rpm() {
   HOSTS_BASE=$image host_make h1
   disk=$(host_disk h1)
   cp "$rpm" "$disk/root/oxetcd.rpm"
-  rpm -qp --requires "$rpm" | grep -x 'systemd >= 251' >/dev/null
+  rpm -qp --requires "$rpm" | grep -x 'systemd >= 247' >/dev/null
   # A policy that also overrides the preset of the package.
   mkdir -p "$disk/etc/systemd/system-preset"
   echo 'disable *' >"$disk/etc/systemd/system-preset/00-none.preset"

@@ -238,8 +238,8 @@ fn a_member_enforces_the_options_of_etcd_2_and_refuses_a_typo_at_a_restart() {
 fn a_credential_that_systemd_did_not_pass_is_an_error() {
     let list = tempfile::NamedTempFile::new().expect("a file");
     for (stored, status, message) in [
-        ("etcd.cert", 78, "systemd 251"),
-        ("etcd.peer-secret", 78, "systemd 251"),
+        ("etcd.cert", 78, "LoadCredential=NAME:PATH"),
+        ("etcd.peer-secret", 78, "LoadCredential=NAME:PATH"),
         ("etcd.ca.crt", 78, "renamed"),
         ("etcd.cert.old", 0, ""),
         ("etcd*", 0, ""),

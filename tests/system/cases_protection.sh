@@ -39,9 +39,9 @@ case_protection() {
   within 30 is_active h1 etcd
   host_run h1 'rm /etc/systemd/system/etcd.service.d/late.conf'
 
-  # As before systemd 251, which does not search the credential store.
+  # The store has credentials that the unit does not load.
   host_run h1 'printf "[Service]\nLoadCredential=\n" >/etc/systemd/system/etcd.service.d/old.conf; : >/etc/etcd/etcd.conf'
-  refuses_to_start h1 'systemd 251'
+  refuses_to_start h1 'systemd did not pass it'
 
   # tls is indented too little.
   host_run h1 'set -e; rm /etc/systemd/system/etcd.service.d/old.conf /etc/credstore/etcd.*; systemctl daemon-reload

@@ -225,8 +225,8 @@ fn check_store(variables: &Variables, names: &[&str]) -> Result<(), ConfigError>
         let (what, expected) = if file == *name {
             (
                 "exists, but systemd did not pass it to the service",
-                "systemd 251 or later, or a drop-in with LoadCredential=NAME:PATH (LoadCredentialEncrypted= for an \
-                 encrypted file)",
+                "a drop-in with LoadCredential=NAME:PATH (for an encrypted file, LoadCredentialEncrypted= and \
+                 systemd 250 or later)",
             )
         } else {
             (

@@ -3,284 +3,231 @@
 # shellcheck disable=SC2034,SC2154 # .ci/run reads the tables, and sets `work`.
 
 steps=()
-declare -A user=() tools=() summary=()
+declare -A tiers=() needs=() tools=() summary=()
 
-# define NAME USER TOOLS SUMMARY: USER is `root` or `any`, and TOOLS are names that .ci/tools.sh can provide.
+# define NAME TIERS NEEDS TOOLS SUMMARY: TOOLS are names that .ci/tools.sh can provide, and NEEDS are among these words:
+#
+#   root                    The step runs only as root.
+#   debug, tests, release   The step uses that build.
+#   only-cpu                The step has no deadlines, so it can run at a low priority beside the others.
+#
+# A step is left out of the tier `full` only if another step of that tier runs all its tests.
 define() {
   steps+=("$1")
-  user[$1]=$2 tools[$1]=$3 summary[$1]=$4
+  tiers[$1]=$2 needs[$1]=$3 tools[$1]=$4 summary[$1]=$5
 }
 
-list_steps() {
+has_need() { [[ " ${needs[$1]} " == *" $2 "* ]]; }
+
+list_tier() {
   local name
   for name in "${steps[@]}"; do
-    printf '%-13s %-5s %s\n' "$name" "${user[$name]/any/}" "${summary[$name]}"
+    [[ " ${tiers[$name]} " != *" $1 "* ]] || echo "$name"
+  done
+}
+
+describe_steps() {
+  local name user
+  for name in "${steps[@]}"; do
+    user=
+    ! has_need "$name" root || user=root
+    printf '%-13s %-16s %-5s %s\n' "$name" "${tiers[$name]}" "$user" "${summary[$name]}"
   done
 }
 
 target=${CARGO_TARGET_DIR:-target}
-programs=$target/release
-hosts='debootstrap iproute2 systemd-container curl openssl python3'
-# The example `seeds` runs these, which take forty times as long without optimization.
+debug=$target/debug
+release=$target/release
+
+host_tools='debootstrap iproute2 systemd-container curl openssl python3'
+package_tools="$host_tools git dpkg-dev rpm squashfs-tools"
+fleet_tools='git python3 python3-venv curl openssl iproute2 strace acl e2fsprogs inotify-tools'
+
+# The step `simulation` runs these with optimization, without which they take forty and seven times as long.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
-# The job `rollouts` runs these, which take seven times as long without optimization.
 rollout_tests=host::tests::simulation::
 
 # Trade memory for time: let rustc use transparent huge pages, and keep the pages that it has freed.
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 
-# count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at
-# once, and compilers that share a core need more CPU time. After an earlier release build, little of that one may be left.
-count_build_jobs() {
-  local jobs=default
-  if is_selected test-all && is_selected packages && [ ! -e "$programs/etcd" ]; then jobs=$((($(nproc) + 1) / 2)); fi
-  echo "${CARGO_BUILD_JOBS:-$jobs}"
-}
+# step_build: compile what the selected steps use. Every run begins with this step, and ends if it fails.
+step_build() {
+  ! is_needed tests || cargo test --quiet --locked --no-run
+  ! is_needed debug || cargo build --quiet --locked
 
-# start_release: start one release build of what the selected steps use, if they use any.
-start_release() {
-  local name targets=()
-  for name in "${selected[@]}"; do
-    [[ $(declare -f "step_${name//-/_}") != *await_release* ]] || targets=(--bins)
-  done
+  local targets=(--bins)
   ! is_selected instructions || targets+=(--example micro)
   ! is_selected simulation || targets+=(--example seeds)
-  [ ${#targets[@]} = 0 ] || niceness=0 start_job release cargo build --quiet --release --jobs "$(count_build_jobs)" "${targets[@]}"
+  ! is_needed release || cargo build --quiet --locked --release "${targets[@]}"
 }
 
-await_release() {
-  start_release
-  await_job release
+# run_booted PROGRAMS CASE...: package the programs of a folder, and run these cases of tests/system/run.
+run_booted() {
+  local packages=$work/packages-${1##*/}
+  [ -e "$packages" ] || counted packaging/build --programs "$1" --output "$packages" --uncompressed
+  counted env SYSTEM_DEB="$(echo "$packages"/oxetcd_*.deb)" SYSTEM_LANES="${SYSTEM_LANES:-3}" tests/system/run "${@:2}"
 }
 
-# run_system_tests FOLDER: run them on a copy of the packages. Its .deb has zstd, since unpacking xz on every host takes minutes in all.
-run_system_tests() {
-  cp -r target/package "$1"
-  local deb
-  deb=$(ls "$1"/oxetcd_*.deb)
-  dpkg-deb --raw-extract "$deb" "$1/files"
-  dpkg-deb -Zzstd -z1 --build "$1/files" "$deb" >/dev/null
-  SYSTEM_DEB=$deb SYSTEM_LANES=3 exec tests/system/run
-}
+# run_pytest PROGRAMS PATH...: the tests mostly wait, and a worker with its processes uses about a seventh of a core.
+run_pytest() { counted tests/v3/run --programs "$1" --numprocesses 7 --dist loadfile --durations 10 "${@:2}"; }
 
-# start_jobs_before STEP: start the jobs of later steps that run beside this one, whether it is selected or not.
-#
-# Suites of real processes mostly wait, so they start early and have the normal priority. Jobs that only compute use the
-# remaining CPU time. Among those, the jobs that need cargo's lock are preferred, because they cannot run side by side.
-start_jobs_before() {
-  if [ "$1" = test-all ]; then
-    ! is_selected v3 || start_job v3-tools tests/v3/run --prepare
-    ! is_selected clients || niceness=10 start_job_after release client-tools tests/clients/run --prepare
-  fi
-  if [ "$1" = test-all ] && is_selected simulation; then
-    start_release
-    start_job_after release simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$programs/examples/seeds"
-  fi
-  # The images of the booted hosts. A suite that needs one sooner waits for its lock.
-  if [ "$1" = instructions ] && is_selected packages; then
-    niceness=0 start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_shop_base; hosts_etcd_base'
-  fi
-  # The soak has a high priority, because a starved host would fail a good change.
-  if [ "$1" = faults ] && is_selected soak; then
-    await_release
-    niceness=-5 start_job soak tests/soak/run --programs "$programs" --seed "${CI_SOAK_SEED:-0}" --fleets 6 --sites 1 --seconds 150
-  fi
-  if [ "$1" = instructions ] && is_selected format; then
-    cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-    niceness=10 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
-  fi
-  if [ "$1" = instructions ] && is_selected rustdoc; then
-    niceness=10 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib --workspace
-  fi
-  if [ "$1" = instructions ] && is_selected api; then
-    niceness=10 start_job_after rustdoc api tests/api/run
-  fi
-  if [ "$1" = instructions ] && is_selected packages; then
-    # Wait for the jobs of low priority, which would hardly advance beside the booted hosts.
-    count_job v3-tools
-    count_job client-tools
-    await_job tools
-    await_release
-    niceness=0 start_job packages packaging/build --programs "$programs"
-    start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
-  fi
-  if [ "$1" = discovery ] && is_selected v3; then
-    await_release
-    count_job v3-tools
-    # A worker and its processes use about a seventh of a core.
-    niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 7 --dist loadfile --durations 25
-  fi
-  # After the soak, whose fleets the booting hosts would starve.
-  if [ "$1" = docs ] && is_selected packages; then
-    await_job packages
-    niceness=0 start_job_after soak system bash -ec "$(declare -f run_system_tests); run_system_tests ${work@Q}/package"
-  fi
-  # After the last use of the debug programs, which this moves away.
-  if [ "$1" = dependencies ] && is_selected install; then
-    # Reuse the build of `cargo test`: `--debug` selects its profile, and the example ensures the same features in dependencies.
-    start_job install cargo install --quiet --locked --path . --bins --example bare-server --debug --root "$work/installed"
-  fi
-}
-
-define lint any 'git python3 python3-venv npm shellcheck' 'ruff, mypy, shellcheck, ESLint and tsc'
+define lint 'gate full' only-cpu 'git python3 python3-venv npm shellcheck' 'ruff, mypy, shellcheck, ESLint and tsc'
 step_lint() { counted .ci/lint; }
 
-define workflows any '' 'actionlint on the workflows of GitHub Actions'
+define workflows 'gate full' only-cpu '' 'actionlint on the workflows of GitHub Actions'
 step_workflows() { counted .ci/lint-workflows; }
 
-define unit any '' 'unit tests, tidy and recorded cases'
-step_unit() { counted cargo test --quiet --lib --test tidy --test scenarios; }
-
-define test any '' 'cargo test'
-step_test() { run_cargo_test; }
-
-define test-all root 'strace iproute2 systemd curl openssl' 'cargo test at full size and with the ignored tests, without the seeds of the simulation'
-step_test_all() {
-  OXETCD_SEEDS=1000 run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
-
-  local crate optimized=()
-  for crate in fleet rollout; do optimized+=(--config "profile.dev.package.oxetcd-$crate.opt-level=2"); done
-  niceness=10 start_job rollouts env OXETCD_SEEDS=1000 \
-    cargo test --quiet --package oxetcd-rollout "${optimized[@]}" -- --include-ignored "$rollout_tests"
-}
-
-run_cargo_test() {
-  # Only the compilers yield to the release build, which all later suites wait for. A starved test would miss its deadlines.
-  counted nice cargo test --quiet --no-run --jobs "$(count_build_jobs)"
-  counted cargo test --quiet --no-fail-fast -- "$@"
-}
-
-define instructions any 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'
-step_instructions() {
-  await_release
-  counted tests/bench/instructions --programs "$programs"
-}
-
-define faults any 'python3 strace' 'members under faults and load'
-step_faults() {
-  await_release
-  counted tests/faults/run --programs "$programs"
-}
-
-define discovery root 'iproute2 curl python3' 'discovery in network namespaces'
-step_discovery() {
-  await_release
-  counted env PROGRAMS="$programs" tests/system/discovery -n 1 -s 3
-}
-
-define clients any 'python3 python3-venv npm curl etcd-client etcd-server golang-go golang-github-docker-libkv-dev libssl-dev pkg-config' \
-  'v2 clients of other projects'
-step_clients() {
-  count_job client-tools
-  await_release
-  counted env PROGRAMS="$programs" tests/clients/run
-}
-
-define docs any 'python3 curl openssl' 'the links, the generated reference and the commands in README.md and docs/'
-step_docs() {
-  counted tests/docs/links
-  await_release
-  counted tests/docs/reference --programs "$programs"
-  counted tests/docs/run --programs "$programs"
-}
-
-define hooks any 'python3 nginx-light haproxy procps' 'hooks with nginx and HAProxy'
-step_hooks() {
-  await_release
-  counted tests/hooks/run --programs "$programs"
-}
-
-define alerts root 'python3 curl openssl strace prometheus' 'the alerts in Prometheus'
-step_alerts() {
-  await_release
-  counted tests/prometheus/run "$programs"
-}
-
-define console any 'python3 chromium' 'the console in Chromium'
-step_console() {
-  local suite network=()
-  await_release
-  # Chromium cancels its requests whenever another suite adds a network interface.
-  if is_selected v3 || is_selected packages; then network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -); fi
-  for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
-}
-
-define book any 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'
-step_book() {
-  await_job tools
-  counted tests/docs/book --check
-}
-
-# The steps from here on wait for jobs of low priority, so a new suite belongs above.
-define format any '' 'cargo fmt and clippy'
+define format 'gate full quick' only-cpu '' 'cargo fmt and clippy'
 step_format() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   counted cargo fmt --all --check
-  count_job clippy
+
+  cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+  counted cargo clippy --quiet --all-targets -- -D warnings
 }
 
-define rustdoc any '' 'cargo doc, without warnings'
-step_rustdoc() { count_job rustdoc; }
+define rustdoc full only-cpu '' 'cargo doc, without warnings'
+step_rustdoc() { counted env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib --workspace; }
 
-define api any 'git python3' 'the public Rust items against those of the releases; needs the git history'
-step_api() { count_job api; }
+define api 'gate full' only-cpu 'git python3' 'the public Rust items against those of the releases'
+step_api() { counted tests/api/run; }
 
-# It calls cargo, so it runs after the jobs `clippy`, `rustdoc` and `api`, which hold cargo's lock.
-define cloudinit root "$hosts" 'etcd-cloudinit on a booted host'
-step_cloudinit() {
-  await_release
-  counted tests/system/cloudinit "$programs/etcd-cloudinit"
-}
-
-define dependencies any cargo-deny 'licenses, bans, sources and advisories'
+define dependencies full only-cpu cargo-deny 'licenses, bans, sources and advisories'
 step_dependencies() {
-  await_job tools
   counted cargo deny --log-level error check licenses bans sources
   if timeout 120 cargo deny --log-level error fetch db 2>/dev/null; then
-    cargo deny --log-level error check advisories
+    counted cargo deny --log-level error check advisories
   else
-    echo "skipped: the database of advisories is not reachable"
-    skipped=$((skipped + 1))
+    counted echo "0 passed, 0 failed, 1 skipped, because the database of advisories is not reachable"
   fi
 }
 
-define v3 root 'git python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools dnf rpm createrepo-c' \
-  'the pytest suites: v3 with real clients and under faults, and fleets'
-step_v3() {
-  await_release
-  count_job v3
-}
-
-define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-generate-rpm chromium libnss3-tools prometheus" \
-  'the packages, on booted hosts'
-step_packages() {
-  await_release
-  await_job hosts
-  counted rpm -K --nosignature target/package/oxetcd-*.rpm
-  count_job system
-  count_job lintian
-}
-
-define soak root python3 'random changes on fleets of the real programs, from the seed CI_SOAK_SEED'
-step_soak() {
-  await_release
-  count_job soak
-}
-
-define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'
+define simulation full 'release only-cpu' '' 'the simulations of consensus, with CI_SEEDS seeds, and of rollouts'
 step_simulation() {
-  await_release
-  count_job simulation
+  counted env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$release/examples/seeds"
+
+  local crate optimized=()
+  for crate in fleet rollout; do optimized+=(--config "profile.dev.package.oxetcd-$crate.opt-level=2"); done
+  counted env OXETCD_SEEDS=1000 cargo test --quiet --package oxetcd-rollout "${optimized[@]}" -- --include-ignored "$rollout_tests"
 }
 
-define install any 'git python3' 'cargo install'
+define unit quick '' '' 'unit tests, tidy and recorded cases'
+step_unit() { counted cargo test --quiet --lib --test tidy --test scenarios; }
+
+define test gate tests 'curl openssl' 'cargo test'
+step_test() { counted cargo test --quiet --no-fail-fast; }
+
+define test-all full 'root tests' 'strace iproute2 systemd curl openssl' 'cargo test at full size and with the ignored tests, except the simulations'
+step_test_all() {
+  counted env OXETCD_SEEDS=1000 cargo test --quiet --no-fail-fast -- --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
+}
+
+define docs 'gate full' debug 'python3 curl openssl' 'the links, the generated reference and the commands in README.md and docs/'
+step_docs() {
+  counted tests/docs/links
+  counted tests/docs/reference --programs "$debug"
+  counted tests/docs/run --programs "$debug"
+}
+
+define boot gate 'root debug' "$package_tools" 'the package on booted hosts: a cloud-config, a hook, and a good and a bad apply'
+step_boot() { run_booted "$debug" shop:deploy,hosts readme cloud_init package; }
+
+define sites gate 'root debug' "$fleet_tools" "the files of the step \`fleet\` that tests/gate-files.txt lists"
+step_sites() {
+  local files
+  mapfile -t files < <(grep -v '^#' tests/gate-files.txt)
+  run_pytest "$debug" "${files[@]}"
+}
+
+define instructions full release 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'
+step_instructions() { counted tests/bench/instructions --programs "$release"; }
+
+define faults full release 'python3 strace' 'members under faults and load'
+step_faults() { counted tests/faults/run --programs "$release"; }
+
+define soak full 'root release' python3 'random changes on fleets of the real programs, from the seed CI_SOAK_SEED'
+step_soak() { counted tests/soak/run --programs "$release" --seed "${CI_SOAK_SEED:-0}" --fleets 6 --sites 1 --seconds 150; }
+
+define discovery full 'root release' 'iproute2 curl python3' 'discovery in network namespaces'
+step_discovery() { counted env PROGRAMS="$release" tests/system/discovery -n 1 -s 3; }
+
+define clients full release 'python3 python3-venv npm curl etcd-client etcd-server golang-go golang-github-docker-libkv-dev libssl-dev pkg-config' \
+  'v2 clients of other projects'
+step_clients() { counted env PROGRAMS="$release" tests/clients/run; }
+
+define hooks full release 'python3 nginx-light haproxy procps' 'hooks with nginx and HAProxy'
+step_hooks() { counted tests/hooks/run --programs "$release"; }
+
+define alerts full 'root release' 'python3 curl openssl strace prometheus' 'the alerts in Prometheus'
+step_alerts() { counted tests/prometheus/run "$release"; }
+
+define console full release 'python3 chromium' 'the console in Chromium'
+step_console() {
+  local suite
+  for suite in run v3 hosts; do counted env PROGRAMS="$release" "tests/console/$suite"; done
+}
+
+define book full '' 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'
+step_book() { counted tests/docs/book --check; }
+
+pytest_tools="$fleet_tools haproxy postgresql prometheus faketime chromium libnss3-tools dnf rpm createrepo-c"
+
+define v3 full 'root release' "$pytest_tools" 'pytest outside tests/fleet: the v3 API with real clients and under faults'
+step_v3() { run_pytest "$release" --ignore=fleet; }
+
+define fleet full 'root release' "$pytest_tools" 'pytest in tests/fleet: hooks, rollouts, sites and managed TLS'
+step_fleet() { run_pytest "$release" fleet; }
+
+define cloudinit full 'root release' "$host_tools" 'etcd-cloudinit on a booted host'
+step_cloudinit() { counted tests/system/cloudinit "$release/etcd-cloudinit"; }
+
+define lintian full release 'git dpkg-dev rpm squashfs-tools lintian' "the packages in their published form, with the distributions' checks"
+step_lintian() {
+  counted packaging/build --programs "$release" --output "$work/published"
+  counted lintian --fail-on error,warning "$work"/published/*.deb
+  counted rpm -K --nosignature "$work"/published/oxetcd-*.rpm
+}
+
+define packages full 'root release' "$package_tools chromium libnss3-tools prometheus apt-utils gpg gpg-agent dnf createrepo-c" \
+  'the packages on booted hosts: all cases that have no step of their own'
+step_packages() {
+  local cases
+  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|upgrade|older_site|older_systemd')
+  SYSTEM_ALL=1 run_booted "$release" "${cases[@]}"
+}
+
+define stack full 'root release' "$package_tools" 'the example stack on five booted hosts with Debian 13'
+step_stack() { SYSTEM_TIMEOUT=1800 run_booted "$release" stack; }
+
+define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package; needs the git history"
+step_upgrade() {
+  local previous
+  previous=$(tests/system/previous-release)
+  counted tests/faults/run --previous "$previous/stage/bin" --programs "$release" rolling_upgrade
+  SYSTEM_PREVIOUS_DEB=$(echo "$previous"/oxetcd_*.deb) run_booted "$release" older_site upgrade
+}
+
+define systemd-247 full 'root release' "$package_tools" 'a site on the oldest supported systemd'
+step_systemd_247() { run_booted "$release" older_systemd; }
+
+define debian-13 full 'root release' "$package_tools" 'the package, credentials and units on Debian 13'
+step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package credentials quick_start; }
+
+define arm64 full 'root release' "$package_tools" 'a cross-built arm64 member under emulation'
+step_arm64() { counted tests/system/arm64 --programs "$release"; }
+
+# This step is the last one, because it moves the debug programs away.
+define install full '' 'git python3' 'cargo install'
 step_install() {
-  local program
   # `cargo install --git` must find only one package with programs, and skips hidden folders.
   counted test "$(git ls-files '*Cargo.toml' ':!*/.*' ':!src/*/*/Cargo.toml')" = Cargo.toml
   counted test "$(cargo metadata --no-deps --format-version 1 | python3 -c 'import json, sys
 print(*{package["name"] for package in json.load(sys.stdin)["packages"] for target in package["targets"] if "bin" in target["kind"]})')" = oxetcd
-  await_job install
+
+  # Reuse the build of `cargo test`: `--debug` selects its profile, and the example ensures the same features in dependencies.
+  counted cargo install --quiet --locked --path . --bins --example bare-server --debug --root "$work/installed"
+
+  local program
   for program in etcd etcdctl etcdutl etcd-cloudinit etcd-discovery; do
     counted "$work/installed/bin/$program" --version
   done

@@ -1,12 +1,15 @@
 # shellcheck shell=bash
-# The tools of the steps of .ci/run: Debian packages, and cargo subcommands.
+# The tools of the steps of .ci/run: Debian packages, and two programs from conda-forge or crates.io.
+# shellcheck disable=SC2154 # .ci/run sets may_install and work.
 
 # has_tool NAME: whether the host has what this package or crate provides, from whatever source.
 has_tool() {
   case $1 in
     acl) command -v setfacl ;;
+    apt-utils) command -v apt-ftparchive ;;
     build-essential) command -v cc ;;
     createrepo-c) command -v createrepo_c ;;
+    dpkg-dev) command -v dpkg-shlibdeps ;;
     e2fsprogs) command -v chattr ;;
     etcd-client) test -x "${ETCDCTL:-/usr/bin/etcdctl}" ;;
     etcd-server) test -x "${OLD_ETCD:-/usr/bin/etcd}" ;;
@@ -28,44 +31,53 @@ has_tool() {
   esac >/dev/null 2>&1
 }
 
-# provide_tools NAME...: install the missing tools if that is allowed, or fail with their names. Crates are compiled by
-# the job `tools`, unless they come from conda-forge.
-# shellcheck disable=SC2154 # .ci/run sets may_install and work.
+# provide_tools NAME...: install the missing tools if that is allowed, or fail with their names.
 provide_tools() {
-  local tool packages=() crates=() prebuilt=()
+  local tool packages=() crates=()
   for tool in $(printf '%s\n' build-essential "$@" | sort -u); do
     if has_tool "$tool"; then continue; fi
     case $tool in
-      # Compiling these takes minutes.
-      cargo-deny | mdbook) if $may_install && command -v micromamba >/dev/null; then prebuilt+=("$tool"); else crates+=("$tool"); fi ;;
-      cargo-*) crates+=("$tool") ;;
+      cargo-deny | mdbook) crates+=("$tool") ;;
       # Their suites install them. The earlier suites run without Debian's etcd and nginx.
       etcd-* | golang-* | nginx-light) $may_install || packages+=("$tool") ;;
       *) packages+=("$tool") ;;
     esac
   done
+
   if ! $may_install; then
     [ ${#packages[@]} = 0 ] || echo "missing tools; on Debian 12: apt-get install ${packages[*]}" >&2
     [ ${#crates[@]} = 0 ] || echo "missing tools: cargo install --locked ${crates[*]}" >&2
     [ -z "${packages[*]}${crates[*]}" ]
     return
   fi
-  if [ ${#packages[@]} != 0 ]; then
-    local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}")
-    "${apt[@]}" || { apt-get update -q && "${apt[@]}"; }
-  fi
-  if [ ${#prebuilt[@]} != 0 ]; then
-    micromamba create --quiet --yes --prefix "$work/conda" --channel conda-forge "${prebuilt[@]}"
-    PATH=$PATH:$work/conda/bin
-  fi
-  [ ${#crates[@]} = 0 ] || start_crates "${crates[@]}"
+
+  [ ${#packages[@]} = 0 ] || install_packages "${packages[@]}"
+  [ ${#crates[@]} = 0 ] || install_crates "${crates[@]}"
 }
 
-# start_crates NAME...: start the job `tools`. It optimizes only the code that compresses and hashes the packages.
-start_crates() {
-  local crate options=()
-  for crate in keccak lzma-sys sha2 zlib-rs; do
-    options+=(--config "profile.dev.package.$crate.opt-level=2")
+install_packages() {
+  local apt=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@")
+  "${apt[@]}" || { apt-get update -q && "${apt[@]}"; }
+}
+
+# install_crates NAME...: prefer the builds of conda-forge, because compiling these takes minutes.
+install_crates() {
+  if command -v micromamba >/dev/null; then
+    micromamba create --quiet --yes --prefix "$work/conda" --channel conda-forge "$@"
+    PATH=$PATH:$work/conda/bin
+  else
+    cargo install --debug --locked "$@"
+  fi
+}
+
+# select_python: prefer the distribution's Python, which is built with profile-guided optimization. Avoid a shim, such as
+# pyenv's: it takes longer to start than most of our scripts take to run.
+select_python() {
+  local python
+  for python in /usr/bin/python3 python3; do
+    python=$("$python" -c 'import ensurepip, sys; assert sys.version_info >= (3, 11); print(sys.executable)' 2>/dev/null) || continue
+    printf '#!/bin/sh\nexec %q "$@"\n' "$python" | install -D /dev/stdin "$work/bin/python3"
+    PATH=$work/bin:$PATH
+    return
   done
-  niceness=10 start_job tools cargo install --debug --locked --quiet --config profile.dev.debug-assertions=false "${options[@]}" "$@"
 }

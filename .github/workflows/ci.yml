@@ -1,53 +1,38 @@
-# Calls the steps of .ci/run, except `cloudinit` and `packages`. Those boot Debian 12 hosts with systemd-nspawn, and need a
-# Debian 12 machine instead of a container: run `.ci/run` there before a release.
+# Runs the gate for every change, and each step of the full tier every night.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 env:
   CARGO_INCREMENTAL: "0"
-  CARGO_PROFILE_DEV_DEBUG: "0"
 
 jobs:
   # Without root, as on a developer's host.
-  portable:
-    name: ${{ matrix.steps }}
+  unprivileged:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
-    strategy:
-      fail-fast: false
-      matrix:
-        steps:
-          - format lint workflows rustdoc api
-          - test install
-          - simulation
     steps:
       - uses: actions/checkout@v4
         with:
-          # `api` reads the sources of the releases.
-          fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
-        with:
-          key: ${{ strategy.job-index }}
-      - if: contains(matrix.steps, 'workflows')
-        run: |
-          go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
-          echo "$(go env GOPATH)/bin" >>"$GITHUB_PATH"
       # The test of a site maps its user to root in a user namespace, which Ubuntu restricts.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run ${{ matrix.steps }}
+      - run: .ci/run test install
 
   # Checks all targets with the oldest Rust that Cargo.toml promises.
   oldest-rust:
@@ -64,36 +49,49 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: cargo check --locked --all-targets
 
-  # The steps that use packages of Debian 12, or root. Privileged for namespaces, mounts and ptrace.
-  debian:
-    name: ${{ matrix.steps }}
+  select:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
-    container:
-      image: rust:1-bookworm
-      options: --privileged --init
-    strategy:
-      fail-fast: false
-      matrix:
-        steps:
-          - test-all
-          - instructions faults v3
-          - discovery clients console docs book hooks alerts dependencies soak
+    timeout-minutes: 5
+    outputs:
+      runs: ${{ steps.select.outputs.runs }}
     steps:
       - uses: actions/checkout@v4
         with:
+          persist-credentials: false
+      - id: select
+        run: |
+          case $GITHUB_EVENT_NAME in
+            schedule | workflow_dispatch) names=$(.ci/run --list full) ;;
+            *) names=gate ;;
+          esac
+          echo "runs=$(jq --null-input --raw-input --compact-output '[inputs]' <<<"$names")" >>"$GITHUB_OUTPUT"
+
+  debian:
+    needs: select
+    name: ${{ matrix.run }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: rust:1-bookworm
+      # The tests use namespaces, mounts, loop devices and ptrace. systemd-nspawn also needs /run to be a mount of its own.
+      options: --privileged --init --tmpfs /run:exec
+    strategy:
+      fail-fast: false
+      matrix:
+        run: ${{ fromJSON(needs.select.outputs.runs) }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The step `upgrade` builds the previous release.
           fetch-depth: 0
           persist-credentials: false
       - run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          git config --global --add safe.directory '*'
           rustup toolchain install
           apt-get update -q
-      - uses: Swatinem/rust-cache@v2
-        with:
-          key: ${{ strategy.job-index }}
-      # For kube-apiserver and mdBook.
-      - if: contains(matrix.steps, 'v3') || contains(matrix.steps, 'book')
-        uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: .ci/run --install ${{ matrix.steps }}
+      - run: .ci/run --install "$RUN"
+        env:
+          RUN: ${{ matrix.run }}

@@ -26,6 +26,13 @@ hosts_missing() {
   unshare --mount --net true 2>/dev/null || echo "namespaces are not permitted"
 }
 
+# hosts_mirror: print the Debian archive of the local apt, which has the other releases too. Without one, print nothing, so
+# that debootstrap uses its default.
+hosts_mirror() {
+  # shellcheck disable=SC2016 # apt expands the field.
+  apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p
+}
+
 # hosts_base: create the minimal Debian once, from the archive of the local apt, and print its path.
 hosts_base() (
   # The name changes with the list of packages, so that an older one is not used.
@@ -33,8 +40,7 @@ hosts_base() (
   mkdir -p "$HOSTS_CACHE"
   exec 9>"$base.lock" && flock 9
   if [ ! -e "$base/.done" ]; then
-    mirror=$(apt-get indextargets --format '$(CODENAME) $(REPO_URI)' 'Created-By: Packages' |
-      awk -v suite="$HOSTS_SUITE" '$1 == suite { print $2; exit }')
+    mirror=$(hosts_mirror)
     rm -rf "$base"
     mkdir -p "$base"
     debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,curl,ca-certificates,openssh-server \
@@ -88,6 +94,14 @@ hosts_shop_base() {
     apt-cache show --no-all-versions nginx nginx-common | sed "s,^Filename: .*/,Filename: ./," >Packages
     echo "deb [trusted=yes] file:/srv/debian ./" >/etc/apt/sources.list; apt-get update -q' \
     python3 git sudo
+}
+
+# hosts_older_systemd_base: Debian 12 with systemd 247 of Debian 11, whose own glibc is too old for the programs.
+hosts_older_systemd_base() {
+  HOSTS_SUITE=bookworm hosts_derive systemd247-1 'sed -i "p; s/ bookworm / bullseye /" /etc/apt/sources.list; apt-get update -q
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends --allow-downgrades \
+      systemd/bullseye systemd-sysv/bullseye libsystemd0/bullseye libsystemd-shared-
+    rm -r /var/lib/apt/lists/*'
 }
 
 # host_disk NAME: print the path of its root.

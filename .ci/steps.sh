@@ -40,8 +40,8 @@ debug=$target/debug
 release=$target/release
 
 host_tools='debootstrap iproute2 systemd-container curl openssl python3'
-package_tools="$host_tools git dpkg-dev rpm squashfs-tools"
-fleet_tools='git python3 python3-venv curl openssl iproute2 strace acl e2fsprogs inotify-tools'
+package_tools="$host_tools git rpm squashfs-tools"
+fleet_tools='git python3 python3-venv curl openssl iproute2 strace acl e2fsprogs inotify-tools systemd procps haproxy chromium libnss3-tools'
 
 # The step `simulation` runs these with optimization, without which they take forty and seven times as long.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
@@ -64,7 +64,7 @@ step_build() {
 # run_booted PROGRAMS CASE...: package the programs of a folder, and run these cases of tests/system/run.
 run_booted() {
   local packages=$work/packages-${1##*/}
-  [ -e "$packages" ] || counted packaging/build --programs "$1" --output "$packages" --uncompressed
+  [ -e "$packages" ] || counted packaging/build --programs "$1" --output "$packages" --quick
   counted env SYSTEM_DEB="$(echo "$packages"/oxetcd_*.deb)" SYSTEM_LANES="${SYSTEM_LANES:-3}" tests/system/run "${@:2}"
 }
 
@@ -170,7 +170,7 @@ step_console() {
 define book full '' 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'
 step_book() { counted tests/docs/book --check; }
 
-pytest_tools="$fleet_tools haproxy postgresql prometheus faketime chromium libnss3-tools dnf rpm createrepo-c"
+pytest_tools="$fleet_tools postgresql prometheus faketime dnf rpm createrepo-c"
 
 define v3 full 'root release' "$pytest_tools" 'pytest outside tests/fleet: the v3 API with real clients and under faults'
 step_v3() { run_pytest "$release" --ignore=fleet; }
@@ -181,18 +181,18 @@ step_fleet() { run_pytest "$release" fleet; }
 define cloudinit full 'root release' "$host_tools" 'etcd-cloudinit on a booted host'
 step_cloudinit() { counted tests/system/cloudinit "$release/etcd-cloudinit"; }
 
-define lintian full release 'git dpkg-dev rpm squashfs-tools lintian' "the packages in their published form, with the distributions' checks"
+define lintian full release 'git rpm squashfs-tools lintian' "the packages in their published form, with the distributions' checks"
 step_lintian() {
   counted packaging/build --programs "$release" --output "$work/published"
   counted lintian --fail-on error,warning "$work"/published/*.deb
   counted rpm -K --nosignature "$work"/published/oxetcd-*.rpm
 }
 
-define packages full 'root release' "$package_tools chromium libnss3-tools prometheus apt-utils gpg gpg-agent dnf createrepo-c" \
+define packages full 'root release' "$package_tools chromium libnss3-tools prometheus apt-utils gpg gpg-agent rsync dnf createrepo-c" \
   'the packages on booted hosts: all cases that have no step of their own'
 step_packages() {
   local cases
-  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|upgrade|older_site|older_systemd')
+  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|older_site|older_systemd')
   SYSTEM_ALL=1 run_booted "$release" "${cases[@]}"
 }
 
@@ -211,9 +211,9 @@ define systemd-247 full 'root release' "$package_tools" 'a site on the oldest su
 step_systemd_247() { run_booted "$release" older_systemd; }
 
 define debian-13 full 'root release' "$package_tools" 'the package, credentials and units on Debian 13'
-step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package credentials quick_start; }
+step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package protection credentials quick_start; }
 
-define arm64 full 'root release' "$package_tools" 'a cross-built arm64 member under emulation'
+define arm64 full 'root release' "$package_tools gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" 'a cross-built arm64 member under emulation'
 step_arm64() { counted tests/system/arm64 --programs "$release"; }
 
 # This step is the last one, because it moves the debug programs away.

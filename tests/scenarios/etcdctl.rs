@@ -36,7 +36,7 @@ impl Run {
         input.write_all(stdin.as_bytes()).expect("written");
         input.rewind().expect("a file");
         let clone = |file: &File| Stdio::from(file.try_clone().expect("one more handle"));
-        let process = isolated(env!("CARGO_BIN_EXE_etcdctl"))
+        let process = isolated(crate::program("etcdctl"))
             .args(arguments)
             .envs(variables.iter().cloned())
             .stdin(Stdio::from(input))

@@ -13,14 +13,14 @@ mod scenario;
 mod server;
 mod socket;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::thread::ScopedJoinHandle;
 
 use scenario::{File, Scenario};
 use server::Server;
 
-/// Number of servers for files without needs.
+/// Number of servers for files without needs, unless `SCENARIOS_SERVERS` sets it.
 const SERVERS: usize = 12;
 
 /// The needs that a file can have, each with the option of its server.
@@ -44,6 +44,14 @@ fn recorded_key_and_watch_cases_are_met_through_a_proxy() {
     // The others are about the member itself, its peer port and etcdctl.
     let steps = play(files(&["admin", "info", "ctl_"]), Via::Proxy);
     assert!(steps >= 1131, "only {steps} steps were found");
+}
+
+/// Returns the path of a program under test. `SCENARIOS_PROGRAMS` selects the folder of another build.
+fn program(name: &str) -> PathBuf {
+    match std::env::var_os("SCENARIOS_PROGRAMS") {
+        Some(folder) => Path::new(&folder).join(name),
+        None => Path::new(env!("CARGO_BIN_EXE_etcd")).with_file_name(name),
+    }
 }
 
 /// The server to which requests are sent.
@@ -71,7 +79,10 @@ fn play(files: Vec<File>, via: Via) -> usize {
     plain.sort_by(|one, other| one.waits().total_cmp(&other.waits()));
     let plain = Mutex::new(plain);
     let failures = Mutex::new(Vec::new());
-    let workers = std::iter::repeat_n((None, &plain), SERVERS)
+    let server_count = std::env::var("SCENARIOS_SERVERS")
+        .map_or(SERVERS, |count| count.parse().expect("a number of servers"));
+    assert!(server_count > 0, "the cases need a server");
+    let workers = std::iter::repeat_n((None, &plain), server_count)
         .chain(queues.iter().map(|(option, queue)| (Some(*option), queue)));
     std::thread::scope(|scope| {
         // Start all servers before any case, because a start takes far more CPU time than a request.

@@ -45,7 +45,8 @@ impl Server {
         // More than the hard limit is refused, and the limit stays as it is.
         let limited = format!("ulimit -n {files_max} 2>/dev/null; exec \"$0\" \"$@\"");
         let process = isolated("sh")
-            .args(["-c", &limited, env!("CARGO_BIN_EXE_etcd")])
+            .args(["-c", &limited])
+            .arg(crate::program("etcd"))
             .arg(format!("-name={name}"))
             .arg(format!("-addr={client}"))
             .arg(format!("-peer-addr={peer}"))

@@ -64,7 +64,7 @@ step_build() {
 # run_booted PROGRAMS CASE...: package the programs of a folder, and run these cases of tests/system/run.
 run_booted() {
   local packages=$work/packages-${1##*/}
-  [ -e "$packages" ] || counted packaging/build --programs "$1" --output "$packages" --quick
+  [ -e "$packages" ] || counted packaging/build --formats deb,rpm,sysext --programs "$1" --output "$packages" --quick
   counted env SYSTEM_DEB="$(echo "$packages"/oxetcd_*.deb)" SYSTEM_LANES="${SYSTEM_LANES:-3}" tests/system/run "${@:2}"
 }
 
@@ -183,7 +183,7 @@ step_cloudinit() { counted tests/system/cloudinit "$release/etcd-cloudinit"; }
 
 define lintian full release 'git rpm squashfs-tools lintian' "the packages in their published form, with the distributions' checks"
 step_lintian() {
-  counted packaging/build --programs "$release" --output "$work/published"
+  counted packaging/build --formats deb,rpm,sysext --programs "$release" --output "$work/published"
   counted lintian --fail-on error,warning "$work"/published/*.deb
   counted rpm -K --nosignature "$work"/published/oxetcd-*.rpm
 }

@@ -21,14 +21,15 @@ use crate::v3_keys::{Keys, encode};
 type Release = (&'static str, u8, u8);
 
 const FIRST: Release = ("3a6880d", 1, 1);
-const WITH_V3: [Release; 5] = [
+const WITH_V3: [Release; 6] = [
     ("cbf6df6", 3, 3),
     ("65ddf17c", 4, 4),
     ("6f24796d", 5, 5),
     ("41941692", 6, 6),
     ("c5af890b", 7, 7),
+    ("02434693", 8, 8),
 ];
-const RELEASES: [Release; 7] = [
+const RELEASES: [Release; 8] = [
     FIRST,
     ("7bf539a", 2, 1),
     WITH_V3[0],
@@ -36,6 +37,7 @@ const RELEASES: [Release; 7] = [
     WITH_V3[2],
     WITH_V3[3],
     WITH_V3[4],
+    WITH_V3[5],
 ];
 
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";

@@ -25,7 +25,9 @@ RELEASES = {
     "0.3.0": Release("6f24796d", "127.33.0.5", 5),
     "0.4.0": Release("41941692", "127.33.0.6", 6),
     "0.5.0": Release("c5af890b", "127.33.0.7", 7),
+    "0.6.0": Release("02434693", "127.33.0.8", 8),
 }
+NEWEST_CLUSTER_VERSION = 8
 
 
 def narrow(actual, recorded):
@@ -53,7 +55,7 @@ def fleet(request, programs, processes):
     return unpack(programs, processes, RELEASES[request.param], "fleet")
 
 
-@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0"])
+@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0", "0.6.0"])
 def busy_fleet(request, programs, processes):
     """In the rollout `web`, w1 has the turn, w2 waits, and w3 is drained. The rollout `db` has halted at w1, and w4 reboots."""
     return unpack(programs, processes, RELEASES[request.param], "busy")
@@ -120,7 +122,7 @@ def read_stored_overview(fleet):
 
 def raise_version(member):
     member.ctl("cluster-version", "raise")
-    assert int(member.ctl("cluster-version")) > member.fleet.release.cluster_version
+    assert int(member.ctl("cluster-version")) == NEWEST_CLUSTER_VERSION
 
 
 def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
@@ -134,7 +136,7 @@ def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
 
     for is_raised in (False, True):
         member = start_member(fleet)
-        assert (int(member.ctl("cluster-version")) > fleet.release.cluster_version) == is_raised
+        assert int(member.ctl("cluster-version")) == (NEWEST_CLUSTER_VERSION if is_raised else fleet.release.cluster_version)
         check_access(fleet)
         assert narrow(read_rollouts(member), recorded) == recorded
         member.ctl("cluster-version", "raise")
@@ -249,7 +251,7 @@ def list_halts(rollouts):
     return {rollout["hook"]: rollout["halt"]["host"] for rollout in rollouts if rollout["halt"]}
 
 
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0"])
 @pytest.mark.parametrize(("open_data", "is_raised"), [(start_member, False), (start_member, True), (restore_member, True)])
 def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, release, open_data, is_raised):
     fleet = unpack(programs, processes, RELEASES[release], "halted")
@@ -343,8 +345,9 @@ def open_site(programs, processes, release, is_restored=False):
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, processes, is_restored):
-    site = open_site(programs, processes, RELEASES["0.5.0"], is_restored)
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
+def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, processes, release, is_restored):
+    site = open_site(programs, processes, RELEASES[release], is_restored)
     if is_restored:
         # A restored cluster asks for one apply, before which it retires nothing.
         site.apply()
@@ -363,8 +366,9 @@ def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, 
         assert host.read("/srv/web/env") == "PASSWORD=first password\n"
 
 
-def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, processes):
-    site = open_site(programs, processes, RELEASES["0.5.0"])
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0"])
+def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, processes, release):
+    site = open_site(programs, processes, RELEASES[release])
     recorded = json.loads((processes.folder / "history.json").read_text())
     assert narrow(json.loads(site.member.ctl("-o", "json", "history")), recorded) == recorded
 

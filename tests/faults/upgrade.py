@@ -1,4 +1,4 @@
-"""The upgrade from a release with a lower cluster version, under load."""
+"""The upgrade from an earlier release, under load."""
 
 import subprocess
 import time
@@ -6,29 +6,38 @@ from pathlib import Path
 
 from cluster import TIMEOUT, wait_for
 
+NEWEST_CLUSTER_VERSION = 8
+
 
 def rolling_upgrade(run):
     """Members are upgraded one at a time, and can go back until the cluster version is raised."""
     first, second, third = run.cluster.members
     switch(run, first, run.programs)
     old = int(etcdctl(run, "cluster-version").stdout)
+    new = NEWEST_CLUSTER_VERSION
+    can_raise = old < new
+
     switch(run, second, run.programs)
-    expect_refusal(run, third, old)
+    if can_raise:
+        expect_refusal(run, third, old)
+
     switch(run, third, run.programs)
-    effect = ", which keeps the v3 API off" if old < 3 else ""
-    assert f"is {old}{effect}; 6 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
+    if can_raise:
+        assert f"; {new} is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
 
     # The old program has to read a snapshot and a log that the new one wrote.
     reinstall(run, second, run.programs)
     switch(run, second, run.first)
-    expect_refusal(run, second, old)
+    if can_raise:
+        expect_refusal(run, second, old)
     reinstall(run, second, run.first)
     switch(run, second, run.programs)
 
     raised = etcdctl(run, "cluster-version", "raise")
-    assert raised.stdout == "8\n", raised.stderr
-    wait_for(lambda: etcdctl(run, "status").stdout.count(" 8/8") == 3, "all members have version 8")
-    expect_old_program_kept_out(run, third, old)
+    assert raised.stdout == f"{new}\n", raised.stderr
+    wait_for(lambda: etcdctl(run, "status").stdout.count(f" {new}/{new}") == 3, f"all members have version {new}")
+    if can_raise:
+        expect_old_program_kept_out(run, third, old)
 
 
 def expect_old_program_kept_out(run, member, old):

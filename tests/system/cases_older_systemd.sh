@@ -170,6 +170,10 @@ scenario_older_systemd_refusals() {
   older_refuses etcd 'etcd.ca from /root/missing'
   older_set_drop_in etcd LoadCredentialEncrypted=etcd.ca
   older_refuses etcd 'an encrypted credential'
+  older_set_drop_in etcd LoadCredential=etcd.roles:%E/missing
+  older_refuses etcd 'credstore/etcd.roles in place of %E/missing'
+  older_set_drop_in etcd LoadCredential=etcd.roles:missing
+  older_refuses etcd 'credstore/etcd.roles in place of missing'
   older_set_drop_in etcd
 
   host_run h1 install -D /etc/hostname /etc/credstore.encrypted/etcd.ca

@@ -18,7 +18,7 @@ pub struct Policy {
     pub withdraws_before_check: bool,
     /// A read-only or full disk counts as a fault of the host, and not of the change.
     pub blames_broken_disk: bool,
-    /// The host chooses the calls of `systemctl` from the changed paths and the declared units.
+    /// The host enables and starts the declared units, and derives a turn's withdrawal and health check from them.
     pub manages_units: bool,
     /// The hook's files include its announcer, which changes without a restart of the service.
     pub owns_announcer: bool,

@@ -11,6 +11,7 @@ use oxetcd_base::yaml::report::quoted;
 use oxetcd_base::yaml::scalar::parse_bool;
 use oxetcd_fleet::rollout::AtOnce;
 use oxetcd_hookfile::schema::site::is_package_name;
+use oxetcd_hookfile::schema::unit_action::to_unit_name;
 use oxetcd_template::quote::is_name;
 use oxetcd_template::site::is_reserved;
 
@@ -19,19 +20,7 @@ use super::checks::{Check, Release};
 pub const NAME_RULE: &str =
     "a name of up to 30 lower-case letters, digits, - and _ that begins with a letter";
 
-const UNIT_BYTES_MAX: usize = 240;
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
-
-const UNIT_SUFFIXES: [&str; 8] = [
-    ".service",
-    ".socket",
-    ".timer",
-    ".path",
-    ".target",
-    ".mount",
-    ".automount",
-    ".swap",
-];
 
 pub(super) struct Setting {
     pub(super) name: &'static str,
@@ -336,7 +325,7 @@ impl Kind {
             }
             Self::Command => keep_if(is_command(text)),
             Self::Package => keep_if(is_package_name(text)),
-            Self::Unit => to_unit(text),
+            Self::Unit => to_unit_name(text),
             Self::Port => text
                 .parse::<u16>()
                 .ok()
@@ -425,27 +414,6 @@ fn is_owner(text: &str) -> bool {
 }
 
 /// Returns the full name of a unit. Its characters need no quotes in a shell or a unit file.
-fn to_unit(text: &str) -> Option<String> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":_.-@".contains(&byte);
-    let is_flag = text.len() > 1 && parse_bool(text).is_some();
-    let is_valid = text.len() <= UNIT_BYTES_MAX
-        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && !text.ends_with('.')
-        && text.bytes().all(is_allowed);
-    if is_flag || !is_valid {
-        return None;
-    }
-
-    let has_suffix = UNIT_SUFFIXES.iter().any(|suffix| text.ends_with(suffix));
-    let unit = if has_suffix {
-        text.to_owned()
-    } else {
-        format!("{text}.service")
-    };
-    let lacks_instance = unit.contains("@.");
-    (!lacks_instance).then_some(unit)
-}
-
 fn parse_time(text: &str) -> Option<Duration> {
     let time = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),

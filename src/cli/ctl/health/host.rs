@@ -103,7 +103,9 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
             Level::Warning,
             "let their user read all their keys with etcdctl role grant",
         ),
-        Condition::Running | Condition::UpToDate if hook.elsewhere.is_some() => {
+        Condition::Running | Condition::UpToDate
+            if hook.elsewhere.is_some() || hook.unwatched.is_some() =>
+        {
             return (Level::Warning, None);
         }
         Condition::Running | Condition::UpToDate => return (Level::Good, None),

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use oxetcd_agent::hook::{
     HookPlan, Previewer, SecretTemplates, StatePlan, check_templates, find_if_empty,
-    guess_type_mistakes,
+    find_unwatched, guess_type_mistakes, warn_of_units,
 };
 use oxetcd_agent::services::warn_of_unknown_names;
 use oxetcd_base::api::Api;
@@ -16,6 +16,7 @@ use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::order::OrderGraph;
 use oxetcd_hookfile::render::ClaimError;
 use oxetcd_hookfile::schema::directory::HookDirectory;
+use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::watched::subject::Subject;
 
 use super::hook_service::print_line;
@@ -40,12 +41,8 @@ pub(crate) fn check(
     let mut plans = Vec::new();
     let mut subjects = Vec::new();
     for name in names {
-        for warning in hooks
-            .read(name)
-            .map(|hook| hook.list_warnings())
-            .unwrap_or_default()
-        {
-            print_line(Some(name), &format!("warning: {warning}"));
+        if let Ok(hook) = hooks.read(name) {
+            warn_of_settings(name, &hook)?;
         }
 
         match HookPlan::read(hooks, name, Path::new("")) {
@@ -115,6 +112,19 @@ pub(crate) fn check(
     } else {
         Err(Exit::plain(1, errors.join("\n")))
     }
+}
+
+fn warn_of_settings(name: &str, hook: &Hook) -> Result<(), Exit> {
+    run(async || {
+        let mut warnings = hook.list_warnings();
+        warnings.extend(hook.list_advice().into_iter().map(|advice| advice.text));
+        warnings.extend(warn_of_units(hook).await);
+
+        for warning in warnings {
+            print_line(Some(name), &format!("warning: {warning}"));
+        }
+        Ok(())
+    })
 }
 
 /// Returns an error for each of the hooks `names` whose `after` forms a cycle on this host.
@@ -318,7 +328,8 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
 }
 
 /// Warns about each hook that finds no keys because it seems to look in the wrong place. For
-/// example, it watches `/app` in v2, but the keys are in v3, or lack the leading slash.
+/// example, it watches `/app` in v2, but the keys are in v3, or lack the leading slash. Also warns
+/// of keys below a key that is watched without `recursive`.
 ///
 /// Prints nothing if the cluster is unreachable.
 fn warn_of_keys_elsewhere(
@@ -337,6 +348,9 @@ fn warn_of_keys_elsewhere(
                 Ok(Some(text)) => print_line(Some(name), &format!("warning: {text}")),
                 Ok(None) => {}
                 Err(_) => break,
+            }
+            if let Ok(Some(text)) = find_unwatched(&client, subject, "`recursive: true`").await {
+                print_line(Some(name), &format!("warning: {text}"));
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! `etcdctl hook new`: creates a commented example hook file.
 
 use std::fs::OpenOptions;
-use std::io::Write;
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 use oxetcd_base::api::Api;
 use oxetcd_template::quote::is_name;
 
-use super::{api_option, read_api};
+use super::{api_option, create_directory, read_api};
 use crate::mode::Mode;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, args};
@@ -49,12 +49,13 @@ files:
 # A file that this hook has created is removed when it leaves `files`.
 prune: true
 
-# Runs once after a file has changed. The announcements of `services` are withdrawn meanwhile.
-command: [systemctl, restart, "NAME.service"]
+# Restarted once after a file has changed, unless it is stopped. Or use `reload`, or any `command`.
+restart: NAME.service
+# The announcements of these services are withdrawn meanwhile.
 services: ["NAME"]
 timeout: 60
 
-# Repeated after the command until it passes, for up to `verify-timeout` seconds. If it does not, the last good files return.
+# Repeated after the restart until it passes, for up to `verify-timeout` seconds. If it does not, the last good files return.
 # A request is a better test: curl -fs localhost:8080/health
 verify: [systemctl, is-active, --quiet, "NAME.service"]
 verify-timeout: 15
@@ -70,6 +71,7 @@ rollout: {at-once: 1}
 wait: {min: 1, max: 10}
 
 # To run a command for each change instead, keep only `key` and `api`; the change is in its environment:
+# recursive: true
 # command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
 "#;
 
@@ -111,7 +113,15 @@ pub(crate) fn run(
     }
 
     let path = directory.join(format!("{name}.yaml"));
-    let failed = |error| Exit::usage(format!("cannot write {}: {error}", path.display()));
+    let failed = |error: io::Error| {
+        let mut message = format!("cannot write {}: {error}", path.display());
+        if error.kind() == ErrorKind::PermissionDenied {
+            message.push_str("; run this as root, or name a directory of your own with --dir");
+        }
+        Exit::usage(message)
+    };
+
+    create_directory(directory).map_err(failed)?;
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -134,6 +144,7 @@ mod tests {
         let hook = oxetcd_hookfile::schema::file::parse(&TEXT.replace("NAME", "proxy"))
             .expect("it is valid");
         assert!(hook.is_by_state());
+        assert_eq!(hook.units(), ["proxy.service"]);
         assert!(hook.files.is_strict);
         assert!(hook.rolls_back && hook.verify.is_some());
         assert_eq!(hook.at_once, Some(1));

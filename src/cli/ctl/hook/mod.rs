@@ -1,5 +1,6 @@
 //! `etcdctl hook`: check, list and run the hooks of a host.
 
+mod draft;
 pub(super) mod exec_watch;
 pub(super) mod hook_accept;
 mod hook_changes;
@@ -14,21 +15,25 @@ mod hook_write;
 mod key_hooks;
 pub(super) mod render;
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use nix::unistd::{AccessFlags, access, geteuid};
 use serde_json::json;
 
 use oxetcd_agent::hook::{HookSet, run_hooks};
 use oxetcd_base::api::Api;
 use oxetcd_hookfile::schema::directory::HookDirectory;
+use oxetcd_hookfile::schema::json::describe_hook;
 use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS,
 };
 use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
 
-use super::terminal::table;
+use super::terminal::{output, table};
 use super::{Exit, GlobalOptions, args};
 pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
@@ -57,8 +62,8 @@ pub(super) fn describe_file() -> String {
     format!(
         "A hook is a YAML file NAME.yaml in {DIRECTORY}, with these keys (shown with their default, or an \
          example):\n\n{}\nBy default the command runs for each change, with the environment variables of \
-         exec-watch. Such a hook also takes:\n\n{}\nWith templates or once, the hook acts on the current state of the keys \
-         instead:\n\n{}\nEach item of templates has:\n\n{}\nAn item of files is a template, or has dest and one \
+         exec-watch. Such a hook also takes:\n\n{}\nA state hook has reload, restart, templates or once. It acts on the current state of the keys \
+         instead, and also takes:\n\n{}\nEach item of templates has:\n\n{}\nAn item of files is a template, or has dest and one \
          of:\n\n{}\nThe directory and the files must belong to root and be \
          writable by root only.\n\nIf the directory has a file {OPT_IN_FILE} with a line such as `prefixes: [/hooks/web]`, \
          each key below those prefixes is a hook too. Whoever may write such a key is root on this host.",
@@ -117,7 +122,7 @@ pub(super) fn command() -> Command {
                 .after_help("Example: etcdctl hook check proxy")
                 .args([
                     directory.clone(),
-                    names.clone().help("Hooks to check (default: all)."),
+                    names.clone().help("Hooks to check, each by its name or the path of its file (default: all)."),
                     state_option(),
                     args::switch("render", "Fail if the keys cannot be read to render the templates (default: warn)."),
                 ]),
@@ -129,6 +134,11 @@ pub(super) fn command() -> Command {
                 .args([directory.clone(), state_option()]),
         )
         .subcommand(hook_new::command().arg(directory.clone()))
+        .subcommand(
+            Command::new("schema")
+                .about("Print the JSON Schema of a hook file, for editors.")
+                .after_help("Example: etcdctl hook schema >hook.schema.json"),
+        )
         .subcommand(hook_convert::command())
         .subcommand(
             Command::new("run")
@@ -188,29 +198,13 @@ fn state_option() -> Arg {
         .value_hint(ValueHint::DirPath)
         .help(format!(
             "Directory of the state files, which record what was handled (default: $STATE_DIRECTORY, or \
-             {STATE_DIRECTORY})."
+             {STATE_DIRECTORY}; for an ordinary user's own hooks, ~/.local/state/etcd-hooks)."
         ))
 }
 
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
-        Some(("check", matches)) => {
-            refuse_paths(matches)?;
-            let state = state_directory(matches);
-            let hooks = open_all(matches, &state)?;
-            let errors = if matches.contains_id("name") {
-                Vec::new()
-            } else {
-                key_hooks::check(hooks.path(), &state)
-            };
-            hook_check::check(
-                global,
-                &hooks,
-                &names_or_all(&hooks, matches)?,
-                matches.get_flag("render"),
-                errors,
-            )
-        }
+        Some(("check", matches)) => check(global, matches),
         Some(("accept", matches)) => hook_accept::run(global, matches, &state_directory(matches)),
         Some(("convert", matches)) => hook_convert::run(matches),
         Some(("list", matches)) => list(global, matches),
@@ -227,6 +221,11 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             )
         }
         Some(("run", matches)) => run_until_stopped(global, matches),
+        Some(("schema", _)) => {
+            let mut schema = describe_hook();
+            schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
+            Ok(output::print(&format!("{schema:#}\n"))?)
+        }
         Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
         Some(("write", matches)) => {
             // Use `--state-dir` or the default path, but not the `STATE_DIRECTORY` environment
@@ -245,26 +244,60 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             )
         }
         _ => Err(Exit::usage(
-            "hook: expected accept, check, convert, list, metrics, new, retry, run, status or write",
+            "hook: expected accept, check, convert, list, metrics, new, retry, run, schema, status or write",
         )),
     }
 }
 
-/// Refuses a file in place of a hook's name, and names the commands that check files.
-fn refuse_paths(matches: &ArgMatches) -> Result<(), Exit> {
-    let mut names = matches.get_many::<String>("name").into_iter().flatten();
-    match names.find(|name| name.contains('/')) {
-        Some(path) => Err(Exit::usage(format!(
-            "{path} is a path, but hook check takes the names of the hooks in --dir; \
-             to check a hook from git, run etcdctl diff or etcdctl render with its keys file"
+fn check(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let must_render = matches.get_flag("render");
+    let arguments = matches.get_many::<String>("name").into_iter().flatten();
+    let (paths, names): (Vec<_>, Vec<_>) =
+        arguments.partition(|argument| draft::is_path(argument, directory(matches)));
+
+    match (paths.first(), names.first()) {
+        (Some(path), Some(name)) => Err(Exit::usage(format!(
+            "hook check: {path} is a path, but {name} is a name; give only paths or only names"
         ))),
-        None => Ok(()),
+        (Some(_), None) => check_paths(global, &paths, must_render),
+        (None, _) => {
+            let state = state_directory(matches);
+            let hooks = open_all(matches, &state)?;
+            let errors = if names.is_empty() {
+                key_hooks::check(hooks.path(), &state)
+            } else {
+                Vec::new()
+            };
+            let names = names_or_all(&hooks, matches)?;
+            hook_check::check(global, &hooks, &names, must_render, errors)
+        }
+    }
+}
+
+fn check_paths(global: &GlobalOptions, paths: &[&String], must_render: bool) -> Result<(), Exit> {
+    let mut errors = Vec::new();
+    for path in paths {
+        let checked = draft::open(Path::new(path)).and_then(|hooks| {
+            hook_check::check(global, &hooks, hooks.names(), must_render, Vec::new())
+        });
+        errors.extend(checked.err().map(|exit| exit.message));
+    }
+
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(Exit::plain(1, errors.join("\n")))
     }
 }
 
 fn directory(matches: &ArgMatches) -> &Path {
     let directory = matches.get_one::<PathBuf>("dir");
     directory.map_or(Path::new(DIRECTORY), PathBuf::as_path)
+}
+
+/// Creates a directory and its parents. Hooks refuse one that others can write, as under umask 002.
+fn create_directory(path: &Path) -> std::io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o755).create(path)
 }
 
 fn open_directory(matches: &ArgMatches) -> Result<HookDirectory, Exit> {
@@ -352,8 +385,16 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
     }
 
     let state = state_directory(matches);
-    std::fs::create_dir_all(&state)
-        .map_err(|error| Exit::usage(format!("cannot create {}: {error}", state.display())))?;
+    create_directory(&state).map_err(|error| {
+        Exit::usage(format!(
+            "cannot create {}: {error}; choose another directory with --state-dir",
+            state.display()
+        ))
+    })?;
+    if find_personal_state().as_ref() == Some(&state) {
+        print_line(None, &format!("using --state-dir {}", state.display()));
+    }
+
     let set = HookSet {
         directory: directory(matches).to_owned(),
         names: (!all).then(|| names.into_iter().cloned().collect()),
@@ -403,7 +444,34 @@ fn state_directory(matches: &ArgMatches) -> PathBuf {
     let given = matches.get_one::<PathBuf>("state-dir").cloned();
     given
         .or_else(of_systemd)
-        .unwrap_or_else(|| PathBuf::from(STATE_DIRECTORY))
+        .unwrap_or_else(|| choose_default_state(matches))
+}
+
+/// Returns the host's state directory, unless the command concerns an ordinary user's own hooks.
+fn choose_default_state(matches: &ArgMatches) -> PathBuf {
+    let shared = PathBuf::from(STATE_DIRECTORY);
+    let Some(personal) = find_personal_state() else {
+        return shared;
+    };
+
+    let has_own_hooks = match matches.try_get_one::<PathBuf>("dir") {
+        Ok(Some(directory)) => directory != Path::new(DIRECTORY),
+        Ok(None) | Err(_) => personal.exists() && !shared.exists(),
+    };
+    if has_own_hooks { personal } else { shared }
+}
+
+/// Returns the state directory for a user who may not write that of the host.
+fn find_personal_state() -> Option<PathBuf> {
+    if geteuid().is_root() || access(STATE_DIRECTORY, AccessFlags::W_OK).is_ok() {
+        return None;
+    }
+
+    let base = match std::env::var_os("XDG_STATE_HOME").map(PathBuf::from) {
+        Some(base) if base.is_absolute() => base,
+        Some(_) | None => std::env::home_dir()?.join(".local/state"),
+    };
+    Some(base.join("etcd-hooks"))
 }
 
 #[cfg(test)]
@@ -414,7 +482,10 @@ mod tests {
 
     /// A file with these keys and the values that the help shows.
     fn file(wanted: impl Fn(&HookKey) -> bool) -> String {
-        let keys = HOOK_KEYS.iter().filter(|key| wanted(key));
+        let excludes_command = |key: &HookKey| matches!(key.name, "reload" | "restart");
+        let keys = HOOK_KEYS
+            .iter()
+            .filter(|key| wanted(key) && !excludes_command(key));
         keys.map(|key| format!("{}: {}\n", key.name, key.value))
             .collect()
     }

@@ -186,7 +186,13 @@ impl<'a> Checker<'a> {
             Severity::Existing
         };
 
-        for warning in definition.hook.list_setting_warnings() {
+        let warnings = definition.hook.list_setting_warnings().into_iter();
+        let advice = definition.hook.list_advice().into_iter();
+        let rated = warnings
+            .map(|warning| (severity, warning))
+            .chain(advice.map(|warning| (Severity::Existing, warning)));
+
+        for (severity, warning) in rated {
             let text = format!("{}: {}", definition.key, warning.text);
             let place = definition.locate(warning.template, warning.setting);
             self.add(Finding::new(severity, text).at(place));

@@ -8,6 +8,7 @@ pub(crate) enum Severity {
     /// A mistake for which `--strict` refuses the change.
     Warning,
     /// A problem that exists without the change. It never blocks, because the change may repair it.
+    /// Advice that `--strict` must not enforce has this severity too.
     Existing,
     /// A part of the change that could not be checked.
     Note,

@@ -19,13 +19,15 @@ struct Requirement {
     cluster_version: u32,
 }
 
-const REQUIREMENTS: [Requirement; 6] = [
+const REQUIREMENTS: [Requirement; 8] = [
     Requirement::since_0_5("files", 6),
     Requirement::since_0_5("prune", 6),
     Requirement::since_0_5("retire-command", 6),
     Requirement::since_0_5("prepare", 6),
     Requirement::since_0_5("after", 7),
     Requirement::since_0_5("min-healthy", 7),
+    Requirement::since_0_7("reload"),
+    Requirement::since_0_7("restart"),
 ];
 
 impl Requirement {
@@ -35,6 +37,15 @@ impl Requirement {
             schema: 1,
             release: "0.5.0",
             cluster_version,
+        }
+    }
+
+    const fn since_0_7(setting: &'static str) -> Self {
+        Self {
+            setting,
+            schema: 3,
+            release: "0.7.0",
+            cluster_version: 6,
         }
     }
 

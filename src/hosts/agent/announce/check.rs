@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::health::Reason;
 use super::output::LastLine;
-use crate::inherit::use_own_api;
+use crate::inherit::set_environment;
 
 /// The beginning of the health check of every generated announcer.
 pub(super) const GENERATED_CHECK: &str = "etcdctl site probe ";
@@ -41,9 +41,8 @@ impl Check<'_> {
     /// Runs the health check. Kills the check's process group when the command exits or the future
     /// is dropped.
     pub(super) async fn run(&self) -> Result<(), Reason> {
-        let mut child = use_own_api(&mut Command::new("/bin/sh"))
+        let mut child = set_environment(&mut Command::new("/bin/sh"), None)
             .args(["-c", self.command])
-            .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

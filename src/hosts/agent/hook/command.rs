@@ -26,16 +26,13 @@ use super::shutdown::{KILL_AFTER, Stage};
 use super::tail::OutputTail;
 use super::unconfined;
 use super::user::User;
-use crate::inherit::use_own_api;
+use crate::inherit::set_environment;
 
 /// The exit code that `timeout(1)` returns for a command that took too long.
 const CODE_TIMED_OUT: u8 = 124;
 
 /// The offset that a shell adds to a fatal signal's number to form the exit code.
 const CODE_SIGNALLED: i32 = 128;
-
-/// Variables of systemd's notification protocol; a command does not inherit them.
-const NOT_INHERITED: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
 /// The environment variables that hold or point to this process's credentials. A command that runs
 /// as another user does not inherit them.
@@ -331,16 +328,11 @@ fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
     }
 
-    use_own_api(&mut command);
-    for name in NOT_INHERITED {
-        command.env_remove(name);
-    }
-    if let Some(user) = &spec.user {
-        command.envs(user.environment());
-        if user.is_other {
-            for name in CREDENTIALS {
-                command.env_remove(name);
-            }
+    let user = spec.user.as_ref();
+    set_environment(&mut command, user.map(|user| &user.account));
+    if user.is_some_and(|user| user.is_other) {
+        for name in CREDENTIALS {
+            command.env_remove(name);
         }
     }
 

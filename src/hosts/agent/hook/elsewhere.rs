@@ -1,5 +1,6 @@
 //! Produces hints for a hook that finds no keys. It looks for the keys in the other keyspace (v2 or
-//! v3), and with their leading slash added or removed.
+//! v3), and with their leading slash added or removed. It also finds keys below a key that is watched
+//! without `recursive`.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
 use oxetcd_client::error_code::NOT_FOUND;
-use oxetcd_client::{Client, Error, Get};
+use oxetcd_client::{Client, Error, Get, Node};
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::v3;
 
@@ -62,6 +63,38 @@ pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<St
     Ok(None)
 }
 
+/// Returns a warning if `subject` is not recursive, but has keys below it. `remedy` is the setting or
+/// the flag that would watch those keys.
+///
+/// # Errors
+///
+/// No member responds.
+pub async fn find_unwatched(
+    client: &Client,
+    subject: &Subject,
+    remedy: &str,
+) -> Result<Option<String>, ReadError> {
+    if subject.recursive {
+        return Ok(None);
+    }
+
+    let reading = async {
+        if subject.api == Api::V3 {
+            return Ok(v3::has_keys_below(client, subject).await?);
+        }
+        let node = read_node(client, &subject.key).await?;
+        Ok(node.is_some_and(|node| !node.nodes.is_empty()))
+    };
+    if ask(client, reading).await? != Some(true) {
+        return Ok(None);
+    }
+
+    Ok(Some(format!(
+        "the keys below {} are not watched, so their changes run nothing; to watch them, use {remedy}",
+        subject.label()
+    )))
+}
+
 /// Returns whether any of the keys that `subject` watches exists. Returns `None` if the user may
 /// not read them, or if the server does not serve their API (v2 or v3).
 pub async fn has_keys(client: &Client, subject: &Subject) -> Result<Option<bool>, ReadError> {
@@ -69,17 +102,25 @@ pub async fn has_keys(client: &Client, subject: &Subject) -> Result<Option<bool>
         if subject.api == Api::V3 {
             return Ok(v3::has_keys(client, subject).await?);
         }
-        match client
-            .peek(&Get::default().request(&subject.key))
-            .await?
-            .event()
-        {
-            Ok(event) => Ok(!event.node.dir || !event.node.nodes.is_empty()),
-            Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(false),
-            Err(error) => Err(ReadError::from(error)),
-        }
+        let node = read_node(client, &subject.key).await?;
+        Ok(node.is_some_and(|node| !node.dir || !node.nodes.is_empty()))
     };
+    ask(client, reading).await
+}
 
+async fn read_node(client: &Client, key: &str) -> Result<Option<Node>, ReadError> {
+    match client.peek(&Get::default().request(key)).await?.event() {
+        Ok(event) => Ok(Some(event.node)),
+        Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(None),
+        Err(error) => Err(ReadError::from(error)),
+    }
+}
+
+/// Waits for `reading` for up to `TIMEOUT`. Returns `None` if the server refuses it.
+async fn ask(
+    client: &Client,
+    reading: impl Future<Output = Result<bool, ReadError>>,
+) -> Result<Option<bool>, ReadError> {
     match timeout(TIMEOUT, reading).await {
         Ok(Err(error)) if error.is_unavailable() => Err(error),
         Ok(found) => Ok(found.ok()),

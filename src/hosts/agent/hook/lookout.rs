@@ -5,6 +5,7 @@
 //! - The keys have names that the hook cannot use.
 //! - The keys are in the other keyspace (v2 or v3).
 //! - The keys' names have a leading slash and the watched key does not, or vice versa.
+//! - The keys are below the watched key, and the hook is not recursive.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,13 +15,14 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use oxetcd_base::api::Api;
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::Client;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::watched::coverage::Coverage;
 use oxetcd_template::watched::subject::Subject;
 
-use super::elsewhere::find_if_empty;
+use super::elsewhere::{find_if_empty, find_unwatched};
 use super::notify::{EXEC_WATCH, Notify};
 use super::status::HookStatus;
 
@@ -28,6 +30,9 @@ use super::status::HookStatus;
 /// wrong keyspace, or a missing or extra leading slash.
 const SEARCH_AFTER: Duration = Duration::from_secs(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_secs(60);
+
+/// The longest time until a hook whose key has no value warns of the first key below it.
+const UNWATCHED_AFTER_MAX: Duration = Duration::from_secs(5);
 
 /// A monitor that warns about keys that a hook cannot see, for example because it lacks permission
 /// or watches the wrong keyspace (v2 or v3). Dropping the monitor aborts its background task.
@@ -66,11 +71,19 @@ impl Lookout {
             status.unknown_services.clear();
             status.unreadable = None;
             status.elsewhere = None;
+            status.unwatched = None;
             status.omitted_keys = 0;
         });
 
         let (is_empty, receiver) = watch::channel(false);
-        let search = reporter.clone().search(Arc::clone(client), receiver);
+        let unwatched = reporter
+            .clone()
+            .search_below(Arc::clone(client), receiver.clone());
+        let misplaced = reporter.clone().search(Arc::clone(client), receiver);
+        let search = async {
+            tokio::join!(unwatched, misplaced);
+        };
+
         Self {
             task: tokio::task::spawn_local(search),
             reporter,
@@ -140,6 +153,43 @@ impl Reporter {
             // Rate-limit the searches. One starts each time the watched directory becomes empty,
             // which happens often with a work queue.
             sleep(SEARCH_AFTER).await;
+        }
+    }
+
+    /// Warns for as long as there are keys below a key that is watched without `recursive`.
+    async fn search_below(self, client: Arc<Client>, is_empty: watch::Receiver<bool>) {
+        if self.subjects.iter().all(|subject| subject.recursive) {
+            return;
+        }
+        let remedy = match self.name {
+            Some(_) => "`recursive: true`",
+            None => "--recursive",
+        };
+        let is_one_v2_key = matches!(&self.subjects[..], [subject] if subject.api == Api::V2);
+
+        let mut backoff = Backoff::new(SEARCH_AFTER, UNWATCHED_AFTER_MAX);
+        loop {
+            sleep(backoff.next_delay()).await;
+
+            // In v2, a key that has a value cannot have keys below it.
+            let has_value = !*is_empty.borrow();
+            let is_leaf = has_value && is_one_v2_key;
+            let mut found = Ok(None);
+            for subject in &self.subjects {
+                if !is_leaf && matches!(found, Ok(None)) {
+                    found = find_unwatched(&client, subject, remedy).await;
+                }
+            }
+
+            // Ignore errors, because the hook itself reports an outage.
+            let Ok(text) = found else {
+                continue;
+            };
+            let is_settled = has_value || text.is_some();
+            self.warn(|status| &mut status.unwatched, text);
+            if is_settled {
+                sleep(SEARCH_AFTER_MAX).await;
+            }
         }
     }
 

@@ -67,7 +67,7 @@ pub use super::inherit::{DEFAULT_API, export_variables, use_own_api};
 
 pub use checkout::{CheckoutError, CheckoutHook};
 pub use command::CommandSpec;
-pub use elsewhere::{find_if_empty, has_keys};
+pub use elsewhere::{find_if_empty, find_unwatched, has_keys};
 pub use event::queue::Rules;
 pub use event::run::RunError;
 pub use hold::accept_cluster;
@@ -77,7 +77,7 @@ pub use plan::{HookPlan, OnFailure, Plan};
 pub use read_error::ReadError;
 pub use reconcile::{
     KeyChange, OnceError, Previewer, SecretTemplates, StatePlan, check_templates,
-    guess_type_mistakes, read_part, read_state, request_retry, write_once,
+    guess_type_mistakes, read_part, read_state, request_retry, warn_of_units, write_once,
 };
 pub use removal::list_leftovers;
 pub use service::{run_hooks, run_watch};

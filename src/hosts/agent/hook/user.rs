@@ -11,11 +11,7 @@ use oxetcd_system::host::atomic_file::Owner;
 /// A Unix account that a hook's commands can run as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    pub(super) name: String,
-    id: u32,
-    group: u32,
-    home: String,
-    shell: String,
+    pub(super) account: nix::unistd::User,
     /// Whether this user differs from the user of the current process.
     pub(super) is_other: bool,
 }
@@ -63,11 +59,7 @@ impl User {
         }
 
         Ok(Self {
-            name: found.name,
-            id: found.uid.as_raw(),
-            group: found.gid.as_raw(),
-            home: found.dir.to_string_lossy().into_owned(),
-            shell: found.shell.to_string_lossy().into_owned(),
+            account: found,
             is_other,
         })
     }
@@ -79,8 +71,8 @@ impl User {
             return words.to_vec();
         }
 
-        let id = self.id.to_string();
-        let group = self.group.to_string();
+        let id = self.account.uid.to_string();
+        let group = self.account.gid.to_string();
         let first = [
             "setpriv",
             "--reuid",
@@ -92,16 +84,6 @@ impl User {
         ];
         let first = first.into_iter().map(OsString::from);
         first.chain(words.iter().cloned()).collect()
-    }
-
-    /// Returns the environment variables that a login would set.
-    pub(super) fn environment(&self) -> [(&'static str, &str); 4] {
-        [
-            ("USER", &self.name),
-            ("LOGNAME", &self.name),
-            ("HOME", &self.home),
-            ("SHELL", &self.shell),
-        ]
     }
 }
 

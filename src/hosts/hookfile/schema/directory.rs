@@ -30,8 +30,8 @@ const STICKY: u32 = 0o1000;
 pub struct HookDirectory {
     path: PathBuf,
     names: Vec<String>,
-    /// The hooks defined in cluster keys instead of local files. They are also listed in `names`.
-    key_hooks: BTreeMap<String, Hook>,
+    /// The hooks that are already parsed, such as those from keys. They are also listed in `names`.
+    parsed: BTreeMap<String, Hook>,
 }
 
 /// An unusable hook file or directory. Displayed as one line per problem: path, line, problem.
@@ -91,8 +91,17 @@ impl HookDirectory {
         Ok(Self {
             path,
             names,
-            key_hooks: BTreeMap::new(),
+            parsed: BTreeMap::new(),
         })
+    }
+
+    /// Returns a directory that has only `hook`, for checking a draft. Its templates are relative to `path`.
+    pub fn with_draft(path: &Path, name: &str, hook: Hook) -> Self {
+        Self {
+            path: path.to_owned(),
+            names: vec![name.to_owned()],
+            parsed: BTreeMap::from([(name.to_owned(), hook)]),
+        }
     }
 
     /// Adds hooks defined in cluster keys. A local hook file with the same name takes precedence.
@@ -103,7 +112,7 @@ impl HookDirectory {
         self.names.extend(hooks.keys().cloned());
         self.names.sort();
         self.names.dedup();
-        self.key_hooks.extend(hooks);
+        self.parsed.extend(hooks);
     }
 
     /// Returns the sorted names of the hooks in the directory `path`. Does not check the
@@ -186,7 +195,7 @@ impl HookDirectory {
     /// - The file's owner is neither root nor the current user, or other users can write to it.
     /// - The content has [`Problem`]s.
     pub fn read(&self, name: &str) -> Result<Hook, HookError> {
-        if let Some(hook) = self.key_hooks.get(name) {
+        if let Some(hook) = self.parsed.get(name) {
             return Ok(hook.clone());
         }
 
@@ -194,6 +203,20 @@ impl HookDirectory {
         let hook = read_text(&path).and_then(|text| file::parse(&text).map_err(Cause::Content));
         hook.map_err(|cause| HookError { path, cause })
     }
+}
+
+/// Parses a hook file, whoever owns it. The caller must not run the hook's commands.
+///
+/// # Errors
+///
+/// The file is unreadable or too large, or its content has [`Problem`]s.
+pub fn read_draft(path: &Path) -> Result<Hook, HookError> {
+    let text = open_regular(path).and_then(decode);
+    let hook = text.and_then(|text| file::parse(&text).map_err(Cause::Content));
+    hook.map_err(|cause| HookError {
+        path: path.to_owned(),
+        cause,
+    })
 }
 
 fn is_misnamed(name: &str) -> bool {
@@ -265,15 +288,22 @@ fn read_names(path: &Path) -> Result<Vec<String>, Cause> {
 }
 
 fn read_text(path: &Path) -> Result<String, Cause> {
+    let file = open_regular(path)?;
+    check_owner_and_mode(&file.metadata().map_err(Cause::Unreadable)?)?;
+    decode(file)
+}
+
+fn open_regular(path: &Path) -> Result<File, Cause> {
     // Check the file type first, because opening a named pipe would block.
     let kind = std::fs::metadata(path).map_err(Cause::Unreadable)?;
     if !kind.is_file() {
         return Err(Cause::NotRegular);
     }
 
-    let file = File::open(path).map_err(Cause::Unreadable)?;
-    check_owner_and_mode(&file.metadata().map_err(Cause::Unreadable)?)?;
+    File::open(path).map_err(Cause::Unreadable)
+}
 
+fn decode(file: File) -> Result<String, Cause> {
     // Preserve line endings, because a template passes them on to the rendered file.
     let bytes = user_file::read_bytes_from(file, user_file::SIZE_MAX);
     bytes.and_then(user_file::decode).map_err(Cause::Unreadable)

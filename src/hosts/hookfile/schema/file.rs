@@ -18,12 +18,13 @@ use oxetcd_template::watched::subject::Subject;
 
 use super::field::{self, Expected, OnFailure, Reader};
 use super::keys::HookKind::{self, Any, Events, State};
-use super::keys::{HOOK_KEYS, names};
+use super::keys::{ACTIONS, HOOK_KEYS, names};
 use super::path_item::{self, PathItem};
 use super::settings::{self, FileSettings};
 use super::site::SiteSettings;
 use super::template::{self, Template, TemplateText};
 use super::turn::{self, TurnSettings};
+use super::unit_action::{self, UnitAction};
 use crate::schema::wait::Wait;
 
 /// The maximum number of unknown settings that are reported for one hook file.
@@ -40,6 +41,8 @@ pub struct Hook {
     pub recursive: bool,
     /// The command and its arguments. May be empty if the hook has templates.
     pub words: Vec<String>,
+    /// The setting `reload` or `restart`. With it, `words` holds the closest single command.
+    pub unit_action: Option<UnitAction>,
     pub user: Option<String>,
     pub environment: Vec<(String, String)>,
     pub timeout: Option<Duration>,
@@ -105,7 +108,7 @@ pub struct KeySource {
 impl Hook {
     /// Returns whether this is a state hook, which acts on the current keys instead of on each change.
     pub fn is_by_state(&self) -> bool {
-        self.once || self.has_files()
+        self.once || self.has_files() || self.unit_action.is_some()
     }
 
     /// Returns whether the hook has `templates` or `files`. With `prune`, `files` may be empty.
@@ -160,6 +163,14 @@ impl Hook {
         match &self.site {
             Some(site) => &site.units,
             None => &[],
+        }
+    }
+
+    /// Returns the units of `reload` or `restart`, whether a hook or a site's service names them.
+    pub fn units(&self) -> &[String] {
+        match &self.unit_action {
+            Some(action) => &action.units,
+            None => self.site_units(),
         }
     }
 
@@ -292,6 +303,10 @@ impl fmt::Display for Problem {
                     names.join(", ")
                 )
             }
+            ProblemKind::MissingKey("command") => write!(
+                f,
+                "required key `command` is missing; set it, or name a unit in `reload` or `restart`"
+            ),
             ProblemKind::MissingKey(name) => write!(f, "required key `{name}` is missing"),
             ProblemKind::OtherKind(name, State) if settings::NAMES.contains(name) => {
                 write!(f, "`{name}` needs `templates` or `files`")
@@ -301,7 +316,7 @@ impl fmt::Display for Problem {
             }
             ProblemKind::OtherKind(name, Any | Events) => write!(
                 f,
-                "`{name}` does not apply to a hook with `templates` or `once`; it has `wait`"
+                "`{name}` does not apply to a hook with `reload`, `restart`, `templates` or `once`; it has `wait`"
             ),
             ProblemKind::Value {
                 key,
@@ -425,10 +440,14 @@ impl Fields<'_> {
     fn read(&mut self, default_api: Api) -> Hook {
         let mut templates = self.optional("templates", template::templates);
         let once = self.optional("once", field::boolean).unwrap_or(false);
-        let is_by_state = once || self.has_files();
+        let is_by_state = once || self.has_files() || self.names_units();
         self.check_kind(if is_by_state { State } else { Events });
 
-        let words = if self.has_files() {
+        self.check_single_action();
+        let unit_action = self.read_unit_action();
+        let words = if self.names_units() {
+            unit_action.as_ref().map(UnitAction::to_command)
+        } else if self.has_files() {
             self.optional("command", field::command)
         } else {
             self.required("command", field::command)
@@ -486,6 +505,7 @@ impl Fields<'_> {
             more_keys: keys.collect(),
             recursive,
             words: words.unwrap_or_default(),
+            unit_action,
             user: self.optional("user", field::user),
             environment: self
                 .optional("environment", field::environment)
@@ -526,6 +546,37 @@ impl Fields<'_> {
 
     fn has_files(&self) -> bool {
         self.mapping.get("templates").is_some() || self.mapping.get("files").is_some()
+    }
+
+    fn names_units(&self) -> bool {
+        self.mapping.get("reload").is_some() || self.mapping.get("restart").is_some()
+    }
+
+    fn read_unit_action(&mut self) -> Option<UnitAction> {
+        let reloads = self.mapping.get("reload").is_some();
+        let setting = if reloads { "reload" } else { "restart" };
+        let units = self.optional(setting, unit_action::units)?;
+        Some(UnitAction { units, reloads })
+    }
+
+    /// Rejects a hook that has more than one of `reload`, `restart` and `command`.
+    fn check_single_action(&mut self) {
+        let mapping = self.mapping;
+        let mut actions = ACTIONS
+            .into_iter()
+            .filter_map(|name| Some((name, mapping.get(name)?)));
+        let (Some((first, _)), Some((second, value))) = (actions.next(), actions.next()) else {
+            return;
+        };
+
+        self.problems.push(Problem {
+            line: Some(value.position.line),
+            kind: ProblemKind::Value {
+                key: second.to_owned(),
+                expected: "only one of `reload`, `restart` and `command`",
+                found: format!("`{first}` too"),
+            },
+        });
     }
 
     /// Parses `files`. Appends its templates to `templates`, and returns the other items.
@@ -596,12 +647,12 @@ impl Fields<'_> {
         }
     }
 
-    /// Rejects `on-failure: rollback` if the hook has no templates, or has neither `command` nor `verify`.
+    /// Rejects `on-failure: rollback` if the hook has no templates, or runs nothing that could fail.
     fn check_rollback(&mut self) {
         let has = |name| self.mapping.get(name).is_some();
         let expected = if !self.has_files() {
             "stop or continue, since a hook without `templates` has no files to roll back"
-        } else if !has("command") && !has("verify") {
+        } else if !ACTIONS.into_iter().any(has) && !has("verify") {
             "stop or continue, since without `command` or `verify` nothing can fail after the files are replaced"
         } else {
             return;

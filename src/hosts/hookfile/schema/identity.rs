@@ -18,6 +18,7 @@ use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
 use super::template::{Check, Syntax, Template, TemplateText};
 use super::turn::{ShowOutput, TurnSettings};
+use super::unit_action::UnitAction;
 use crate::schema::wait::Wait;
 
 impl Hook {
@@ -29,6 +30,7 @@ impl Hook {
             more_keys,
             recursive,
             words,
+            unit_action,
             user,
             environment,
             timeout,
@@ -92,6 +94,7 @@ impl Hook {
             .field_unless("retire_command", retire_command, &None)
             .field_unless("after", after, &Vec::new())
             .field_unless("min_healthy", min_healthy, &None)
+            .field_unless("unit_action", unit_action, &None)
             .finish()
     }
 }
@@ -238,6 +241,16 @@ impl Encode for FileSettings {
             .field("is_strict", is_strict)
             .field("check", check)
             .field("drift", drift)
+            .finish()
+    }
+}
+
+impl Encode for UnitAction {
+    fn encode(&self) -> String {
+        let Self { units, reloads } = self;
+        Record::new("UnitAction")
+            .field("units", units)
+            .field("reloads", reloads)
             .finish()
     }
 }

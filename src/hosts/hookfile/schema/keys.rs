@@ -47,19 +47,23 @@ pub enum HookKind {
     Any,
     /// A hook that runs its command for each change.
     Events,
-    /// A hook with `templates` or `once`, which keeps files or a service in sync with the keys.
+    /// A hook with `reload`, `restart`, `templates` or `once`, which keeps files or a service in sync with the keys.
     State,
 }
 
-/// The top-level settings of a hook, in display order. `key` is required. `command` is required unless `templates` is set.
+/// The top-level settings of a hook, in display order. `key` is required, and one of [`ACTIONS`] unless the hook has files.
 #[rustfmt::skip]
 pub const HOOK_KEYS: &[HookKey] = &[
-    example(Any, "key", Texts, "/services", "Key to watch (required). With templates or once it may be a list, whose first key names \
+    example(Any, "key", Texts, "/services", "Key to watch (required). In a state hook it may be a list, whose first key names \
         the rollout."),
     default(Any, "api", Text, "v2", "Keyspace of the key: v2 or v3. A v3 key need not begin with a slash."),
+    example(Any, "reload", Texts, "haproxy", "Unit, or list of units, to reload once for a batch of changes, in place of \
+        command. This makes the hook a state hook. A unit that has failed or cannot reload is restarted, and a stopped one stays \
+        stopped."),
+    example(Any, "restart", Texts, "memcached", "Unit, or list of units, to restart, with the same rules as reload."),
     example(Any, "command", Command, "[reload, --now]", "Command to run: a list of words, or one line for /bin/sh -c (required \
-        without templates)."),
-    default(Any, "recursive", Switch, "false", "Also watch all keys below the key (default with templates or once: true)."),
+        without reload, restart or templates)."),
+    default(Any, "recursive", Switch, "false", "Also watch all keys below the key (default in a state hook: true)."),
     example(Any, "user", Text, "www-data", "User to run the command as, with all its groups (default: the user who runs the \
         hooks)."),
     example(Any, "environment", Variables, "{SITE: a}", "Additional environment variables."),
@@ -113,6 +117,18 @@ pub const HOOK_KEYS: &[HookKey] = &[
         the announcements that it watches."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
         the longest delay after a change (max), in seconds or with a unit."),
+];
+
+/// The settings that say what a hook does after a change. They exclude each other.
+pub const ACTIONS: [&str; 3] = ["reload", "restart", "command"];
+
+/// The settings that take one of a few words.
+pub(super) const CHOICES: [(&str, &[&str]); 5] = [
+    ("api", &["v2", "v3"]),
+    ("drift", &["restore", "report"]),
+    ("on-failure", &["continue", "stop", "rollback"]),
+    ("show-output", &["root", "readers", "none"]),
+    ("syntax", &["jinja", "ansible"]),
 ];
 
 const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];

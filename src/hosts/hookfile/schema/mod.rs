@@ -1,10 +1,12 @@
 //! Loads, parses and validates YAML hook definitions, from local files or from cluster keys.
 
+mod advice;
 pub mod directory;
 pub mod field;
 pub mod file;
 mod identity;
 mod inputs;
+pub mod json;
 pub mod key_hook;
 pub mod keys;
 pub mod opt_in;
@@ -14,5 +16,6 @@ pub mod site;
 pub mod stored;
 pub mod template;
 pub mod turn;
+pub mod unit_action;
 pub mod wait;
 mod warnings;

@@ -176,6 +176,12 @@ pub async fn has_keys(client: &Client, subject: &Subject) -> Result<bool, Error>
     Ok(count(client, &below).await? > 0)
 }
 
+/// Returns whether any key is below the key of `subject`, whether or not `subject` is recursive.
+pub async fn has_keys_below(client: &Client, subject: &Subject) -> Result<bool, Error> {
+    let [_, below] = to_ranges(subject);
+    Ok(count(client, &below).await? > 0)
+}
+
 /// Converts a v3 revision to `u64`, the type that hooks use for both indices and revisions. A
 /// negative revision becomes 0.
 pub fn to_index(revision: i64) -> u64 {

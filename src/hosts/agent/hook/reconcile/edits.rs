@@ -40,7 +40,7 @@ impl StatePlan {
         let settings = variables
             .map(|(name, value)| format!("{name}={value}"))
             .chain(files)
-            .chain(self.spec.user.iter().map(|user| user.name.clone()))
+            .chain(self.spec.user.iter().map(|user| user.account.name.clone()))
             .chain(self.spec.timeout.map(|limit| limit.as_millis().to_string()))
             .chain(
                 self.hook
@@ -90,7 +90,7 @@ impl StatePlan {
         parts.extend(file_checks.flat_map(|check| check.command("path")));
         parts.extend(self.hook.files.check.iter().flatten().cloned());
         parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
-        parts.extend(self.spec.user.iter().map(|user| user.name.clone()));
+        parts.extend(self.spec.user.iter().map(|user| user.account.name.clone()));
         digest(parts.iter().map(String::as_bytes))
     }
 
@@ -130,7 +130,7 @@ impl StatePlan {
         let variables = self.hook.environment.iter();
         let mut parts = words.clone();
         parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
-        parts.extend(self.spec.user.iter().map(|user| user.name.clone()));
+        parts.extend(self.spec.user.iter().map(|user| user.account.name.clone()));
         digest(parts.iter().map(String::as_bytes))
     }
 }

@@ -66,3 +66,4 @@ pub(super) use run::{run, to_progress};
 pub(super) use site::leaving::follow_while_leaving;
 pub use storage::record::request_retry;
 pub(super) use undo::{Undo, fetch_last_change, find_undo, find_undo_in_site};
+pub use units::warn_of_units;

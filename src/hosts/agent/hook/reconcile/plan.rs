@@ -95,7 +95,7 @@ pub struct StatePlan {
     pub(super) secrecy: Arc<SecrecyCache>,
     pub(super) resolver: Resolver,
     pub(super) unit_files: UnitFiles,
-    /// The decisions about the units of a site's service. Only the plan for one turn has them.
+    /// The decisions about the units in `reload` or `restart`. Only the plan for one turn has them.
     pub(super) unit_turn: Option<Arc<UnitTurn>>,
 }
 

@@ -366,7 +366,8 @@ impl Service {
 
         self.refused.remove(name);
         self.removals.note_defined(name, &hook);
-        for warning in hook.list_warnings() {
+        let advice = hook.list_advice().into_iter().map(|advice| advice.text);
+        for warning in hook.list_warnings().into_iter().chain(advice) {
             (self.print)(Some(name), &format!("warning: {warning}"));
         }
 

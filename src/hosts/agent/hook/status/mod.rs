@@ -84,6 +84,9 @@ pub struct HookStatus {
     /// The warning that the hook's keys do not exist, but similar keys do: in the other keyspace
     /// (v2 or v3), or with the leading slash added or removed.
     pub elsewhere: Option<String>,
+    /// The warning that there are keys below the key of a hook that is not recursive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unwatched: Option<String>,
     /// Warnings about names in the hook's `services` setting that matched no service during its last rollout turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unknown_services: Vec<String>,
@@ -405,6 +408,7 @@ impl HookStatus {
         parts.extend(
             self.elsewhere
                 .iter()
+                .chain(&self.unwatched)
                 .chain(&self.unknown_services)
                 .map(|text| format!("warning: {text}")),
         );
@@ -532,17 +536,31 @@ pub fn summarize(hooks: &Statuses, now: u64) -> String {
         }
     }
 
-    let mut misled = hooks
-        .iter()
-        .filter(|(_, hook)| hook.process.is_some() && hook.elsewhere.is_some());
-    if let Some((name, _)) = misled.next() {
-        let count = misled.count() + 1;
-        let more = if count > 1 { ", ..." } else { "" };
-        parts.push(format!(
-            "{count} with keys only in another keyspace or spelling ({name}{more})"
-        ));
-    }
+    parts.extend(summarize_warning(
+        hooks,
+        "keys only in another keyspace or spelling",
+        |hook| hook.elsewhere.is_some(),
+    ));
+    parts.extend(summarize_warning(hooks, "unwatched keys", |hook| {
+        hook.unwatched.is_some()
+    }));
     parts.join(", ")
+}
+
+/// Counts the running hooks that have a warning, and names the first of them.
+fn summarize_warning(
+    hooks: &Statuses,
+    warning: &str,
+    applies: fn(&HookStatus) -> bool,
+) -> Option<String> {
+    let mut warned = hooks
+        .iter()
+        .filter(|(_, hook)| hook.process.is_some() && applies(hook));
+    let (name, _) = warned.next()?;
+
+    let count = warned.count() + 1;
+    let more = if count > 1 { ", ..." } else { "" };
+    Some(format!("{count} with {warning} ({name}{more})"))
 }
 
 /// Reads all status files in a state directory. A hook whose process has ended is reported as not running.

@@ -37,6 +37,7 @@ pub fn to_items(hooks: &Statuses) -> Items {
         let mut notices = hook.notices.clone();
         notices.warnings.extend_from_slice(&hook.unknown_services);
         notices.warnings.extend_from_slice(&hook.setting_warnings);
+        notices.warnings.extend(hook.unwatched.clone());
 
         let item = Item {
             index: hook.index,

@@ -79,8 +79,8 @@ fn keys_of_the_other_kind_are_refused() {
     assert_eq!(
         problems("key: /a\ncommand: x\nonce: true\ndebounce: 5\njson: true\n"),
         [
-            "4: `debounce` does not apply to a hook with `templates` or `once`; it has `wait`",
-            "5: `json` does not apply to a hook with `templates` or `once`; it has `wait`",
+            "4: `debounce` does not apply to a hook with `reload`, `restart`, `templates` or `once`; it has `wait`",
+            "5: `json` does not apply to a hook with `reload`, `restart`, `templates` or `once`; it has `wait`",
         ]
     );
     assert_eq!(
@@ -174,7 +174,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
             "key: /a\nrecursive: sometimes\ncomand: x\ntimeout: -1\n\nenvironment:\n  A: x\n  B: [1]\n"
         ),
         [
-            "0: required key `command` is missing",
+            "0: required key `command` is missing; set it, or name a unit in `reload` or `restart`",
             "2: `recursive`: expected true or false, found the string \"sometimes\"",
             "3: unknown key `comand`; did you mean `command`?",
             "4: `timeout`: expected a number of seconds or a duration such as 5m, above 0 and at most 24h, found -1",
@@ -187,7 +187,7 @@ fn each_problem_has_its_line_and_what_is_expected() {
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
             "3: unknown key `frequency`; expected one of after, api, check, command, concurrency, debounce, drift, environment, files, follower, healthy-for, initial, \
-             json, key, min-healthy, on-failure, once, prepare, prune, recursive, retire-command, retry, rollout, services, \
+             json, key, min-healthy, on-failure, once, prepare, prune, recursive, reload, restart, retire-command, retry, rollout, services, \
              show-output, strict, templates, timeout, user, vars, verify, \
              verify-timeout, wait, withdraw",
         ]
@@ -370,4 +370,70 @@ fn an_invalid_setting_of_the_files_names_what_is_expected() {
         problems(&format!("{STATE_HOOK}check: [x]")),
         ["4: `check` needs `templates` or `files`"]
     );
+}
+
+#[test]
+fn a_hook_that_names_units_is_a_state_hook() {
+    for setting in ["reload", "restart"] {
+        let hook = parse(&format!("key: [/a, /b]\n{setting}: [b, a@1.socket]")).expect(setting);
+        assert!(hook.is_by_state() && hook.recursive);
+        assert_eq!(hook.units(), ["b.service", "a@1.socket"]);
+        assert_eq!(
+            hook.unit_action.expect(setting).reloads,
+            setting == "reload"
+        );
+    }
+
+    for (settings, expected) in [
+        (
+            "reload: a\nrestart: b",
+            "3: `restart`: expected only one of",
+        ),
+        (
+            "restart: a\ncommand: b",
+            "3: `command`: expected only one of",
+        ),
+        ("restart: a\nretry: 1", "3: `retry` does not apply"),
+        ("restart: yes", "the name of one systemd unit"),
+        ("restart: --all", "the name of one systemd unit"),
+        ("restart: a b", "the name of one systemd unit"),
+        ("restart: a@", "the name of one systemd unit"),
+        ("restart:", "found nothing"),
+        ("restart: []", "from 1 to 64 units"),
+        ("restart: [a, a.service]", "each unit only once"),
+        ("restart: etcd-hooks", "the one that runs the hook"),
+        ("reload: [systemctl, reload, a]", "without a command"),
+    ] {
+        let found = problems(&format!("key: /a\n{settings}"));
+        assert!(found.len() == 1 && found[0].contains(expected), "{found:?}");
+    }
+}
+
+#[test]
+fn fragile_commands_get_advice() {
+    for (settings, expected) in [
+        ("command: systemctl restart a", "command"),
+        ("command: [/bin/systemctl, -q, try-restart, a]", "command"),
+        ("command: date >/a && service a restart", "command"),
+        ("command: systemctl restart a\nonce: true", ""),
+        ("command: systemctl restart a@$ETCD_WATCH_VALUE", ""),
+        ("command: systemctl reload a; echo restart", ""),
+        ("restart: a", ""),
+        (r#"command: "a\nb""#, "command"),
+        (r#"command: "set -u\na\nb""#, "command"),
+        (r#"command: [bash, -c, "a\nb"]"#, "command"),
+        (r#"command: [bash, -ec, "a\nb"]"#, ""),
+        (r#"command: [python3, -c, "a\nb"]"#, ""),
+        (r#"command: "set -eu\na\nb""#, ""),
+        (r#"command: "set +e\na\nb""#, ""),
+        (r#"command: "a &&\nb \\\n c\n# d\n""#, ""),
+        ("reload: a\nverify: \"a\\nb\"", "verify"),
+        (r#"files: [{dest: /a, copy: /a, check: "a\nb"}]"#, "check"),
+    ] {
+        let advice = parse(&format!("key: /a\n{settings}"))
+            .expect(settings)
+            .list_advice();
+        let found = Vec::from_iter(advice.iter().map(|warning| warning.setting));
+        assert_eq!(found.join(" "), expected, "{settings}");
+    }
 }

@@ -317,7 +317,7 @@ impl Attempt {
         });
 
         let hook = &self.plan.hook;
-        // The turn of a site's service limits each of its steps by itself.
+        // A turn of the unit planner limits each of its steps by itself.
         let command_timeout = match self.plan.unit_turn {
             Some(_) => Duration::MAX,
             None => self.plan.spec.timeout.unwrap_or_default(),

@@ -43,7 +43,7 @@ struct NotLoaded {
 /// Runs the hook's command `spec`, which may be empty, and waits until its effects are loaded. The
 /// new files must already be in place.
 ///
-/// The caller enforces the timeout, by raising `stage`. In the turn of a site's service, each step
+/// The caller enforces the timeout, by raising `stage`. In a turn of the unit planner, each step
 /// has a timeout of its own instead.
 pub(super) async fn run_command(
     plan: Arc<StatePlan>,
@@ -100,7 +100,7 @@ async fn run_step(
     Ok(())
 }
 
-/// Makes systemd read the new files, runs `spec` or activates a site's units, and confirms the result.
+/// Makes systemd read the new files, runs `spec` or activates the hook's units, and confirms the result.
 async fn load(
     plan: &StatePlan,
     spec: Arc<CommandSpec>,
@@ -171,7 +171,7 @@ async fn load(
 
 fn name_step(plan: &StatePlan) -> TurnStep {
     match &plan.unit_turn {
-        Some(_) if plan.hook.site_units().is_empty() => TurnStep::Command,
+        Some(_) if plan.hook.units().is_empty() => TurnStep::Command,
         Some(turn) if turn.describe_reload().is_some() => TurnStep::Reload,
         Some(_) => TurnStep::Restart,
         None => TurnStep::Command,

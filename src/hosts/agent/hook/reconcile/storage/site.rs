@@ -1,4 +1,4 @@
-//! The part of the state file that only the hook of a site uses.
+//! The part of the state file that only a site's services and the unit planner use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ pub(crate) struct SiteRecord {
     /// The paths that have changed since the units last passed with their files.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) changed_paths: BTreeSet<PathBuf>,
-    /// The unlisted units around the service that ran before the pending change.
+    /// The units that ran before the pending change, and that nothing else would start again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) running_units: BTreeSet<String>,
     /// Whether only `changed_paths` call for the pending command, and all of them ask for a reload.

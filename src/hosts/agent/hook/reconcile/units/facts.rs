@@ -7,8 +7,9 @@ use std::time::Duration;
 use crate::unit::{SLOW_TIMEOUT, run_systemctl_within};
 use crate::unit_properties::UnitProperties;
 
-const PROPERTIES: &str = "--property=Id,Names,ActiveState,SubState,Result,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
-    Triggers,TriggeredBy,Wants,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec";
+const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState,Result,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
+    Triggers,TriggeredBy,Wants,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec,\
+    InactiveExitTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic";
 
 /// The units of a time span as `systemctl show` prints it, in seconds: systemd.time(7).
 const TIME_UNITS: [(&str, f64); 9] = [
@@ -43,6 +44,9 @@ pub(super) struct UnitFacts {
     /// Whether the service names the unit in `restart` or `reload`.
     pub(super) is_listed: bool,
     pub(super) activity: Activity,
+    pub(super) is_missing: bool,
+    /// Whether the unit was stopped or never started, as opposed to having crashed.
+    pub(super) is_turned_off: bool,
     /// The result of `systemctl is-enabled`.
     pub(super) file_state: String,
     pub(super) fragment: PathBuf,
@@ -108,12 +112,15 @@ impl UnitFacts {
             limit => parse_limit(limit.unwrap_or_default()),
         };
         let limits = start_limit.zip(parse_limit(text("TimeoutStopUSec")));
+        let is_missing = text("LoadState") == "not-found";
 
         Self {
             name: text("Id").to_owned(),
             names: list(&["Id", "Names"]),
             is_listed: false,
             activity,
+            is_missing,
+            is_turned_off: !is_missing && is_turned_off(properties),
             file_state: text("UnitFileState").to_owned(),
             fragment: PathBuf::from(text("FragmentPath")),
             source: PathBuf::from(text("SourcePath")),
@@ -147,6 +154,23 @@ impl UnitFacts {
     /// Returns whether this unit is a socket that passes its listeners to the running `service`.
     pub(super) fn listens_for(&self, service: &str) -> bool {
         self.is_a("socket") && !self.accepts && self.triggers.contains(service)
+    }
+}
+
+fn is_turned_off(properties: UnitProperties<'_>) -> bool {
+    let time = |name| properties.text(name).parse::<u64>().unwrap_or(0);
+
+    match (properties.text("ActiveState"), properties.text("Result")) {
+        ("inactive", _) | ("deactivating", "success") => true,
+        // A requested stop also ends in `failed` if the program is slow, or exits with 143 as Java does.
+        // Unlike in a crash, the unit then leaves the active state before its process ends.
+        ("failed" | "deactivating", "exit-code" | "signal" | "timeout") => {
+            let started_at = time("InactiveExitTimestampMonotonic");
+            let stop_began_at = time("ActiveExitTimestampMonotonic");
+            let exited_at = time("ExecMainExitTimestampMonotonic");
+            started_at < stop_began_at && stop_began_at < exited_at
+        }
+        _ => false,
     }
 }
 

@@ -1,10 +1,10 @@
-//! Brings the units of a site's service to their new files, by asking systemd about them.
+//! Brings the units in `reload` or `restart`, of a hook or a site's service, to their new files.
 //!
 //! - `facts` reads what systemd knows about a unit.
 //! - `plan` chooses the calls of `systemctl`. It does no I/O.
 //! - `turn` decides, before a turn, whether the host leaves its balancers and which steps run.
 //!
-//! The stored hook also has a `command` that enables and restarts the units. It runs only on a host
+//! A site's stored hook also has a `command` that enables and restarts the units. It runs only on a host
 //! of release 0.5.0, or without systemd.
 
 mod facts;
@@ -26,6 +26,7 @@ use oxetcd_hookfile::schema::file::Hook;
 use self::facts::{Activity, UnitFacts};
 pub(super) use self::plan::UnitTurn;
 use self::plan::{Call, UnitChange, Verb};
+use super::owned_units::has_systemd;
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
 use crate::unit::run_systemctl;
@@ -95,6 +96,38 @@ pub(super) async fn has_running_unit(hook: &Hook) -> bool {
         let is_running = matches!(unit.activity, Activity::Active | Activity::Changing);
         is_running && (unit.is_listed || change.changes(unit))
     })
+}
+
+/// Returns a warning for each unit of a hand-written hook that would not be reloaded or restarted now.
+pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
+    let Some(action) = &hook.unit_action else {
+        return Vec::new();
+    };
+    if !has_systemd() {
+        return Vec::new();
+    }
+
+    let names = Vec::from_iter(action.units.iter().map(String::as_str));
+    let mut warnings = Vec::new();
+    for unit in UnitFacts::query(&names).await.unwrap_or_default() {
+        let name = &unit.name;
+        if unit.is_missing {
+            warnings.push(format!(
+                "this host has no unit {name}; install it, or correct the name"
+            ));
+        } else if unit.is_turned_off {
+            warnings.push(describe_stopped(name));
+        } else if action.reloads && !unit.can_reload {
+            warnings.push(format!("{name} cannot reload, so each change restarts it; write `restart` if that is intended"));
+        }
+    }
+    warnings
+}
+
+fn describe_stopped(unit: &str) -> String {
+    format!(
+        "{unit} is stopped, and the hook does not start it; to run it, use systemctl start {unit}"
+    )
 }
 
 /// Returns a call of `systemctl`. It runs as the user that writes the files, not as the hook's `user`.

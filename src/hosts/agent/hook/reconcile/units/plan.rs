@@ -12,7 +12,7 @@ use super::facts::{Activity, UnitFacts};
 /// would delay each turn.
 const IMPLICIT_DEPENDENCIES: [&str; 2] = ["sysinit.target", "system.slice"];
 
-/// The activation that replaces the hook's command in one turn of a site's service.
+/// The activation that replaces the hook's command in one turn.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitTurn {
     pub(crate) change: UnitChange,
@@ -49,7 +49,9 @@ pub(crate) struct UnitChange {
     pub(super) reloads: bool,
     /// Whether the listed units must also start at boot.
     pub(super) enables: bool,
-    /// The unlisted units that ran before the change, and that a failed attempt may have stopped.
+    /// Whether a unit that is turned off stays so, even if it is listed.
+    pub(super) keeps_stopped: bool,
+    /// The units that ran before the change, and that a failed attempt may have stopped.
     pub(super) ran_before: BTreeSet<String>,
 }
 
@@ -116,8 +118,11 @@ impl UnitChange {
 
     /// Returns the calls for `units`, which begin with the listed ones.
     pub(super) fn plan(&self, units: &[UnitFacts]) -> Vec<Call> {
+        let mut units = units.to_vec();
+        units.retain(|unit| !self.leaves_stopped(unit));
+
         let enabled = units.iter().filter(|unit| self.needs_enabling(unit));
-        let stopped = self.list_stops(units);
+        let stopped = self.list_stops(&units);
         let mut calls = vec![
             to_call(Verb::Enable, enabled),
             to_call(Verb::Stop, stopped.iter().copied()),
@@ -126,13 +131,13 @@ impl UnitChange {
 
         // Only start a unit that has been stopped or restarted with another, so that it restarts once.
         let mut interrupted = BTreeSet::from_iter(stopped.iter().map(|unit| &unit.name));
-        for unit in sort(units) {
+        for unit in sort(&units) {
             let has_followed =
                 unit.is_running() && unit.follows.iter().any(|name| interrupted.contains(name));
             let verb = if interrupted.contains(&unit.name) || has_followed {
                 (unit.is_listed || may_start_unasked(unit)).then_some(Verb::Start)
             } else {
-                self.choose_verb(unit, units)
+                self.choose_verb(unit, &units)
             };
 
             if unit.is_running() && matches!(verb, Some(Verb::Start | Verb::Restart)) {
@@ -141,6 +146,11 @@ impl UnitChange {
             calls.extend(verb.map(|verb| to_call(verb, [unit])));
         }
         calls
+    }
+
+    /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.
+    pub(super) fn leaves_stopped(&self, unit: &UnitFacts) -> bool {
+        self.keeps_stopped && unit.is_turned_off && !self.ran_before.contains(&unit.name)
     }
 
     /// Returns whether a changed file has settings of `unit`.

@@ -39,6 +39,7 @@ fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
             .collect(),
         reloads,
         enables: true,
+        keeps_stopped: false,
         ran_before: BTreeSet::from(["lost.service", "lost.socket"].map(String::from)),
     };
 
@@ -264,4 +265,26 @@ fn the_implicit_dependencies_of_a_service_are_not_queried() {
     let service = listed("a.service", "Requires=sysinit.target system.slice b.mount");
     let neighbors = UnitChange::default().list_neighbors(&[service]);
     assert_eq!(Vec::from_iter(neighbors), ["b.mount"]);
+}
+
+#[test]
+fn a_hook_starts_only_a_unit_that_has_failed_or_that_it_has_stopped() {
+    let change = UnitChange {
+        keeps_stopped: true,
+        ran_before: BTreeSet::from([String::from("lost.service")]),
+        ..UnitChange::default()
+    };
+
+    for (name, properties, calls) in [
+        ("a.service", "UnitFileState=disabled", 1),
+        ("a.service", "ActiveState=failed,Result=start-limit-hit", 1),
+        ("a.service", "ActiveState=inactive,LoadState=not-found", 1),
+        ("lost.service", "ActiveState=inactive", 1),
+        ("a.service", "ActiveState=inactive", 0),
+        ("a.service", "ActiveState=deactivating,Result=success", 0),
+        ("a.socket", "ActiveState=inactive", 0),
+    ] {
+        let planned = change.plan(&[listed(name, properties)]);
+        assert_eq!(planned.len(), calls, "{name} {properties}: {planned:?}");
+    }
 }

@@ -1,4 +1,4 @@
-//! Decides, before a site's service takes its turn, what that turn does to the units.
+//! Decides, before a hook takes its turn, what that turn does to the units.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ use oxetcd_hookfile::units::asks_for_reload;
 
 use super::facts::{Activity, UnitFacts};
 use super::plan::{UnitChange, UnitTurn, Verb};
-use super::{activate, find_units};
+use super::{activate, describe_stopped, find_units};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
@@ -20,10 +20,15 @@ use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo;
 
 impl Attempt {
+    /// Returns whether the unit planner takes the place of the hook's command.
+    fn plans_units(&self) -> bool {
+        self.plan.policy().manages_units || self.plan.hook.unit_action.is_some()
+    }
+
     /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
     /// also knows them. `is_plain_edit` says that nothing but these paths calls for the turn.
     pub(crate) fn note_changed_paths(&mut self, mut paths: BTreeSet<PathBuf>, is_plain_edit: bool) {
-        if !self.plan.policy().manages_units {
+        if !self.plans_units() {
             return;
         }
         paths.retain(|path| !is_announcer_path(path));
@@ -41,55 +46,120 @@ impl Attempt {
         site.changed_paths.extend(paths);
     }
 
-    /// Switches to the plan for one turn of a site's service. `index` is that of the keys that the
+    /// Switches to the plan for one turn. `index` is that of the keys that the
     /// turn applies, or `None` if it returns to the last good files.
     pub(crate) async fn plan_units(&mut self, index: Option<u64>) -> Result<(), ApplyError> {
-        let Some(site) = &self.plan.hook.site else {
+        if !self.plans_units() {
             return Ok(());
-        };
-        let runs_before_start = match index {
-            Some(index) if site.before_start.is_some() => !self.is_taking_undo(index).await?,
-            Some(_) | None => false,
-        };
-
-        let restarts = self.plan.hook.turn.withdraws;
-        let may_reload = !restarts || self.record.site.needs_only_reload;
-        let mut change = UnitChange {
-            listed: site.units.clone(),
-            shipped: self.plan.hook.list_dests().map(PathBuf::from).collect(),
-            changed: self.record.site.changed_paths.clone(),
-            reloads: may_reload && !self.plan.owes_restart(),
-            enables: true,
-            ran_before: BTreeSet::new(),
-        };
-        if self.record.is_command_pending {
-            change
-                .ran_before
-                .clone_from(&self.record.site.running_units);
         }
 
         // Judge by the units as they are now, because the host must withdraw before it replaces a file.
+        let mut change = self.to_unit_change();
         let mut units = Vec::new();
         if has_systemd() {
             units = find_units(&change).await.unwrap_or_default();
         }
+
+        // Record the units that nothing else would start again, because a failed start or a crash
+        // can leave them stopped.
+        let mut running = change.ran_before.clone();
+        for unit in &units {
+            if !unit.is_listed && unit.activity == Activity::Active {
+                change.ran_before.insert(unit.name.clone());
+                running.insert(unit.name.clone());
+            } else if unit.is_listed && change.leaves_stopped(unit) {
+                self.log(&describe_stopped(&unit.name));
+            } else if unit.is_listed && change.keeps_stopped && !unit.is_missing {
+                running.insert(unit.name.clone());
+            }
+        }
+        self.record.site.running_units = running;
+
+        if self.plan.policy().manages_units {
+            return self.plan_service_turn(change, &units, index).await;
+        }
+        let turn = UnitTurn {
+            change,
+            withdraws: self.plan.hook.turn.withdraws,
+            ..UnitTurn::default()
+        };
+        Arc::make_mut(&mut self.plan).unit_turn = Some(Arc::new(turn));
+        Ok(())
+    }
+
+    fn to_unit_change(&self) -> UnitChange {
+        let hook = &self.plan.hook;
+        let may_reload = match &hook.unit_action {
+            Some(action) => action.reloads,
+            None => !hook.turn.withdraws || self.record.site.needs_only_reload,
+        };
+        let ran_before = if self.record.is_command_pending {
+            self.record.site.running_units.clone()
+        } else {
+            BTreeSet::new()
+        };
+
+        let manages_units = self.plan.policy().manages_units;
+        UnitChange {
+            listed: hook.units().to_vec(),
+            shipped: hook.list_dests().map(PathBuf::from).collect(),
+            changed: self.record.site.changed_paths.clone(),
+            reloads: may_reload && !self.plan.owes_restart(),
+            enables: manages_units,
+            keeps_stopped: !manages_units,
+            ran_before,
+        }
+    }
+
+    /// Forgets the units that a failed attempt has not stopped. If the next attempt finds one of them
+    /// stopped, the operator has stopped it.
+    pub(crate) async fn forget_surviving_units(&mut self) {
+        let turn = self.plan.unit_turn.as_ref();
+        let keeps_stopped = turn.is_some_and(|turn| turn.change.keeps_stopped);
+        let recorded = &mut self.record.site.running_units;
+        if !keeps_stopped || recorded.is_empty() {
+            return;
+        }
+
+        let names = Vec::from_iter(recorded.iter().map(String::as_str));
+        let units = UnitFacts::query(&names).await.unwrap_or_default();
+        for unit in units {
+            // The planner restarts a failed unit without a record only if that unit is listed.
+            let is_listed = self
+                .plan
+                .hook
+                .units()
+                .iter()
+                .any(|name| unit.names.contains(name));
+            if !unit.is_turned_off && (is_listed || unit.is_running()) {
+                recorded.remove(&unit.name);
+            }
+        }
+
+        // Ignore an error, because the attempt has failed already.
+        let _ = self.save().await;
+    }
+
+    /// Derives the withdrawal, the steps and the health check of a site's service from its `units`.
+    async fn plan_service_turn(
+        &mut self,
+        mut change: UnitChange,
+        units: &[UnitFacts],
+        index: Option<u64>,
+    ) -> Result<(), ApplyError> {
+        let site = self.plan.hook.site.as_ref();
+        let has_before_start = site.is_some_and(|site| site.before_start.is_some());
+        let runs_before_start = match index {
+            Some(index) if has_before_start => !self.is_taking_undo(index).await?,
+            Some(_) | None => false,
+        };
+
+        let restarts = self.plan.hook.turn.withdraws;
         if restarts && units.is_empty() {
             change.reloads = false;
         }
 
-        // Record the other running units, because a failed start or a crash can leave them stopped.
-        let running = units
-            .iter()
-            .filter(|unit| unit.activity == Activity::Active && !unit.is_listed);
-        change
-            .ran_before
-            .extend(running.map(|unit| unit.name.clone()));
-        self.record
-            .site
-            .running_units
-            .clone_from(&change.ran_before);
-
-        let calls = change.plan(&units);
+        let calls = change.plan(units);
         let is_interrupted = |unit: &&UnitFacts| {
             let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
             unit.activity == Activity::Active

@@ -163,12 +163,12 @@ impl Guard {
     /// Reads recent systemd journal lines of the hook's services, for a failure report.
     ///
     /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
-    /// announced service, that service's unit is read too. For a site's service, the failed units
+    /// announced service, that service's unit is read too. With `reload` or `restart`, the failed units
     /// are read, or else all listed ones.
     async fn read_journal(&self) -> String {
         let hook = &self.attempt.plan.hook;
         let mut units = Vec::new();
-        for unit in hook.site_units() {
+        for unit in hook.units() {
             if UnitState::query(unit)
                 .await
                 .is_some_and(|state| state.has_failed())
@@ -178,7 +178,7 @@ impl Guard {
         }
         // A unit that still runs, or that systemd is restarting, may have logged the cause.
         if units.is_empty() {
-            units.extend(hook.site_units().iter().map(String::as_str));
+            units.extend(hook.units().iter().map(String::as_str));
         }
 
         let names = match &hook.turn.services {

@@ -239,7 +239,7 @@ impl Guard {
         result
     }
 
-    /// Decides what the turn does to the units of a site's service.
+    /// Decides what the turn does to the units in `reload` or `restart`.
     async fn plan_units(&mut self, trial: &Trial, work: &Work) -> Result<(), ApplyError> {
         if trial.kind == TrialKind::Checks {
             return Ok(());
@@ -343,6 +343,9 @@ impl Guard {
         let result = self.attempt.activate(activation).await;
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;
+        if result.is_err() {
+            Box::pin(self.attempt.forget_surviving_units()).await;
+        }
 
         if matches!(result, Err(ApplyError::Interrupted)) && trial.can_resume(&activation.turn) {
             self.attempt.record.holding = Some(work.staged().digest.clone());

@@ -124,6 +124,7 @@ impl Server {
             ));
         }
 
+        port_setup::check_listed_address(&config)?;
         let mut takeover = Takeover::open(&mut config).await?;
         let mut restore = JointRestore::open(&mut config)?;
         let tls = Tls::open(&config)?;

@@ -1,13 +1,16 @@
 //! Applies a server's options to its ports: addresses, protocols, connection limits and allowed
 //! `Host` headers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use oxetcd_base::cluster::Address;
 use oxetcd_system::config::{Console, MemberConfig, hostname};
+use oxetcd_system::host::Failure;
 use oxetcd_system::host::systemd::Sockets;
 use oxetcd_system::limits;
 use oxetcd_system::net::RuntimeThread;
@@ -29,6 +32,28 @@ pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, Str
     if let Some(socket) = &config.unix_socket {
         info!("clients on this host at unix://{}", socket.path.display());
     }
+}
+
+/// Checks that a member of a static list has found its own address in that list. Without this check, a host whose
+/// address comes late would stay on loopback.
+///
+/// # Errors
+///
+/// [`Failure::Other`], so that systemd tries again: this host has none of the listed addresses.
+pub(super) fn check_listed_address(config: &MemberConfig) -> Result<(), Failure> {
+    let is_remote = |peer: &Address| peer.host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback());
+    let has_remote_list = config.cluster_size.is_some()
+        && !config.peers.is_empty()
+        && config.peers.iter().all(is_remote);
+    let may_run_alone = config.is_etcd3 || config.force_new_cluster;
+
+    if has_remote_list && config.peer.advertised.is_loopback() && !may_run_alone {
+        return Err(Failure::from(
+            "this host has none of the addresses in -peers yet (if it will get none, set -peer-addr to an address that \
+             the other members can reach)",
+        ));
+    }
+    Ok(())
 }
 
 /// Warns if discovery is configured but new hosts have no credential to join with. The discovery

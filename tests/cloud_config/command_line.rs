@@ -41,6 +41,7 @@ fn usage_errors_and_refused_documents_have_different_exit_statuses() {
             .code()
     };
     assert_eq!(program(&[]), Some(2));
+    assert_eq!(program(&["--from-configdrive", "-", "--validate"]), Some(2));
     assert_eq!(
         program(&["--from-file", "x", "--from-url", "http://y/"]),
         Some(2)

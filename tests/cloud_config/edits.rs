@@ -14,17 +14,17 @@ write_files:
   - {path: /srv/t.j2, content: first}
 ";
 
-fn apply(host: &Host, text: &str) -> String {
+pub fn apply(host: &Host, text: &str) -> String {
     let output = run(host, text, &[]);
     assert!(output.status.success(), "{output:?}");
     stderr_of(&output)
 }
 
-fn read(host: &Host, path: &str) -> String {
+pub fn read(host: &Host, path: &str) -> String {
     fs::read_to_string(host.path(path)).expect("a file")
 }
 
-fn write(host: &Host, path: &str, text: &str) {
+pub fn write(host: &Host, path: &str, text: &str) {
     let path = host.path(path);
     fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
     fs::write(path, text).expect("a file");

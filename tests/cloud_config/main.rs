@@ -17,8 +17,10 @@ mod embedded;
 mod examples;
 mod expected;
 mod http_server;
+mod ignored;
 mod properties;
 mod systemd;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -234,6 +236,8 @@ fn reports_name_the_recorded_lines() {
             .iter()
             // This line has a duration with a unit, which is valid here.
             .filter(|line| (case.name.as_str(), **line) != ("etcd-int-for-wrong-type", 7))
+            // This line has `append`, which is valid here.
+            .filter(|line| (case.name.as_str(), **line) != ("files-unknown-key", 5))
             .filter(|line| exact && !lines.contains_key(line));
         let missed: Vec<&usize> = missed.collect();
         let ours = REPORTED.iter().any(|(name, _)| *name == case.name);

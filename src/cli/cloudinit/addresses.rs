@@ -108,6 +108,12 @@ impl Addresses {
         }
     }
 
+    /// Stores a placeholder from the ranges reserved for documentation (RFC 5737, RFC 3849).
+    pub(crate) fn set_example(&mut self, kind: Kind) {
+        let examples = ["192.0.2.1", "198.51.100.1", "2001:db8::1", "2001:db8::2"];
+        self.known[kind as usize] = examples[kind as usize].parse().ok();
+    }
+
     /// Fills in the missing addresses from `others`.
     #[must_use]
     pub fn or(mut self, others: Self) -> Self {

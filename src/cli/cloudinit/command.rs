@@ -10,13 +10,14 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
 use oxetcd_base::yaml::report::Report;
 use oxetcd_system::config::{API_VERSION, argv, help};
-use oxetcd_system::host::stderr;
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
+use oxetcd_system::host::{exit, stderr, systemd};
 
 use super::addresses::{Addresses, Kind};
 use super::apply::{Error, Host};
-use super::document::Sections;
+use super::document::{Sections, describe_document};
 use super::embedded;
+use super::existing_files::Existing;
 use super::host_addresses;
 use super::join;
 use super::merge::HostState;
@@ -24,6 +25,7 @@ use super::paths::ENVIRONMENT;
 use super::prepare::{Context, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
+use super::wait::{self, Need, Wait};
 
 /// The exit status if the document was rejected, or if applying it failed before etcd's options
 /// were written.
@@ -65,6 +67,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     };
 
     match command.try_get_matches_from(arguments) {
+        Ok(matches) if matches.get_flag("schema") => {
+            exit::print(&format!("{:#}\n", describe_document()))
+        }
         Ok(matches) => match Options::new(&matches) {
             Ok(options) => options.run(),
             Err(message) => fail(&message, USAGE),
@@ -110,14 +115,19 @@ pub fn command() -> Command {
                     "from-systemd-credentials",
                     "from-configdrive",
                     "from-proc-cmdline",
+                    "schema",
                 ])
                 .required(true),
         )
         .args([
             flag("validate").help("Check the document and change nothing"),
             flag("dry-run")
-                .help("Print the changes that would be made and change nothing")
+                .help("Print the changes that would be made and change nothing; needs no root")
                 .conflicts_with("validate"),
+            flag("schema").help("Print the JSON Schema of a cloud-config, for editors"),
+            flag("wait")
+                .help("Wait for a missing address, host name, file of cloud-init or disk space, unless etcd is already configured")
+                .conflicts_with_all(["validate", "dry-run", "join", "from-file", "from-url", "from-proc-cmdline"]),
             flag("change-site")
                 .help("Let --join take this host out of a site whose services it still runs")
                 .requires("join"),
@@ -192,6 +202,7 @@ struct Options {
     may_change_site: bool,
     validate: bool,
     dry_run: bool,
+    wait: bool,
     root: PathBuf,
     sections: Sections,
     detect_addresses: bool,
@@ -209,6 +220,11 @@ impl Options {
         } else if let Some(url) = text("from-url") {
             Source::Url(url)
         } else if let Some(directory) = text("from-configdrive") {
+            if directory == "-" && !Path::new("-").is_dir() {
+                return Err(String::from(
+                    "--from-configdrive needs a directory; to read standard input, use --from-file -",
+                ));
+            }
             Source::ConfigDrive(directory)
         } else if matches.get_flag("from-cloud-init") {
             Source::CloudInit
@@ -244,6 +260,7 @@ impl Options {
             may_change_site: matches.get_flag("change-site"),
             validate: matches.get_flag("validate"),
             dry_run: matches.get_flag("dry-run"),
+            wait: matches.get_flag("wait"),
             root,
             sections,
             detect_addresses: is_join || matches.get_flag("detect-addresses"),
@@ -255,41 +272,91 @@ impl Options {
     }
 
     fn run(&self) -> ExitCode {
+        let mut previous = None;
+        loop {
+            match self.attempt(previous.as_ref()) {
+                Ok(status) => {
+                    if previous.is_some() {
+                        systemd::status("");
+                    }
+                    return status;
+                }
+                Err(wait) => {
+                    wait.pause(previous.as_ref());
+                    previous = Some(wait);
+                }
+            }
+        }
+    }
+
+    /// Loads the document and acts on it. Returns the exit status, or else what to wait for.
+    fn attempt(&self, previous: Option<&Wait>) -> Result<ExitCode, Wait> {
         let loaded = match self.source.load(&self.root) {
             Ok(loaded) => loaded,
-            Err(error) => return fail(&error.to_string(), REJECTED),
+            Err(error) => return Ok(fail(&error.to_string(), REJECTED)),
         };
         let Some(bytes) = &loaded.bytes else {
             stderr::line(format_args!(
                 "etcd-cloudinit: {}: no cloud-config, nothing to apply",
                 loaded.name
             ));
-            return ExitCode::SUCCESS;
+            return Ok(ExitCode::SUCCESS);
         };
+        if self.validate {
+            return Ok(self.check(&loaded, bytes));
+        }
 
         let mut out = std::io::stdout();
-        let mut report = Report::default();
         let mut host = Host::new(&self.root, self.dry_run, &mut out);
-        if !self.validate
-            && let Err(error) = host.lock()
-        {
-            return fail(&error.to_string(), REJECTED);
+        if let Err(error) = host.lock() {
+            return Ok(fail(&error.to_string(), REJECTED));
+        }
+        if previous.is_some_and(|wait| wait.is_superseded(&host)) {
+            stderr::line(format_args!(
+                "etcd-cloudinit: another run has configured etcd; nothing to apply"
+            ));
+            return Ok(ExitCode::SUCCESS);
         }
 
-        let context = self.context(&host, &loaded, &mut report);
-        let read_file = |path: &str| if self.validate { None } else { host.text(path) };
-        let prepared = prepare_with(bytes, &context, &read_file, &mut report);
-        if self.validate {
-            return self.print(&loaded.name, &report);
+        // Do not begin to wait on a configured host, because that would block each restart of etcd.
+        let may_wait = previous.is_some() || self.wait && wait::read_drop_in(&host).is_none();
+        self.apply(&mut host, &loaded, bytes, may_wait)
+            .map_err(|need| Wait::new(need, &host))
+    }
+
+    /// Applies the document. Returns the exit status, or, only with `may_wait`, what the host still lacks.
+    fn apply(
+        &self,
+        host: &mut Host<'_>,
+        loaded: &Loaded,
+        bytes: &[u8],
+        may_wait: bool,
+    ) -> Result<ExitCode, Need> {
+        let mut report = Report::default();
+        let mut log = String::new();
+        let context = self.context(host, loaded, &mut log, &mut report);
+        if may_wait && let Some(need) = Need::find(bytes, &context, host) {
+            return Err(need);
+        }
+        if host.is_unprivileged_preview() {
+            log += "etcd-cloudinit: without root, files that you cannot read count as missing\n";
         }
 
-        stderr::print(report.to_text(&loaded.name));
+        let read_file = |path: &str| host.text(path);
+        let prepared = prepare_with(
+            bytes,
+            &context,
+            &read_file,
+            &|path| host.inspect(path),
+            &mut report,
+        );
+        stderr::print(log + &report.to_text(&loaded.name));
         let Some(mut prepared) = prepared else {
             let message = format!("{} was rejected; nothing was changed", loaded.name);
-            return fail(&message, REJECTED);
+            return Ok(fail(&message, REJECTED));
         };
         if self.is_join {
-            return self.join(&mut host, bytes, prepared, &report);
+            return Ok(self.join(host, bytes, prepared, &report));
         }
 
         if let Outcome::Plan(plan) = &mut prepared.outcome
@@ -299,13 +366,17 @@ impl Options {
             plan.update_copy(&String::from_utf8_lossy(&document.content), &read_file);
         }
         if self.export_addresses {
-            export_addresses(&mut host, &context.addresses);
+            export_addresses(host, &context.addresses);
         }
 
-        match prepared.outcome {
-            Outcome::Nothing => ExitCode::SUCCESS,
-            Outcome::Plan(plan) => to_exit_code(host.apply(&plan)),
+        let Outcome::Plan(plan) = prepared.outcome else {
+            return Ok(ExitCode::SUCCESS);
+        };
+        let applied = host.apply(&plan);
+        if may_wait && let Some(need) = applied.as_ref().err().and_then(Need::from_error) {
+            return Err(need);
         }
+        Ok(to_exit_code(applied))
     }
 
     /// Applies a document, saves it for later boots, and starts etcd without waiting for the cluster.
@@ -327,6 +398,16 @@ impl Options {
             return refuse(join::Refusal::NoOptions);
         };
         let mut accepted = join::check(&self.root, &prepared.etcd_options, report);
+        if host.is_unprivileged_preview()
+            && accepted
+                .as_ref()
+                .is_err_and(join::Refusal::is_unreadable_data)
+        {
+            stderr::line(format_args!(
+                "etcd-cloudinit: warning: only root can check whether this host would lose its keys"
+            ));
+            accepted = Ok(());
+        }
         if !self.may_change_site {
             accepted = accepted.and_then(|()| join::check_site(&self.root, &plan));
         }
@@ -349,24 +430,42 @@ impl Options {
         to_exit_code(started.and(applied))
     }
 
-    fn context(&self, host: &Host<'_>, loaded: &Loaded, report: &mut Report) -> Context {
-        // For `--validate`, use an example host name and addresses, because the document may be
-        // meant for another host.
-        if self.validate {
-            return Context {
-                sections: self.sections.clone(),
-                ssh_user: self.ssh_user.clone(),
-                addresses: example_addresses(),
-                host: HostState {
-                    hostname: Some(String::from(EXAMPLE)),
-                    machine_id: Some(String::from(EXAMPLE)),
-                    ..HostState::default()
-                },
-                metadata: loaded.metadata.clone(),
-                ..Context::default()
-            };
+    /// Prints the findings of `--validate`.
+    fn check(&self, loaded: &Loaded, bytes: &[u8]) -> ExitCode {
+        // Use an example host name and addresses, because the document may be meant for another host.
+        let mut context = Context {
+            sections: self.sections.clone(),
+            ssh_user: self.ssh_user.clone(),
+            host: HostState {
+                hostname: Some(String::from(EXAMPLE)),
+                machine_id: Some(String::from(EXAMPLE)),
+                ..HostState::default()
+            },
+            metadata: loaded.metadata.clone(),
+            ..Context::default()
+        };
+        for kind in Kind::ALL {
+            context.addresses.set_example(kind);
         }
 
+        let mut report = Report::default();
+        prepare_with(
+            bytes,
+            &context,
+            &|_| None,
+            &|_| Existing::Missing,
+            &mut report,
+        );
+        self.print(&loaded.name, &report)
+    }
+
+    fn context(
+        &self,
+        host: &Host<'_>,
+        loaded: &Loaded,
+        log: &mut String,
+        report: &mut Report,
+    ) -> Context {
         Context {
             sections: self.sections.clone(),
             ssh_user: self.ssh_user.clone(),
@@ -375,6 +474,7 @@ impl Options {
                 &self.root,
                 loaded,
                 self.detect_addresses,
+                log,
                 report,
             ),
             host: host.state(),
@@ -428,19 +528,6 @@ fn export_addresses(host: &mut Host<'_>, addresses: &Addresses) {
             "etcd-cloudinit: warning: cannot write the addresses to {ENVIRONMENT}: {error}"
         ));
     }
-}
-
-/// Returns placeholder addresses from the ranges reserved for documentation (RFC 5737, RFC 3849).
-fn example_addresses() -> Addresses {
-    let mut addresses = Addresses::default();
-    for (kind, text) in
-        Kind::ALL
-            .into_iter()
-            .zip(["192.0.2.1", "198.51.100.1", "2001:db8::1", "2001:db8::2"])
-    {
-        let _ = addresses.set(kind, text);
-    }
-    addresses
 }
 
 #[cfg(test)]

@@ -104,7 +104,8 @@ fn has_path(item: &Node) -> bool {
 }
 
 fn to_entry(item: &Node) -> FileEntry {
-    document::parse_file(item, &mut Report::default()).unwrap_or_default()
+    let (entry, _) = document::parse_file(item, &mut Report::default()).unwrap_or_default();
+    entry
 }
 
 fn decode(item: &Node) -> Vec<u8> {

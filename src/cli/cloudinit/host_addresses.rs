@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::path::Path;
 
 use oxetcd_base::yaml::report::{Position, Report};
-use oxetcd_system::host::stderr;
 
 use super::addresses::{Addresses, InvalidAddress, Kind};
 use super::apply::Host;
@@ -18,7 +17,7 @@ use super::sources::{Loaded, metadata};
 /// an earlier boot or from the image build.
 const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
-/// Determines the host's IP addresses, and logs where each came from. For each kind of address, the
+/// Determines the host's IP addresses, and adds their sources to `log`. For each kind of address, the
 /// first source that provides it wins: the config drive, environment variables, `/etc/environment`,
 /// cloud metadata, and finally the network interfaces if `detect` is set.
 pub(super) fn choose(
@@ -26,6 +25,7 @@ pub(super) fn choose(
     root: &Path,
     loaded: &Loaded,
     detect: bool,
+    log: &mut String,
     report: &mut Report,
 ) -> Addresses {
     let mut chosen = Addresses::default();
@@ -33,8 +33,8 @@ pub(super) fn choose(
         for kind in Kind::ALL {
             if let (None, Some(address)) = (chosen.get(kind), addresses.get(kind)) {
                 let name = kind.name();
-                stderr::line(format_args!(
-                    "etcd-cloudinit: ${name} is {address}, from {origin}"
+                log.push_str(&format!(
+                    "etcd-cloudinit: ${name} is {address}, from {origin}\n"
                 ));
             }
         }

@@ -7,16 +7,9 @@ use oxetcd_system::config::sources::protection;
 /// Reports security settings that would be ignored because they come after the first YAML document.
 /// Scans the text line by line, because the text after a stray `---` is rarely valid YAML.
 pub(super) fn check(text: &str, report: &mut Report) {
-    let lines = text.lines().map(strip_comment).zip(1_usize..);
-    let later = lines
-        .filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('%'))
-        // Skip the first line, because a `---` there starts the first document.
-        .skip(1)
-        .skip_while(|(line, _)| !is_marker(line));
-
     let mut top = usize::MAX;
     let mut is_foreign = false;
-    for (line, number) in later {
+    for (line, number) in list_lines(text) {
         let indent = line.len() - line.trim_start().len();
         let is_top = indent <= top;
         top = if is_marker(line) {
@@ -39,6 +32,16 @@ pub(super) fn check(text: &str, report: &mut Report) {
             report.error(Position::line(number), message);
         }
     }
+}
+
+/// Returns the lines after the first YAML document, without comments and with their numbers.
+pub(super) fn list_lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+    let lines = text.lines().map(strip_comment).zip(1_usize..);
+    lines
+        .filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('%'))
+        // Skip the first line, because a `---` there starts the first document.
+        .skip(1)
+        .skip_while(|(line, _)| !is_marker(line))
 }
 
 fn is_marker(line: &str) -> bool {

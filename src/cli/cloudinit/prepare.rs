@@ -10,6 +10,7 @@ use oxetcd_system::host::systemd::PACKAGED_UNIT;
 use super::addresses::Addresses;
 use super::check::{self, MODE};
 use super::document::{self, Document, Sections};
+use super::existing_files::{self, Existing, Inspect};
 use super::form::{self, Form};
 use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
@@ -50,21 +51,28 @@ pub(super) type EtcdOptions = BTreeMap<String, String>;
 pub(super) struct Prepared {
     pub(super) outcome: Outcome,
     pub(super) etcd_options: EtcdOptions,
+    /// The paths of the files that the document leaves to cloud-init.
+    pub(super) foreign_files: Vec<String>,
 }
 
 /// Turns a document into a plan. Returns `None`, with an error in `report`, if the document is rejected.
+///
+/// An item of `write_files` whose effect depends on an existing file is left out, with a warning.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
-    prepare_with(bytes, context, &|_| None, report).map(|prepared| prepared.outcome)
+    prepare_with(bytes, context, &|_| None, &|_| Existing::Unknown, report)
+        .map(|prepared| prepared.outcome)
 }
 
-/// Works like [`prepare`], but uses `read_file` to read the host's credentials and the records of earlier runs.
+/// Works like [`prepare`], but uses `read_file` to read the host's credentials and the records of earlier runs, and
+/// `inspect` for the files that the document must not replace.
 pub(super) fn prepare_with(
     bytes: &[u8],
     context: &Context,
     read_file: &dyn Fn(&str) -> Option<String>,
+    inspect: Inspect<'_>,
     report: &mut Report,
 ) -> Option<Prepared> {
-    let document = match form::detect(bytes, report)? {
+    let mut document = match form::detect(bytes, report)? {
         Form::CloudConfig(text) => {
             let mut node = substitute::read_nodes(&text, &context.addresses, report)?;
             embedded::lift(
@@ -75,27 +83,36 @@ pub(super) fn prepare_with(
                 report,
             );
             expand_specifiers(&mut node, context, report);
-            document::parse(&node, &context.sections, report)
+            let mut document = document::parse(&node, &context.sections, report);
+            document.ignored.add_later_documents(&text);
+            document
         }
         Form::Empty if context.metadata == Metadata::default() => {
             return Some(Prepared {
                 outcome: Outcome::Nothing,
                 etcd_options: EtcdOptions::new(),
+                foreign_files: Vec::new(),
             });
         }
         Form::Empty => Document::default(),
     };
 
+    let extended = existing_files::resolve(&mut document, inspect, report);
+    plan::keep_site(&mut document, read_file, report);
     let merged = document.merge(&context.metadata, &context.host);
     document::secured_files::check_written(&merged.document, read_file, report);
-    let wanted = check::announcements(&merged.document, report);
-    let checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
+    let mut wanted = check::announcements(&merged.document, report);
+    let mut checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
+    existing_files::keep_drop_ins(&merged.document, &mut checked, inspect, report);
 
     let announced = read_file(ANNOUNCE_RECORD).unwrap_or_default();
     let names = announced
         .lines()
         .filter(|name| check::is_service_name(name));
     let earlier = &names.map(String::from).collect();
+    if merged.document.ignored.announcements && wanted.as_ref().is_some_and(Vec::is_empty) {
+        wanted = None;
+    }
     let announcements = wanted
         .as_deref()
         .map(|wanted| Announcements { wanted, earlier });
@@ -108,27 +125,31 @@ pub(super) fn prepare_with(
     );
     plan.keep_edits(
         &checked,
+        &extended,
         &context.host.hooks,
         &context.addresses,
         read_file,
         report,
     );
+    plan.resolve_etcd2_alias(read_file);
     plan.add_hooks_from(&merged.document, read_file, report);
     plan.add_credentials(&merged.document, read_file, report);
 
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
         let mut paths = files.iter().filter_map(|file| file.path.as_ref());
-        // Do not export the host's addresses to `/etc/environment` if `write_files` lists that
+        // Do not export the host's addresses to `/etc/environment` if `write_files` replaces that
         // file, because the document takes precedence.
-        if !paths.any(|path| path.value == ENVIRONMENT) {
+        if !paths.any(|path| path.value == ENVIRONMENT && !extended.contains(&path.value)) {
             write_environment(text, &context.addresses, &mut plan);
         }
     }
 
     let etcd_options = checked.environments.get(PACKAGED_UNIT).cloned();
+    let foreign_files = merged.document.foreign_files.into_iter();
     Some(Prepared {
         outcome: Outcome::Plan(plan),
+        foreign_files: foreign_files.map(|path| path.value).collect(),
         etcd_options: etcd_options.unwrap_or_default(),
     })
 }

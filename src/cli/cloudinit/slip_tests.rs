@@ -290,8 +290,14 @@ fn run_unit(user_data: &str, said: &mut String) -> Option<Files> {
     let read_file = |path: &str| files.get(path).map(|(text, _)| text.clone());
     let mut report = Report::default();
     // The unit reads the user-data also if cloud-init has copied a document out of it.
-    let outcome = prepare_with(user_data.as_bytes(), &context, &read_file, &mut report)
-        .map(|prepared| prepared.outcome);
+    let outcome = prepare_with(
+        user_data.as_bytes(),
+        &context,
+        &read_file,
+        &|_| crate::existing_files::Existing::Missing,
+        &mut report,
+    )
+    .map(|prepared| prepared.outcome);
     *said += &report.to_text("user-data");
     if let Outcome::Plan(plan) = outcome? {
         for step in plan.steps {

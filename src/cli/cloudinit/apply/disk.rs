@@ -155,9 +155,8 @@ pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
     while let Some(ancestor) = above {
         match fs::symlink_metadata(ancestor) {
             Ok(found) if found.is_dir() => {
-                let why = |errno: Errno| format!("{}: {}", ancestor.display(), errno.desc());
                 return access(ancestor, AccessFlags::W_OK)
-                    .map_err(|errno| io::Error::other(why(errno)));
+                    .map_err(|errno| to_error(ancestor, errno));
             }
             Ok(_) => {
                 let message = format!("{} is not a directory", ancestor.display());
@@ -170,6 +169,12 @@ pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns an error that names `path`, and keeps the kind of `errno`.
+pub(super) fn to_error(path: impl AsRef<Path>, errno: Errno) -> io::Error {
+    let message = format!("{}: {}", path.as_ref().display(), errno.desc());
+    io::Error::new(io::Error::from(errno).kind(), message)
 }
 
 /// Returns whether anything exists at `target`, even a dangling symbolic link.

@@ -45,7 +45,7 @@ pub struct Host<'o> {
 }
 
 /// The maximum number of bytes to read from a system file, such as `/etc/hostname`.
-const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
+pub(super) const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl<'o> Host<'o> {
     /// Creates a handle for changing the host whose file system is at `root`. Messages are printed
@@ -85,6 +85,16 @@ impl<'o> Host<'o> {
         };
         self.lock = Some(lock::take(&self.root, is_host).map_err(Error::Lock)?);
         Ok(())
+    }
+
+    /// Returns whether this is a dry run by an ordinary user, which shows what root would do.
+    pub(crate) fn is_unprivileged_preview(&self) -> bool {
+        self.mode == Mode::Dry && !nix::unistd::geteuid().is_root()
+    }
+
+    /// Returns whether `error` arose only because this dry run lacks root's permissions.
+    pub(super) fn is_denied_in_preview(&self, error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::PermissionDenied && self.is_unprivileged_preview()
     }
 
     /// Reads the machine ID, host name, accounts and hooks of the host.

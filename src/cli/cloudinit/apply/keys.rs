@@ -80,7 +80,7 @@ impl SshDirectory {
                 "{path} is a symbolic link or not a directory (below a home directory no links are followed; it \
                  must be a directory)"
             ))),
-            Err(error) => Err(io::Error::other(format!("{path}: {}", error.desc()))),
+            Err(error) => Err(disk::to_error(&path, error)),
         }
     }
 
@@ -99,7 +99,7 @@ impl SshDirectory {
                     "{path} is a symbolic link (below a home directory no links are followed; it must be a file)"
                 )));
             }
-            Err(error) => return Err(io::Error::other(format!("{path}: {}", error.desc()))),
+            Err(error) => return Err(disk::to_error(&path, error)),
         };
 
         let found = file.metadata()?;

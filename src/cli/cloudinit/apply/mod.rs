@@ -3,6 +3,7 @@
 mod disk;
 mod error;
 mod host;
+mod inspect;
 mod keys;
 mod lock;
 mod root;

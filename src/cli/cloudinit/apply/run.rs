@@ -56,6 +56,7 @@ fn run_one(command: &Command) -> Result<(), Error> {
     };
     let mut child = std::process::Command::new(program)
         .args(arguments)
+        .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::piped())
         .stdout(Stdio::inherit())
         .stderr(Stdio::inherit())

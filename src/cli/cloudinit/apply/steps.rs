@@ -41,10 +41,20 @@ impl Host<'_> {
             return Ok(());
         }
 
-        disk::check_writable(&self.root, path).map_err(|error| Error::Path {
-            path: path.clone(),
-            error,
-        })
+        let checked = disk::check_writable(&self.root, path);
+        self.tolerate_in_preview(checked)
+            .map_err(|error| Error::Path {
+                path: path.clone(),
+                error,
+            })
+    }
+
+    /// Replaces an error that root would not get in this dry run by an empty result.
+    fn tolerate_in_preview<T: Default>(&self, result: io::Result<T>) -> io::Result<T> {
+        match result {
+            Err(error) if self.is_denied_in_preview(&error) => Ok(T::default()),
+            other => other,
+        }
     }
 
     /// Applies one step, and adds the units that it affects to `changes`.
@@ -76,10 +86,12 @@ impl Host<'_> {
     /// Resolves `path` within the target file system (`--root`). Returns `None` if the path's
     /// parent directory does not exist.
     fn target(&self, path: &str) -> Result<Option<Target>, Error> {
-        open_target(&self.root, path, Missing::Tolerated).map_err(|error| Error::Path {
-            path: String::from(path),
-            error,
-        })
+        let target = open_target(&self.root, path, Missing::Tolerated);
+        self.tolerate_in_preview(target)
+            .map_err(|error| Error::Path {
+                path: String::from(path),
+                error,
+            })
     }
 
     /// Resolves `path`, treating `self.root` as `/`. Creates any missing parent directories.
@@ -214,9 +226,10 @@ impl Host<'_> {
     /// Adds a user's missing SSH keys to `authorized_keys`. Returns false if the keys were written,
     /// but the user could not be made the owner of the file or its directory.
     fn write_keys(&mut self, holder: &KeyHolder) -> io::Result<bool> {
-        let directory = keys::SshDirectory::open(&self.root, &holder.home)?;
+        let directory =
+            self.tolerate_in_preview(keys::SshDirectory::open(&self.root, &holder.home))?;
         let current = match &directory {
-            Some(directory) => directory.read()?,
+            Some(directory) => self.tolerate_in_preview(directory.read())?,
             None => Vec::new(),
         };
         let Some((content, added)) = keys::add_missing(&current, &holder.keys) else {

@@ -16,7 +16,7 @@ const QUEUED: &str = "run/etcd-cloudinit/queued";
 
 /// Returns whether a unit is enabled; false if systemd cannot be queried.
 pub(super) fn is_enabled(unit: &str) -> bool {
-    query("is-enabled", unit).is_ok_and(|output| output.status.success())
+    query(&["is-enabled"], unit).is_ok_and(|output| output.status.success())
 }
 
 /// Returns whether a unit is running or starting; false if systemd cannot be queried.
@@ -24,21 +24,21 @@ pub(super) fn is_enabled(unit: &str) -> bool {
 /// A starting unit counts as active, because it may already have read its old configuration. A stopping unit does not
 /// count, because it will read the new configuration at its next start.
 pub(super) fn is_active(unit: &str) -> bool {
-    let output = query("is-active", unit);
+    let output = query(&["is-active"], unit);
     output.is_ok_and(|output| has_read_files(String::from_utf8_lossy(&output.stdout).trim()))
 }
 
 /// Returns whether systemd reports the unit as not found. Returns false if the query fails.
 pub(super) fn is_missing(unit: &str) -> bool {
-    let mut command = Command::new("systemctl");
-    command.args(["show", "--property=LoadState", "--", unit]);
-    let output = command.stdin(Stdio::null()).stderr(Stdio::null()).output();
+    let output = query(&["show", "--property=LoadState"], unit);
     output.is_ok_and(|output| output.stdout.trim_ascii() == b"LoadState=not-found")
 }
 
-fn query(verb: &str, unit: &str) -> io::Result<Output> {
+fn query(words: &[&str], unit: &str) -> io::Result<Output> {
     Command::new("systemctl")
-        .args([verb, "--", unit])
+        .args(words)
+        .args(["--", unit])
+        .env_remove("NOTIFY_SOCKET")
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .output()

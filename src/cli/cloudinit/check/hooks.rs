@@ -1,4 +1,4 @@
-//! Validates `coreos.exec-watch`, and decides which hook files to write and remove.
+//! Validates `coreos.hooks`, and decides which hook files to write and remove.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ pub(super) fn check(
     host: &HostHooks,
     report: &mut Report,
 ) -> Option<HookChanges> {
-    let write = to_files(document.hooks.as_ref()?, report);
+    let mut write = to_files(document.hooks.as_ref()?, report);
     let paths = document
         .write_files
         .iter()
@@ -59,6 +59,17 @@ pub(super) fn check(
             paths::hook(name)
         );
         report.note(Position::default(), message);
+    }
+
+    if document.ignored.hooks {
+        for hook in remove.drain(..) {
+            let message = format!(
+                "hook {} is kept, because a part of the document that may define it is ignored; correct or remove that part",
+                hook.name
+            );
+            report.warning(Position::default(), message);
+            write.push(hook);
+        }
     }
 
     let is_other = |name: &String| remove.iter().all(|hook: &HookFile| hook.name != *name);

@@ -83,7 +83,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Start,
         Self::Stop,
         Self::Restart,

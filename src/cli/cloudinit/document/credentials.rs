@@ -18,10 +18,6 @@ use super::Document;
 /// name.
 pub(crate) type Credentials = BTreeMap<&'static str, Located<String>>;
 
-/// The settings of `coreos.etcd` that are written as systemd credentials instead of environment
-/// variables.
-pub(super) const KEYS: [&str; 2] = ["secret", "join_token"];
-
 /// Reads `secret` or `join-token` into `credentials`. Stores even an invalid value, so that the
 /// daemon refuses to start and reports the reason in its status.
 pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use oxetcd_base::yaml::node::Entry;
+use oxetcd_base::yaml::node::{Entry, Node};
 use oxetcd_base::yaml::report::{Position, Report, quoted};
 use oxetcd_system::config::table::etcd2::HONOURED;
 use oxetcd_system::config::values::initial_cluster::{InitialCluster, split_members};
 
+use super::secured_files::has_text;
 use super::variables::{Kind, Variables, refuse_unknown, value};
 
 /// The etcd 2 options that map directly to one of the daemon's environment variables, as (option,
@@ -94,11 +95,7 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
             let value = value(&entry, WHAT, Kind::Text, report);
             values.extend(value.map(|value| (entry.name.clone(), (value, entry.position))));
         } else {
-            let known = SAME.iter().map(|(known, ..)| *known);
-            let known: Vec<&str> = known
-                .chain([LINKED, &HONOURED, WITHOUT_EFFECT, REFUSED].concat())
-                .collect();
-            refuse_unknown(&entry, WHAT, &known, report);
+            refuse_unknown(&entry, WHAT, &list_names(), report);
         }
     }
 
@@ -109,6 +106,31 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
     set_peers(&values, variables, report);
     if !is_proxy(&values) {
         set_state(&values, variables, report);
+    }
+}
+
+pub(super) fn list_names() -> Vec<&'static str> {
+    let same = SAME.iter().map(|(name, ..)| *name);
+    same.chain([LINKED, &HONOURED, WITHOUT_EFFECT, REFUSED].concat())
+        .collect()
+}
+
+/// Keeps the v2 API on if a drop-in or a file of the document may give the daemon URL options. With those, the daemon
+/// behaves as etcd 3, whose v2 API is off by default.
+pub(super) fn keep_v2_api(root: &Node, variables: &mut Variables) {
+    const SIGNS: [&str; 4] = [
+        "ETCD_INITIAL_",
+        "_CLIENT_URLS",
+        "_PEER_URLS",
+        "EnvironmentFile=",
+    ];
+    let may_set_urls = SIGNS.iter().any(|sign| has_text(root, sign));
+    if variables.is_set && may_set_urls && !has_text(root, "ETCD_ENABLE_V2") {
+        variables.set(
+            "ETCD_ENABLE_V2",
+            Some(String::from("true")),
+            Position::default(),
+        );
     }
 }
 

@@ -3,6 +3,8 @@
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
 
+use crate::keys::{FILE, list_names};
+
 /// An item of the cloud-config's `write_files` list, before it is validated and its content is
 /// decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,9 +23,36 @@ pub struct FileEntry {
     pub owner: Option<Located<String>>,
 }
 
-const KEYS: &[&str] = &["content", "encoding", "owner", "path", "permissions"];
+/// When and how an item is written. It is separate from [`FileEntry`], because that type is released.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FilePolicy {
+    pub(crate) if_exists: IfExists,
+    pub(crate) is_deferred: bool,
+}
 
-pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
+/// What an item does to an existing file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum IfExists {
+    #[default]
+    Replace,
+    Append,
+    /// Nothing, because an ignored part of the item may have been meant to preserve the file.
+    Keep,
+}
+
+pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<(FileEntry, FilePolicy)> {
+    let mut findings = Report::default();
+    let mut policy = FilePolicy::default();
+    let file = read(node, &mut policy, &mut findings);
+    if !findings.is_clean() {
+        policy.if_exists = IfExists::Keep;
+    }
+
+    report.append(findings);
+    Some((file?, policy))
+}
+
+fn read(node: &Node, policy: &mut FilePolicy, report: &mut Report) -> Option<FileEntry> {
     const WHAT: &str = "a file";
     let mut file = FileEntry {
         position: node.position.without_column(),
@@ -44,11 +73,22 @@ pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
                 file.content = content.or(file.content);
                 continue;
             }
+            "append" => {
+                policy.if_exists = match entry.value.bool("append", report) {
+                    Some(true) => IfExists::Append,
+                    Some(false) | None => IfExists::Replace,
+                };
+                continue;
+            }
+            "defer" => {
+                policy.is_deferred = entry.value.bool("defer", report) == Some(true);
+                continue;
+            }
             "encoding" => &mut file.encoding,
             "permissions" => &mut file.permissions,
             "owner" => &mut file.owner,
             _ => {
-                entry.report_unknown(WHAT, KEYS, report);
+                entry.report_unknown(WHAT, &list_names(FILE), report);
                 continue;
             }
         };

@@ -1,4 +1,4 @@
-//! Parses `coreos.exec-watch`, which defines hooks in a cloud-config.
+//! Parses `coreos.hooks`, which defines hooks in a cloud-config.
 //!
 //! The items have the same schema as hook files, but a more lenient syntax. They may use YAML 1.1,
 //! merge keys and `_` in place of `-`, and unknown keys are ignored. Each item is therefore
@@ -15,7 +15,7 @@ use oxetcd_hookfile::schema::keys::{
 /// setting could make a command run as root, or leave a file world-readable.
 const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
-/// A hook defined by one item of the document's `coreos.exec-watch` list.
+/// A hook defined by one item of the document's `coreos.hooks` list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hook {
     /// The position of the item's first line in the document.
@@ -68,10 +68,23 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
     for warning in checked.iter().flat_map(|hook| &hook.warnings) {
         report.warning(position, format!("hook {shown}: {warning}"));
     }
+    // Report advice as notes, because a warning would change the exit status of `--validate`.
+    for advice in checked.iter().flat_map(|hook| hook.list_advice()) {
+        report.note(position, format!("hook {shown}: {}", advice.text));
+    }
+
     let problems = checked.err().unwrap_or_default();
     for problem in &problems {
         let line = problem.line.map_or(position, Position::line);
         report.error(line, format!("hook {shown}: {problem}"));
+    }
+
+    if let Some(part) = find_essential_ignored(&entries) {
+        report.warning(
+            position,
+            format!("hook {shown} is not applied, because it could destroy data without {part}"),
+        );
+        return None;
     }
 
     problems.is_empty().then_some(Hook {
@@ -79,6 +92,23 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
         name,
         settings,
     })
+}
+
+/// Describes an ignored part of a hook without which the rest would do something else than was meant.
+fn find_essential_ignored(entries: &[Entry<'_>]) -> Option<&'static str> {
+    for entry in entries {
+        let shape = shapes(HOOK_KEYS).find(|(name, _)| name.replace('-', "_") == entry.name);
+        let mut items = entry.value.children();
+        if matches!(shape, Some((_, Shape::Command))) && items.any(|word| word.scalar().is_none()) {
+            return Some("the ignored word of its command; put that word in quotes");
+        }
+        if matches!(shape, Some((_, Shape::Templates)))
+            && items.any(|item| item.get("append").is_some())
+        {
+            return Some("append; a template replaces its whole file");
+        }
+    }
+    None
 }
 
 fn shapes(keys: &[HookKey]) -> impl Iterator<Item = (&'static str, Shape)> {

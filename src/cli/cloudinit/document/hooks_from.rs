@@ -61,7 +61,7 @@ pub(super) fn parse_site(entry: &Entry<'_>, report: &mut Report) -> Option<Strin
 
 impl HooksFrom {
     /// Also opts in to a site.
-    pub(super) fn add_site(&mut self, name: &str) {
+    pub(crate) fn add_site(&mut self, name: &str) {
         let line = format!("site: {}\n", json!(name));
         if let Self::OptIn(text) = self {
             text.push_str(&line);

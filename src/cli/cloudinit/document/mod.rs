@@ -10,7 +10,9 @@ mod etcd2;
 mod files;
 mod hooks;
 mod hooks_from;
+mod ignored;
 mod misplaced;
+mod schema;
 pub(super) mod secured_files;
 mod units;
 mod users;
@@ -23,13 +25,17 @@ use oxetcd_base::yaml::report::{Report, quoted, suggestion};
 pub(super) use announce::Announcement;
 use credentials::Credentials;
 pub use files::FileEntry;
-pub(super) use files::parse as parse_file;
+use files::FilePolicy;
+pub(super) use files::{IfExists, parse as parse_file};
 pub use hooks::{Hook, Setting};
 pub(super) use hooks_from::HooksFrom;
+use ignored::Ignored;
+pub(super) use schema::describe_document;
 pub use units::{DropIn, Unit};
 pub use users::User;
 pub use variables::{FLANNEL, Variable, Variables};
 
+use super::keys::{COREOS, TOP, has_key, list_names};
 use super::substitute;
 
 /// A parsed cloud-config, before defaults are merged in and values are validated.
@@ -47,6 +53,9 @@ pub struct Document {
     pub users: Vec<User>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
+    /// The policy of each item of `write_files`, in the same order.
+    pub(super) file_policies: Vec<FilePolicy>,
+    pub(super) ignored: Ignored,
     /// The paths in `write_files`, if `--sections` leaves that section to cloud-init. Empty if
     /// `etcd-cloudinit` writes the files itself.
     pub(super) foreign_files: Vec<Located<String>>,
@@ -72,25 +81,15 @@ pub struct Document {
     pub locksmith: Variables,
     /// The items of `coreos.units`, which are parsed but not yet validated.
     pub units: Vec<Unit>,
-    /// The hooks from `coreos.exec-watch`; `None` if `--sections` excludes that section.
+    /// The hooks from `coreos.hooks` and `coreos.exec-watch`; `None` if `--sections` excludes them.
     pub hooks: Option<Vec<Hook>>,
     /// The `coreos.hooks-from` section, which lets the host run hooks that are stored in the cluster.
     pub(super) hooks_from: HooksFrom,
-    /// The name in `coreos.site`, held here until parsing adds it to `hooks_from`.
+    /// The name in `coreos.site`, which parsing also adds to `hooks_from`.
     pub(super) site: Option<String>,
     /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
     pub(super) announcements: Option<Vec<Announcement>>,
 }
-
-/// The known top-level keys of a cloud-config.
-const TOP: &[&str] = &[
-    "coreos",
-    "hostname",
-    "manage_etc_hosts",
-    "ssh_authorized_keys",
-    "users",
-    "write_files",
-];
 
 /// Common cloud-config sections that only cloud-init applies. They may appear because cloud-init
 /// can read the same document.
@@ -99,21 +98,6 @@ const CLOUD_INIT: &str = "ansible apt bootcmd ca_certs chef chpasswd disable_roo
     package_update package_upgrade packages password phone_home power_state preserve_hostname puppet resize_rootfs \
     resolv_conf rsyslog runcmd salt_minion snap ssh_deletekeys ssh_import_id ssh_keys ssh_pwauth swap timezone \
     wireguard yum_repos zypper";
-
-/// The sections below `coreos`.
-const COREOS: &[&str] = &[
-    "announce",
-    "etcd",
-    "etcd2",
-    "etcd_roles",
-    "exec_watch",
-    "flannel",
-    "fleet",
-    "hooks_from",
-    "locksmith",
-    "site",
-    "units",
-];
 
 /// The sections below `coreos` that apply only to CoreOS itself. They are reported and ignored.
 const UNSUPPORTED: &[&str] = &["oem", "update"];
@@ -131,15 +115,17 @@ pub struct UnknownSection {
 }
 
 fn suggest_section(name: &str) -> String {
-    let below: Vec<String> = COREOS.iter().map(|name| format!("coreos.{name}")).collect();
+    let below: Vec<String> = COREOS
+        .iter()
+        .map(|key| format!("coreos.{}", key.name))
+        .collect();
     // Add a missing `coreos.` prefix, so that the suggestion for `etcd` is `coreos.etcd`.
-    let prefix = if COREOS.contains(&name) {
-        "coreos."
-    } else {
-        ""
-    };
+    let prefix = if has_key(COREOS, name) { "coreos." } else { "" };
 
-    let known = TOP.iter().copied().chain(below.iter().map(String::as_str));
+    let known = TOP
+        .iter()
+        .map(|key| key.name)
+        .chain(below.iter().map(String::as_str));
     suggestion(&format!("{prefix}{name}"), known)
 }
 
@@ -156,17 +142,20 @@ impl Sections {
         for name in names {
             let name = name.trim().replace('-', "_");
             let known = match name.strip_prefix("coreos.") {
-                Some(below) => COREOS.contains(&below),
-                None => TOP.contains(&name.as_str()),
+                Some(below) => has_key(COREOS, below),
+                None => has_key(TOP, &name),
             };
             if !known {
                 return Err(UnknownSection { name });
             }
 
-            // Select these two sections together, because they share one file on the host.
-            let opt_in = ["coreos.hooks_from", "coreos.site"];
-            if opt_in.contains(&name.as_str()) {
-                chosen.extend(opt_in.map(String::from));
+            // Select the sections of a pair together, because they share their files on the host.
+            let pairs = [
+                ["coreos.hooks_from", "coreos.site"],
+                ["coreos.hooks", "coreos.exec_watch"],
+            ];
+            if let Some(pair) = pairs.iter().find(|pair| pair.contains(&name.as_str())) {
+                chosen.extend(pair.map(String::from));
             } else {
                 chosen.push(name);
             }
@@ -202,6 +191,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
     let mut document = Document {
         hooks: sections.has_coreos("exec_watch").then(Vec::new),
         announcements: sections.has_coreos("announce").then(Vec::new),
+        ignored: Ignored::find(node),
         ..Document::default()
     };
     if sections.has_coreos("hooks_from") {
@@ -213,7 +203,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
     }
 
     for entry in node.entries("the document", report) {
-        if !TOP.contains(&entry.name.as_str()) {
+        if !has_key(TOP, &entry.name) {
             if sections.has_top("coreos") && nearest(&entry.name, ["coreos"]).is_some() {
                 entry.refuse_misspelled("a cloud-config", &["coreos"], report);
             } else if sections.are_all() && CLOUD_INIT.split(' ').any(|name| name == entry.name) {
@@ -224,17 +214,20 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
                 report.warning(entry.position, message);
             } else if sections.are_all() {
                 report_invalid(&entry, report);
-                entry.report_unknown("a cloud-config", TOP, report);
+                entry.report_unknown("a cloud-config", &list_names(TOP), report);
             }
         } else if sections.has_top(&entry.name) {
             document.read_top(&entry, sections, report);
         }
     }
 
-    if let Some(site) = document.site.take() {
-        document.hooks_from.add_site(&site);
+    if let Some(site) = &document.site {
+        document.hooks_from.add_site(site);
     }
     document.use_etcd2(report);
+    if document.is_etcd2 {
+        etcd2::keep_v2_api(node, &mut document.etcd);
+    }
     credentials::check(&document, report);
     if sections.has_coreos("etcd") {
         misplaced::check(node, &document, report);
@@ -281,8 +274,10 @@ impl Document {
             }
             _ => {
                 let items = entry.value.items("write_files", report);
-                self.write_files
-                    .extend(items.iter().filter_map(|item| files::parse(item, report)));
+                for (file, policy) in items.iter().filter_map(|item| files::parse(item, report)) {
+                    self.write_files.push(file);
+                    self.file_policies.push(policy);
+                }
             }
         }
     }
@@ -297,17 +292,25 @@ impl Document {
             "locksmith" => variables::locksmith(entry.value, &mut self.locksmith, report),
             "units" => {
                 let items = entry.value.items("coreos.units", report);
-                self.units
-                    .extend(items.iter().filter_map(|item| units::parse(item, report)));
+                for item in items {
+                    self.units
+                        .extend(units::parse(item, &mut self.ignored, report));
+                }
                 misplaced::check_units(entry.value, self, report);
             }
-            "exec_watch" => {
-                let items = entry.value.items("coreos.exec-watch", report);
-                let hooks = items.iter().filter_map(|item| hooks::parse(item, report));
-                self.hooks.get_or_insert_default().extend(hooks);
+            "hooks" | "exec_watch" => {
+                let what = format!("coreos.{}", entry.written);
+                for item in entry.value.items(&what, report) {
+                    let hook = hooks::parse(item, report);
+                    self.ignored.hooks |= hook.is_none();
+                    self.hooks.get_or_insert_default().extend(hook);
+                }
             }
             "hooks_from" => self.hooks_from = hooks_from::parse(entry, report),
-            "site" => self.site = hooks_from::parse_site(entry, report),
+            "site" => {
+                self.site = hooks_from::parse_site(entry, report);
+                self.ignored.site |= self.site.is_none() && entry.value.value != Value::Null;
+            }
             "announce" => {
                 let items = entry.value.items("coreos.announce", report);
                 let items = items
@@ -322,15 +325,15 @@ impl Document {
                 }
                 report.note(entry.position, message);
             }
-            name if TOP.contains(&name) => {
+            name if has_key(TOP, name) => {
                 let message = format!("{name} belongs at the top level, not below coreos; ignored");
                 report.warning(entry.position, message);
             }
-            _ => {
-                // Only warn of a word that resembles `site`, because 0.4.0 accepted such a document.
-                let strict = Vec::from_iter(COREOS.iter().copied().filter(|name| *name != "site"));
-                entry.refuse_misspelled("coreos", &strict, report);
+            // Only warn of a word that resembles a newer section, because earlier releases accepted such a document.
+            name if nearest(name, ["hooks", "site"]).is_some() => {
+                entry.report_unknown("coreos", &list_names(COREOS), report);
             }
+            _ => entry.refuse_misspelled("coreos", &list_names(COREOS), report),
         }
     }
 

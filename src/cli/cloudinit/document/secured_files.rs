@@ -213,7 +213,7 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 
-fn has_text(node: &Node, part: &str) -> bool {
+pub(super) fn has_text(node: &Node, part: &str) -> bool {
     node.scalar().is_some_and(|text| text.contains(part))
         || node.children().any(|child| has_text(child, part))
 }

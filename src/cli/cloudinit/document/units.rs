@@ -3,6 +3,9 @@
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
 
+use super::ignored::Ignored;
+use crate::keys::{DROP_IN, UNIT, list_names};
+
 /// An item of `coreos.units`, before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
@@ -36,11 +39,7 @@ pub struct DropIn {
     pub content: String,
 }
 
-const KEYS: &[&str] = &[
-    "command", "content", "drop_ins", "enable", "mask", "name", "runtime",
-];
-
-pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Unit> {
+pub(super) fn parse(node: &Node, ignored: &mut Ignored, report: &mut Report) -> Option<Unit> {
     const WHAT: &str = "a unit";
     let mut unit = Unit {
         position: node.position.without_column(),
@@ -57,15 +56,21 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Unit> {
             "name" => unit.name = entry.text(&what, report).or(unit.name),
             "content" => unit.content = entry.value.text(&what, report).or(unit.content),
             "drop_ins" => {
-                let items = entry.value.items(&what, report);
-                unit.drop_ins
-                    .extend(items.iter().map(|item| drop_in(item, report)));
+                for item in entry.value.items(&what, report) {
+                    let mut findings = Report::default();
+                    let drop_in = drop_in(item, &mut findings);
+                    if drop_in.content.is_empty() && !findings.is_clean() {
+                        ignored.drop_ins.push(drop_in.clone());
+                    }
+                    report.append(findings);
+                    unit.drop_ins.push(drop_in);
+                }
             }
             "mask" => unit.mask = entry.value.bool(&what, report).unwrap_or(unit.mask),
             "enable" => unit.enable = entry.value.bool(&what, report).unwrap_or(unit.enable),
             "runtime" => unit.runtime = entry.value.bool(&what, report).unwrap_or(unit.runtime),
             "command" => unit.command = entry.text(&what, report).or(unit.command),
-            _ => entry.report_unknown(WHAT, KEYS, report),
+            _ => entry.report_unknown(WHAT, &list_names(UNIT), report),
         }
     }
     Some(unit)
@@ -85,7 +90,7 @@ fn drop_in(node: &Node, report: &mut Report) -> DropIn {
                 let content = entry.value.text("the content of a drop-in", report);
                 drop_in.content = content.unwrap_or(drop_in.content);
             }
-            _ => entry.report_unknown(WHAT, &["content", "name"], report),
+            _ => entry.report_unknown(WHAT, &list_names(DROP_IN), report),
         }
     }
     drop_in

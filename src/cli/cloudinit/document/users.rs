@@ -3,6 +3,8 @@
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
 
+use crate::keys::{USER, list_names};
+
 /// An item of `users`. For an existing user, only the password and the SSH keys are changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
@@ -35,21 +37,6 @@ pub struct User {
     pub shell: Option<String>,
 }
 
-const KEYS: &[&str] = &[
-    "gecos",
-    "groups",
-    "homedir",
-    "name",
-    "no_create_home",
-    "no_log_init",
-    "no_user_group",
-    "passwd",
-    "primary_group",
-    "shell",
-    "ssh_authorized_keys",
-    "system",
-];
-
 pub(super) fn parse(node: &Node, report: &mut Report) -> Option<User> {
     const WHAT: &str = "a user";
     let mut user = User {
@@ -80,7 +67,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<User> {
             "no_user_group" => set_flag(&mut user.no_user_group, node, &what, report),
             "system" => set_flag(&mut user.system, node, &what, report),
             "no_log_init" => set_flag(&mut user.no_log_init, node, &what, report),
-            _ => entry.report_unknown(WHAT, KEYS, report),
+            _ => entry.report_unknown(WHAT, &list_names(USER), report),
         }
     }
     Some(user)

@@ -11,6 +11,7 @@ use oxetcd_system::config::sources::protection::{self, is_security_key};
 use oxetcd_system::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
 
 use super::credentials::{self, Credentials};
+use crate::keys::{SECRETS, has_key, list_names};
 
 /// The value that a cloud-config gives to one environment variable of a service, and where the
 /// document sets it.
@@ -47,10 +48,11 @@ pub(super) enum Kind {
 }
 
 /// An option that the `coreos.etcd` section accepts, with the environment variable that it sets.
-struct EtcdOption {
-    key: String,
+pub(super) struct EtcdOption {
+    pub(super) key: String,
     variable: String,
-    kind: Kind,
+    pub(super) kind: Kind,
+    pub(super) help: &'static str,
     /// Whether the daemon accepts this option but ignores it.
     ignored: bool,
 }
@@ -125,7 +127,7 @@ pub(super) fn etcd(
     let names: Vec<&str> = options
         .iter()
         .map(|option| option.key.as_str())
-        .chain(credentials::KEYS)
+        .chain(list_names(SECRETS))
         .collect();
 
     for mut entry in node.entries("coreos.etcd", report) {
@@ -138,7 +140,7 @@ pub(super) fn etcd(
             entry.name = String::from(*name);
         }
 
-        if credentials::KEYS.contains(&entry.name.as_str()) {
+        if has_key(SECRETS, &entry.name) {
             credentials::read_secret(&entry, credentials, report);
         } else if let Some(option) = options.iter().find(|option| option.key == entry.name) {
             if option.ignored {
@@ -313,7 +315,7 @@ impl Variables {
 
 /// Lists the keys allowed in `coreos.etcd`: the names of the daemon's environment variables, in
 /// lower case and without `ETCD_`.
-fn etcd_options() -> Vec<EtcdOption> {
+pub(super) fn etcd_options() -> Vec<EtcdOption> {
     let of_option = |option: &'static OptionSpec| {
         option.variables.iter().map(|variable| EtcdOption {
             key: variable.trim_start_matches("ETCD_").to_ascii_lowercase(),
@@ -323,6 +325,7 @@ fn etcd_options() -> Vec<EtcdOption> {
                 other => String::from(other),
             },
             kind: kind(option),
+            help: option.help,
             ignored: option.section == Section::Ignored,
         })
     };

@@ -44,6 +44,12 @@ pub(super) enum Refusal {
     Site(#[from] site::Departure),
 }
 
+impl Refusal {
+    pub(super) fn is_unreadable_data(&self) -> bool {
+        matches!(self, Self::Data(data::Conflict::Unreadable { .. }))
+    }
+}
+
 /// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
 /// the root of the host's file system.
 pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {

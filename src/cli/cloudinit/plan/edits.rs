@@ -21,6 +21,7 @@ impl Plan {
     pub(crate) fn keep_edits(
         &mut self,
         checked: &Checked,
+        extended: &[String],
         hooks: &HostHooks,
         addresses: &Addresses,
         read_file: &dyn Fn(&str) -> Option<String>,
@@ -40,7 +41,8 @@ impl Plan {
             let is_listed = checked.files.iter().any(|listed| listed.path == path);
             let is_protected =
                 path.starts_with(HOOK_DIRECTORY) || is_listed && is_template(&path, checked, hooks);
-            if !is_protected {
+            // A file that is only appended to keeps its edits.
+            if !is_protected || extended.contains(&path) {
                 self.steps.push(Step::Write(file));
                 continue;
             }

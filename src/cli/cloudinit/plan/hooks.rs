@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use oxetcd_base::yaml::report::Report;
-use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
+use oxetcd_base::yaml::report::{Position, Report};
+use oxetcd_hookfile::schema::opt_in::{OPT_IN_FILE, parse_opt_in};
 
 use super::step::{Notify, Plan, Step};
 use crate::check::{HookChanges, Verb};
@@ -146,5 +146,30 @@ impl Plan {
             let verb = (!hooks.has_others).then_some(Verb::Stop);
             self.queue_unless_listed(service, verb);
         }
+    }
+}
+
+/// Keeps the host in the site of an earlier document, if this document's `site` is ignored.
+pub(crate) fn keep_site(
+    document: &mut Document,
+    read_file: &dyn Fn(&str) -> Option<String>,
+    report: &mut Report,
+) {
+    if !document.ignored.site
+        || document.site.is_some()
+        || document.hooks_from == HooksFrom::Skipped
+    {
+        return;
+    }
+
+    let text = read_file(&format!("{HOOK_DIRECTORY}{OPT_IN_FILE}")).unwrap_or_default();
+    if text.starts_with(OPT_IN_HEADER)
+        && let Some(site) = parse_opt_in(&text).ok().and_then(|opt_in| opt_in.site)
+    {
+        let message = format!(
+            "the site {site} is kept, because a key that may name it is ignored; correct or remove that key"
+        );
+        report.warning(Position::default(), message);
+        document.hooks_from.add_site(&site);
     }
 }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) use announce::Announcements;
 pub(super) use credentials::to_digest;
 pub use environment::merge_environment;
+pub(super) use hooks::keep_site;
 pub use queue::{Changes, Remaining, remaining_commands};
 pub use step::{Command, Enable, File, Notify, Plan, Service, Step};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
 use oxetcd_system::host::systemd::sandbox::DATA_DIRECTORY;
 
 use super::step::{Enable, Notify, Plan, Service, Step};
@@ -55,6 +56,23 @@ impl Plan {
         };
         if !self.services.contains(&service) {
             self.services.push(service);
+        }
+    }
+
+    /// Enables `etcd.service` in place of `etcd2.service`, because systemctl refuses to enable an alias.
+    pub(crate) fn resolve_etcd2_alias(&mut self, read_file: &dyn Fn(&str) -> Option<String>) {
+        const ALIAS: &str = "etcd2.service";
+        let is_separate_unit = ["/etc", "/run", "/usr/lib", "/lib"].iter().any(|top| {
+            let path = format!("{top}/systemd/system/{ALIAS}");
+            let is_written = |step: &Step| matches!(step, Step::Write(file) if file.path == path);
+            self.steps.iter().any(is_written)
+                || read_file(&path).is_some_and(|text| !text.contains(&format!("Alias={ALIAS}")))
+        });
+
+        for enable in &mut self.enables {
+            if enable.unit == ALIAS && !is_separate_unit {
+                enable.unit = PACKAGED_UNIT.to_owned();
+            }
         }
     }
 
@@ -113,11 +131,32 @@ fn allow_data_directory(directory: &str) -> String {
     // Create the directory when the service starts, because its file system might not be mounted
     // before then.
     let create = r#"test -e "$$1" || install -d -m 0700 -o etcd -g etcd "$$1""#;
-    let mounted = quote::word(directory);
+    // Do not require the mounts, because systemd never retries a unit whose dependency has failed. `etcd -mount-data`
+    // starts them.
+    let mounts = list_mount_units(directory).join(" ");
     format!(
         "ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n\
-         [Unit]\nRequiresMountsFor={mounted}\n"
+         [Unit]\nAfter={mounts}\n"
     )
+}
+
+/// Returns the names that mount units at `directory` and above it would have, escaped as by systemd-escape(1).
+fn list_mount_units(directory: &str) -> Vec<String> {
+    let mut units = Vec::new();
+    let mut name = String::new();
+    for part in paths::clean(directory).split_terminator('/').skip(1) {
+        for byte in part.bytes() {
+            let is_inner_dot = byte == b'.' && !name.is_empty();
+            if byte.is_ascii_alphanumeric() || b":_".contains(&byte) || is_inner_dot {
+                name.push(char::from(byte));
+            } else {
+                name.push_str(&format!("\\x{byte:02x}"));
+            }
+        }
+        units.push(format!("{name}.mount"));
+        name.push('-');
+    }
+    units
 }
 
 #[cfg(test)]
@@ -161,7 +200,7 @@ mod tests {
             allow_data_directory("/srv/100% etcd"),
             "ExecStartPre=+/bin/sh -c 'test -e \"$$1\" || install -d -m 0700 -o etcd -g etcd \"$$1\"' - \"/srv/100%% etcd\"\n\
              ReadWritePaths=\"-/srv/100%% etcd\"\n\
-             [Unit]\nRequiresMountsFor=\"/srv/100%% etcd\"\n"
+             [Unit]\nAfter=srv.mount srv-100\\x25\\x20etcd.mount\n"
         );
         for inside in ["/var/lib/etcd", "/var/lib/etcd/n1", "n1.etcd"] {
             assert_eq!(allow_data_directory(inside), "");

@@ -21,7 +21,7 @@ use crate::terminal::output;
 use crate::{Exit, GlobalOptions};
 
 /// The pages that every page of a program refers to.
-const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-site(5), etcd-hooks(5), etcd-cloudinit(1), etcd-discovery(1)";
+const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-site(5), etcd-hooks(5), etcd-cloud-config(5), etcd-cloudinit(1), etcd-discovery(1)";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -303,7 +303,12 @@ mod tests {
         ] {
             assert!(programs.iter().any(|name| name == page), "{page}");
         }
-        for page in ["etcd.conf.5", "etcd-hooks.5", "etcd-site.5"] {
+        for page in [
+            "etcd.conf.5",
+            "etcd-hooks.5",
+            "etcd-site.5",
+            "etcd-cloud-config.5",
+        ] {
             assert!(files.iter().any(|name| name == page), "{page}");
         }
         let read = |page: &str| fs::read_to_string(directory.path().join(page)).expect("text");

@@ -1,4 +1,4 @@
-//! The man pages of files: etcd.conf(5), etcd-hooks(5) and etcd-site(5).
+//! The man pages of files: etcd.conf(5), etcd-cloud-config(5), etcd-hooks(5) and etcd-site(5).
 
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
@@ -61,7 +61,7 @@ templates:
       {%- for service in ls('/services') if service.value is backend %}
       server {{ service.value }}
       {%- endfor %}
-command: [systemctl, reload, proxy]";
+reload: proxy";
 
 /// The sections of the keys of a hook's file, by what takes them.
 const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 5] = [
@@ -147,11 +147,12 @@ const FUNCTIONS: [(&str, &str); 15] = [
 ];
 
 /// All pages of section 5, with their names.
-pub(crate) fn pages() -> [(&'static str, String); 3] {
+pub(crate) fn pages() -> [(&'static str, String); 4] {
     [
         ("etcd.conf", conf()),
         ("etcd-hooks", hooks()),
         ("etcd-site", site()),
+        ("etcd-cloud-config", cloud_config()),
     ]
 }
 
@@ -214,7 +215,9 @@ fn hooks() -> String {
     paragraphs(
         &mut page,
         &[
-            "A hook watches a key and runs a command for each change. Changes of one key run in order and once \
+            "A hook with reload or restart watches a key and all keys below it, and reloads or restarts its units once \
+             for a batch of changes. It retries after a failure. It enables no unit, and starts none that is stopped.",
+            "A hook with only a command runs it for each change. Changes of one key run in order and once \
              each, across lost connections and restarts. If changes are no longer in the event history of the \
              server, all keys are read and the command runs for the differences, with the action set or delete.",
             "A hook with templates keeps files in sync with the keys instead: after a quiet period (wait), it \
@@ -237,7 +240,8 @@ fn hooks() -> String {
     page.control("SH", ["ENVIRONMENT"]);
     paragraph(
         &mut page,
-        "The command has the environment of the service, the variables of the hook, ETCD_HOOK_NAME, ETCDCTL_PEERS (the \
+        "The command has the environment of the service, the HOME, USER and LOGNAME of its account, \
+         the variables of the hook, ETCD_HOOK_NAME, ETCDCTL_PEERS (the \
          members), ETCD_CLUSTER_ID (empty if the server does not report it), and for each change:",
     );
     for (name, meaning) in VARIABLES {
@@ -280,6 +284,29 @@ fn hooks() -> String {
         &mut page,
         "etcdctl-hook(1), etcdctl-exec-watch(1), etcd-cloudinit(1)",
     )
+}
+
+fn cloud_config() -> String {
+    let about = "document that configures etcd and its hooks at boot";
+    let mut page = start(
+        "etcd-cloud-config",
+        about,
+        "/etc/credstore/etcd.cloud-config",
+    );
+    paragraphs(
+        &mut page,
+        &[
+            "A cloud-config is a YAML document whose first line is #cloud-config. At each boot, etcd-cloudinit.service \
+             applies the coreos section of this file, or else of cloud-init's user-data.",
+            "You may write a key with - or _. $private_ipv4, $public_ipv4, $private_ipv6 and $public_ipv6 are replaced by \
+             the host's addresses, and $hostname in coreos.etcd.name and coreos.announce by its name.",
+            "/usr/share/doc/oxetcd/cloud-config/three-members.yaml is an example, and \
+             /usr/share/doc/oxetcd/docs/reference/cloud-config.md has the full rules.",
+        ],
+    );
+
+    write_settings(&mut page, &oxetcd_cloudinit::keys::list_keys());
+    see_also(&mut page, "etcd-cloudinit(1), etcd(1), etcd-hooks(5)")
 }
 
 fn site() -> String {

@@ -9,6 +9,7 @@ use std::path::Path;
 use clap::{Arg, Command};
 
 use oxetcd_base::metrics::{ETCD_TABLE, HOOK_TABLE, Metric, TABLE};
+use oxetcd_site::SettingGroup;
 use oxetcd_system::config::table::help::list_etcd3_outcomes;
 use oxetcd_system::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec, Section};
 
@@ -23,6 +24,10 @@ pub(super) fn write_all(directory: &Path) -> io::Result<usize> {
         ("commands", format_commands()),
         ("options", format_options()),
         ("settings", format_settings()),
+        (
+            "cloud-config-keys",
+            format_groups(oxetcd_cloudinit::keys::list_keys()),
+        ),
         ("metrics", format_metrics()),
     ];
 
@@ -162,7 +167,10 @@ fn format_settings() -> String {
     let groups = oxetcd_site::list_settings()
         .into_iter()
         .chain(man_files::list_hook_settings());
+    format_groups(groups)
+}
 
+fn format_groups(groups: impl IntoIterator<Item = SettingGroup>) -> String {
     let mut page = String::new();
     for (heading, settings) in groups {
         let rows = settings

@@ -20,7 +20,18 @@ pub const LINKS_MAX: usize = 40;
 #[derive(Debug)]
 pub struct Target {
     path: PathBuf,
-    _directory: File,
+    directory: File,
+}
+
+impl Target {
+    /// Reads the symbolic link at this path.
+    ///
+    /// # Errors
+    ///
+    /// There is no link, or a user other than root can change it.
+    pub fn read_trusted_link(&self) -> io::Result<PathBuf> {
+        read_trusted_link(&self.directory, self.path.file_name().unwrap_or_default())
+    }
 }
 
 impl Deref for Target {
@@ -92,7 +103,7 @@ pub fn open_target(
     let path = PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()));
     Ok(Some(Target {
         path: path.join(name),
-        _directory: directory,
+        directory,
     }))
 }
 

@@ -1,0 +1,81 @@
+//! Reads a file of the host whose content is to be kept.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+use nix::fcntl::OFlag;
+
+use oxetcd_system::host::atomic_file::MODE_BITS;
+use oxetcd_system::host::target::{LINKS_MAX, Missing, open_target};
+
+use super::host::{Host, SYSTEM_FILE_BYTES_MAX};
+use super::root;
+use crate::existing_files::{Existing, ExistingFile};
+
+impl Host<'_> {
+    /// Returns what the host has at `path`.
+    pub(crate) fn inspect(&self, path: &str) -> Existing {
+        match self.read_through_links(path) {
+            Ok(file) => Existing::File(file),
+            Err(error) if error.kind() == ErrorKind::NotFound => Existing::Missing,
+            Err(error) if self.is_denied_in_preview(&error) => Existing::Unknown,
+            Err(error) => Existing::Unreadable(error.to_string()),
+        }
+    }
+
+    fn read_through_links(&self, requested: &str) -> io::Result<ExistingFile> {
+        let mut path = Path::new(requested).to_owned();
+        for links in 0..LINKS_MAX {
+            let target = open_target(&self.root, &path, Missing::Tolerated)?;
+            let target = target.ok_or(ErrorKind::NotFound)?;
+            let found = fs::symlink_metadata(&*target)?;
+            if !found.is_symlink() {
+                let path = if links == 0 {
+                    requested.to_owned()
+                } else {
+                    self.to_plain_path(&path)?
+                };
+                return read(&target, path);
+            }
+
+            path.pop();
+            path.push(target.read_trusted_link()?);
+        }
+        Err(io::Error::other("too many symbolic links"))
+    }
+
+    /// Resolves the links and the `..` components in the directories of `path`.
+    fn to_plain_path(&self, path: &Path) -> io::Result<String> {
+        let resolved = root::resolve_parent(&self.root, &path.to_string_lossy())?;
+        let below = resolved
+            .strip_prefix(&self.root)
+            .map_err(io::Error::other)?;
+        Ok(format!("/{}", below.display()))
+    }
+}
+
+fn read(target: &Path, path: String) -> io::Result<ExistingFile> {
+    let flags = OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW;
+    let mut file = OpenOptions::new()
+        .read(true)
+        .custom_flags(flags.bits())
+        .open(target)?;
+    let found = file.metadata()?;
+    if !found.is_file() || found.len() > SYSTEM_FILE_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "expected a regular file of at most {SYSTEM_FILE_BYTES_MAX} bytes"
+        )));
+    }
+
+    let mut content = Vec::new();
+    file.read_to_end(&mut content)?;
+    Ok(ExistingFile {
+        path,
+        content,
+        mode: found.mode() & MODE_BITS,
+        uid: found.uid(),
+        gid: found.gid(),
+    })
+}

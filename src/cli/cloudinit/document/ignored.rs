@@ -1,0 +1,69 @@
+//! Records the ignored parts of a document whose absence would otherwise remove something from the host.
+
+use oxetcd_base::util::nearest::nearest;
+use oxetcd_base::yaml::node::{Node, Value};
+
+use super::DropIn;
+use crate::later_documents;
+
+/// What the document may describe in a part that the parser has ignored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ignored {
+    pub(crate) hooks: bool,
+    pub(crate) announcements: bool,
+    pub(crate) site: bool,
+    /// The drop-ins that have an ignored key in place of their content.
+    pub(crate) drop_ins: Vec<DropIn>,
+}
+
+impl Ignored {
+    /// Finds the sections that are misspelled, wrongly indented, or of the wrong type.
+    pub(super) fn find(root: &Node) -> Self {
+        let is_list = |value: &Node| matches!(value.value, Value::List(_) | Value::Null);
+        Self {
+            hooks: has_ignored_section(root, &["hooks", "exec_watch"], is_list),
+            announcements: has_ignored_section(root, &["announce"], is_list),
+            site: has_ignored_section(root, &["site"], |_| true),
+            drop_ins: Vec::new(),
+        }
+    }
+
+    /// Adds the sections that follow a `---` in `text`, because only the first YAML document is read.
+    pub(crate) fn add_later_documents(&mut self, text: &str) {
+        for (line, _) in later_documents::list_lines(text) {
+            let has_key = |name: &str| line.replace('-', "_").contains(&format!("{name}:"));
+            self.hooks |= has_key("hooks") || has_key("exec_watch");
+            self.announcements |= has_key("announce");
+            self.site |= has_key("site");
+        }
+    }
+}
+
+/// Returns whether a key resembles one of `names`, and is not read as that section of `coreos`.
+fn has_ignored_section(root: &Node, names: &[&str], has_right_type: fn(&Node) -> bool) -> bool {
+    let is_meant = |name: &str| nearest(&name.to_lowercase(), names.iter().copied()).is_some();
+
+    for top in root.nested_entries() {
+        if is_meant(&top.name) {
+            return true;
+        }
+        if top.name != "coreos" {
+            continue;
+        }
+
+        for section in top.value.nested_entries() {
+            let is_read = root.is_map()
+                && top.value.is_map()
+                && names.contains(&section.name.as_str())
+                && has_right_type(section.value);
+            // A role may have any name.
+            let inner = section.value.nested_entries();
+            let is_nested =
+                section.name != "etcd_roles" && inner.iter().any(|entry| is_meant(&entry.name));
+            if is_nested || is_meant(&section.name) && !is_read {
+                return true;
+            }
+        }
+    }
+    false
+}

@@ -1,0 +1,171 @@
+//! `append`, and the rule that an ignored part of a document destroys nothing.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, symlink};
+
+use crate::case::Host;
+use crate::command_line::{case, run, stderr_of};
+use crate::edits::{apply, read, write};
+
+fn with_files(items: &str) -> String {
+    format!("#cloud-config\nwrite_files: [{items}]\n")
+}
+
+#[test]
+fn append_adds_its_content_once() {
+    for (before, added, after) in [
+        ("a\n", "b\n", "a\nb\n"),
+        ("a", "b\n", "a\nb\n"),
+        ("a", "\nb\n", "a\nb\n"),
+        ("#b\n", "b\n", "#b\nb\n"),
+        ("b\na\n", "b\n", "b\na\n"),
+        ("a\nb", "b\n", "a\nb"),
+        ("a", " b", "a b"),
+        ("a", "", "a"),
+        ("", "b\n", "b\n"),
+    ] {
+        let host = Host::new(&case(""));
+        write(&host, "/etc/hosts", before);
+        let document = with_files(&format!(
+            "{{path: /etc/hosts, append: true, content: {added:?}}}"
+        ));
+        assert!(run(&host, &document, &["--validate"]).status.success());
+
+        for _ in 0..2 {
+            assert_eq!(apply(&host, &document), "");
+            assert_eq!(read(&host, "/etc/hosts"), after);
+        }
+    }
+}
+
+#[test]
+fn append_keeps_the_bytes_the_mode_and_a_link() {
+    let host = Host::new(&case(""));
+    let file = host.path("/etc/real");
+    fs::write(&file, b"\xff\n").expect("a file");
+    fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("a mode");
+    fs::set_permissions(host.path("/etc"), Permissions::from_mode(0o755)).expect("a mode");
+    symlink("../etc/real", host.path("/etc/link")).expect("a link");
+
+    apply(
+        &host,
+        &with_files(
+            "{path: /etc/link, append: yes, content: a}, {path: /etc/link, append: yes, encoding: b64, content: Yg==}",
+        ),
+    );
+    assert_eq!(fs::read(&file).expect("a file"), b"\xff\nab");
+    assert_eq!(
+        file.metadata().expect("a file").permissions().mode() & 0o777,
+        0o600
+    );
+    assert!(host.path("/etc/link").is_symlink());
+
+    let output = run(
+        &host,
+        &with_files("{path: /etc, append: true, content: a}"),
+        &[],
+    );
+    assert_eq!(output.status.code(), Some(1));
+    assert!(stderr_of(&output).contains("cannot append to /etc: "));
+}
+
+#[test]
+fn a_deferred_item_is_written_last() {
+    let host = Host::new(&case(""));
+    write(&host, "/b", "old");
+    let document = with_files(
+        "{path: /a, append: true, defer: true, content: z}, {path: /a, content: x}, \
+         {path: /b, defer: true, content: new}, {path: /c, append: true, content: c}",
+    );
+
+    for _ in 0..2 {
+        assert_eq!(apply(&host, &document), "");
+        assert_eq!(
+            ["/a", "/b", "/c"].map(|path| read(&host, path)),
+            ["xz", "new", "c"]
+        );
+    }
+}
+
+#[test]
+fn an_item_with_an_ignored_part_leaves_an_existing_file_alone() {
+    const PATH: &str = "/etc/systemd/system/a.service.d/a.conf";
+    let files = [
+        "apend: true, content: b",
+        "append: 'true', content: b",
+        "contents: b",
+        "content: {a: b}",
+        "source: {uri: b}",
+    ]
+    .map(|rest| with_files(&format!("{{path: {PATH}, {rest}}}")));
+    let drop_ins = ["contents: b", "content: [Service]"]
+        .map(|rest| format!("#cloud-config\ncoreos: {{units: [{{name: a.service, drop-ins: [{{name: a.conf, {rest}}}]}}]}}"));
+
+    for document in files.iter().chain(&drop_ins) {
+        let host = Host::new(&case(""));
+        write(&host, PATH, "kept");
+        assert!(
+            apply(&host, document).contains("a.conf is left unchanged"),
+            "{document}"
+        );
+        assert_eq!(read(&host, PATH), "kept");
+    }
+}
+
+#[test]
+fn an_ignored_section_removes_nothing() {
+    for (name, value, path) in [
+        (
+            "hooks",
+            "[{name: a, key: /a, reload: a}]",
+            "/etc/etcd/hooks.d/a.yaml",
+        ),
+        (
+            "exec-watch",
+            "[{name: a, key: /a, command: a}]",
+            "/etc/etcd/hooks.d/a.yaml",
+        ),
+        (
+            "announce",
+            "[{unit: a.service, value: a}]",
+            "/run/systemd/system/etcd-announce@a.service.d/20-cloudinit.conf",
+        ),
+        ("site", "shop", "/etc/etcd/hooks.d/hooks-from"),
+    ] {
+        let host = Host::new(&case(""));
+        let start = "#cloud-config\ncoreos:\n  etcd:\n    name: a\n";
+        apply(&host, &format!("{start}  {name}: {value}"));
+        let written = read(&host, path);
+
+        for slip in [
+            format!("{name}: {value}"),
+            format!("    {name}: {value}"),
+            format!("  {name}: {{a: {value}}}"),
+            format!("  {name}x: {value}"),
+            format!("---\n  {name}: {value}"),
+        ] {
+            assert_ne!(
+                stderr_of(&run(&host, &format!("{start}{slip}"), &[])),
+                "",
+                "{slip}"
+            );
+            assert_eq!(read(&host, path), written, "{slip}");
+        }
+
+        apply(&host, &format!("{start}  unrelated: 1"));
+        assert!(!host.path(path).exists(), "{name}");
+    }
+}
+
+#[test]
+fn a_hook_is_not_applied_without_an_essential_part() {
+    for rest in [
+        "command: [mv, /a, /b, ~]",
+        "templates: [{dest: /etc/hosts, inline: a, append: true}]",
+    ] {
+        let host = Host::new(&case(""));
+        let document = format!("#cloud-config\ncoreos: {{hooks: [{{name: a, key: /a, {rest}}}]}}");
+        assert!(apply(&host, &document).contains("hook a is not applied"));
+        assert!(!host.path("/etc/etcd/hooks.d/a.yaml").exists());
+    }
+}

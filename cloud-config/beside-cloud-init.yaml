@@ -21,7 +21,7 @@ write_files:
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
           bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: $private_ipv4
+          peer-bind-addr: [$private_ipv4, 127.0.0.1]
         units:
           - name: etcd.service
             drop-ins:

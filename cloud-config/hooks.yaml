@@ -3,6 +3,9 @@
 # Hooks: files that follow the keys of the cluster, and commands that run when a key changes. Each becomes
 # /etc/etcd/hooks.d/NAME.yaml, and etcd-hooks.service runs them.
 
+# The first hook retries until HAProxy is installed.
+packages: [haproxy]
+
 write_files:
   - path: /etc/credstore/etcd.cloud-config
     permissions: "0600"
@@ -14,8 +17,8 @@ write_files:
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
           bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: $private_ipv4
-        exec-watch:
+          peer-bind-addr: [$private_ipv4, 127.0.0.1]
+        hooks:
           # Keeps the servers of a proxy in line with the keys below /services/web, and reloads the proxy once after changes.
           - name: proxy
             key: /services/web
@@ -43,17 +46,18 @@ write_files:
                     {%- else %}
                     {{ fail('no backend is announced; keeping the last list') }}
                     {%- endfor %}
-            command: [systemctl, reload, haproxy.service]
+            reload: haproxy
             # Act when nothing has changed for 2 seconds, and after 20 seconds at the latest.
             wait: {min: 2, max: 20}
           # Runs for each change, which is in the variables ETCD_WATCH_ACTION, ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
-          - name: motd
-            key: /config/motd
-            # A list is a program and its arguments; no shell is involved.
-            command: [/usr/local/bin/write-motd, --quiet]
+          - name: audit
+            key: /config
+            # Without this setting, the command would run only for /config itself.
+            recursive: true
+            command: logger -t "$TAG" "$ETCD_WATCH_ACTION $ETCD_WATCH_KEY"
             user: nobody
             environment:
-              MOTD_STYLE: plain
+              TAG: config-audit
             timeout: 30
         units:
           - name: etcd.service

@@ -34,6 +34,7 @@ case_quick_start() {
   is hello host_run h1 etcdctl set /message hello
   is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
   is hello host_run h1 runuser -u nobody etcdctl get /message
+  within 20 host_run h1 grep -x hello /etc/motd
 
   accepts h1 "$(host_address h1)" 7001 || fail "the peer port is closed"
   for port in 2379 4001 7001; do
@@ -49,12 +50,14 @@ case_quick_start() {
 scenario_quick_start_public() {
   local own port
   own=$(host_address h1)
-  host_run h1 "sed -i '/bind-addr/d; s/^ *name: .hostname/&\n    v3-addr: $own:2379\n    metrics-addr: 0.0.0.0:2381/' /root/user-data.yaml
+  host_run h1 "sed -i '/bind-addr/d; s/^\( *\)name: .hostname/&\n\1v3-addr: $own:2379\n\1metrics-addr: 0.0.0.0:2381/' /root/user-data.yaml
     etcd-cloudinit --join /root/user-data.yaml 2>&1; systemctl start etcd" >/dev/null
   for port in 2379 2381 4001 7001; do
     within 20 has_warned h1 "$PUBLIC_ADDRESS:$port"
     accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is closed"
   done
+  # The hook has to reconnect after the restart.
+  within 20 host_run h1 etcdctl doctor
   is "h1: ports are open to anyone at a public address: client, peer, metrics" print_exposure h1
 
   host_run h1 "systemd-run --quiet --unit worker -p Type=notify etcd -name w1 -proxy on -peers $own:7001 -addr $own:4002 \

@@ -79,7 +79,7 @@ class Balancer:
     def start_hook(self, edits=None):
         systemctl = self.folder / "systemctl"
         reload = f"[ ! -e pid ] || kill -{self.reload_signal} $(cat pid)"
-        systemctl.write_text(f'#!/bin/sh\n[ "$1" = reload-or-restart ] || exit 1\n{reload}\n')
+        systemctl.write_text(f'#!/bin/sh\n[ "$1" = try-reload-or-restart ] || exit 1\n{reload}\n')
         systemctl.chmod(0o755)
 
         self.write_hook(edits or {})

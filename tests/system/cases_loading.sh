@@ -53,6 +53,7 @@ case_loading() {
   for host in h1 h4 h5 h6; do host_start "$host"; done
   for host in h4 h5 h6; do within 240 host_run h1 "etcdctl host show $host | grep /hooks/"; done
 
+  host_run h6 systemctl start haproxy
   loading_print_haproxy_hook | loading_admin 'cat >balancer/haproxy.yaml'
   loading_edit balancer.yaml '/hook.yaml/a\    haproxy: !file balancer/haproxy.yaml'
   loading_edit workers.yaml /job/d

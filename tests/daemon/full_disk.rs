@@ -6,20 +6,30 @@ use std::path::{Path, PathBuf};
 
 use oxetcd_testing::process::isolated;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, Member, TIMEOUT};
 use crate::http::request;
 use crate::wait::eventually;
 
 /// The size of the small file system: for the log, its next segment, and little else.
 const SIZE: &str = "size=48m,mode=0700";
 
-/// A file system in memory, until it is dropped.
+/// The wrapper that runs a member as an ordinary user. Its one capability lets it reach the program in a private checkout.
+const AS_NOBODY: &[&str] = &[
+    "setpriv",
+    "--reuid=65534",
+    "--regid=65534",
+    "--clear-groups",
+    "--inh-caps=+dac_read_search",
+    "--ambient-caps=+dac_read_search",
+];
+
+/// A small file system, which is mounted until it is dropped.
 struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
-    /// Mounts one at `path`.
+    /// Mounts one in memory at `path`.
     fn mount(path: &Path) -> Self {
         fs::create_dir(path).expect("a directory");
         let mounted = isolated("mount")
@@ -31,15 +41,31 @@ impl SmallDisk {
         Self { path: path.into() }
     }
 
-    /// Use up all space.
+    /// Mounts an image at `path`, for the user of [`AS_NOBODY`]. XFS needs at least 300 MB.
+    fn mount_image(path: &Path, file_system: &str) -> Self {
+        let script = r#"truncate -s 320M "$1.image"; "mkfs.$2" -q "$1.image"
+            mkdir "$1"; mount -o loop "$1.image" "$1"; chown 65534:65534 "$1""#;
+        let mounted = isolated("sh")
+            .args(["-ec", script, "sh"])
+            .arg(path)
+            .arg(file_system)
+            .output()
+            .expect("sh runs");
+        assert!(mounted.status.success(), "{mounted:?}");
+        Self { path: path.into() }
+    }
+
+    /// Uses up all space, including the share that ext4 keeps for root.
     fn fill(&self) {
         let mut file = File::options()
             .create(true)
             .append(true)
             .open(self.ballast())
             .expect("a file");
-        for length in [1 << 20, 4096] {
+        for length in [1 << 20, 4096, 1024] {
             while file.write_all(&vec![b'x'; length]).is_ok() {}
+            // Writeback releases blocks that were only set aside for metadata.
+            file.sync_all().expect("accepted bytes have their space");
         }
     }
 
@@ -125,6 +151,103 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         .expect("it serves")
         .body;
     assert_eq!(alarms, "{\"alarms\":[]}\n");
+}
+
+#[test]
+#[ignore = "needs root, to mount a file system"]
+fn a_member_restarts_on_ext4_that_root_has_filled() {
+    restart_on_full_disk("ext4");
+}
+
+#[test]
+#[ignore = "needs root and xfsprogs, to mount a file system"]
+fn a_member_restarts_on_xfs_that_root_has_filled() {
+    restart_on_full_disk("xfs");
+}
+
+fn restart_on_full_disk(file_system: &str) {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let disk = SmallDisk::mount_image(&cluster.directory().join("m0.etcd"), file_system);
+    let restart = |cluster: &mut Cluster| {
+        cluster.members[0].kill();
+        cluster.members[0].start_under(AS_NOBODY);
+        cluster.wait_for(0, |member| member.has("/?quorum=true"));
+    };
+    for _ in 0..8 {
+        restart(&mut cluster);
+    }
+
+    // Nearly fill the first segment, so that the member depends on the preallocated next one.
+    let value = "x".repeat(1_000_000);
+    for key in 0..16 {
+        cluster.members[0].set(&format!("/{key}"), &value);
+    }
+    let next_segment = disk.path.join("wal/next.tmp");
+    cluster.wait_for(0, |_| {
+        next_segment
+            .metadata()
+            .is_ok_and(|file| file.len() == 16 << 20)
+    });
+
+    // These include the tenth start, which makes the member file one byte longer.
+    for key in 0..3 {
+        disk.fill();
+        restart(&mut cluster);
+        let target = format!("/v2/keys/{key}");
+        let deleted = request(cluster.members[0].client, "DELETE", &target, "", TIMEOUT);
+        assert_eq!(deleted.expect("it serves").status, 200);
+
+        if key == 1 {
+            cluster.wait_for(0, |member| !member.try_set("/overflow", &value));
+        }
+    }
+
+    // A power failure may leave a torn copy, which can be longer than the intact one.
+    let member_file = disk.path.join("member");
+    let mut torn = File::options()
+        .append(true)
+        .open(&member_file)
+        .expect("it exists");
+    torn.write_all(b"torn").expect("its block has room");
+    restart(&mut cluster);
+    let repaired = fs::read(member_file).expect("it exists");
+    assert_eq!(
+        repaired,
+        fs::read(disk.path.join("member.copy")).expect("it exists")
+    );
+
+    cluster.wait_for(0, |member| !member.try_set("/new", "1"));
+    disk.free_up();
+    cluster.wait_for(0, |member| member.try_set("/after", "1"));
+
+    restart(&mut cluster);
+    let kept = (0..16).filter(|key| cluster.members[0].has(&format!("/{key}")));
+    assert_eq!(Vec::from_iter(kept), Vec::from_iter(3..16));
+    assert!(cluster.members[0].has("/after"));
+}
+
+#[test]
+#[ignore = "needs root, to mount a file system"]
+fn a_standby_restarts_on_a_full_disk() {
+    let mut cluster = Cluster::prepare(4, &["-cluster-active-size=3"]);
+    let disk = SmallDisk::mount_image(&cluster.directory().join("disk"), "ext4");
+    cluster.members[3].add_argument(&format!("-data-dir={}/data", disk.path.display()));
+    for number in 0..3 {
+        cluster.members[number].start();
+        cluster.wait_for_size(number, number + 1);
+    }
+    let redirects = |member: &Member| {
+        member
+            .get("/v2/keys/formed")
+            .is_ok_and(|response| response.status == 307)
+    };
+    cluster.members[3].start_under(AS_NOBODY);
+    cluster.wait_for(3, redirects);
+
+    cluster.members[3].kill();
+    disk.fill();
+    cluster.members[3].start_under(AS_NOBODY);
+    cluster.wait_for(3, redirects);
 }
 
 /// The member fills its small disk itself. Deletes are enough for it to go on.

@@ -238,8 +238,19 @@ impl PreparedStandby {
         limits: HistoryLimits,
     ) -> Result<Self, Failure> {
         let json = api::encode_member_list(&members);
-        Note::Standby.save(&directory.disk(), &json)?;
-        Note::Members.save(&directory.disk(), &json)?;
+        let disk = directory.disk();
+        let is_restart = directory.identity().is_none()
+            && read_standby_file(&directory)
+                .is_ok_and(|recorded| recorded.as_ref() == Some(&members));
+        let saved = Note::Standby
+            .save(&disk, &json)
+            .and_then(|()| Note::Members.save(&disk, &json));
+        match saved {
+            // A restart has nothing new to record, so a full disk must not prevent it.
+            Err(error) if is_restart => tracing::warn!(%error, "members not recorded again"),
+            saved => saved?,
+        }
+
         if directory.identity().is_some()
             && let Some(aside) = directory.retire_member()?
         {

@@ -201,6 +201,9 @@ async fn sync(standby: &mut PreparedStandby) -> Result<(), SyncError> {
 
 fn save(standby: &mut PreparedStandby, list: MemberList) -> Result<(), SyncError> {
     if list != standby.members {
+        // Redirect clients to the new leader even if the disk is full.
+        standby.members.leader = list.leader;
+
         let json = api::encode_member_list(&list);
         let saved = Note::Standby.save(&standby.directory.disk(), &json);
         saved.map_err(|error| SyncError::Disk(error.into()))?;

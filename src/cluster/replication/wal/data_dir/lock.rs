@@ -7,6 +7,7 @@ use std::path::Path;
 
 use oxetcd_base::util::file_lock::FileLock;
 
+use crate::wal::disk::is_full;
 use crate::wal::error::StorageError;
 
 /// The lock file's name.
@@ -45,10 +46,16 @@ pub(crate) fn lock(path: &Path) -> Result<FileLock, StorageError> {
             return Err(StorageError::system(path, &name, "lock", error));
         }
     }
-    // In place: on a full disk there may be no other space for it.
+
+    // Tolerate a full disk, because the process id is only for the message above.
     let text = format!("{}\n", std::process::id());
-    file.write_all(text.as_bytes())
-        .and_then(|()| file.set_len(text.len() as u64))
-        .map_err(|error| StorageError::system(path, &name, "write", error))?;
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.set_len(text.len() as u64));
+    if let Err(error) = written
+        && !is_full(&error)
+    {
+        return Err(StorageError::system(path, &name, "write", error));
+    }
     Ok(FileLock::new(file))
 }

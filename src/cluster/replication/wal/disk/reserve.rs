@@ -1,7 +1,7 @@
 //! The reserve: a file of zeros whose space is given up when a small file cannot be replaced because the disk is full.
 //!
-//! A member writes its identity at each start, so without it no member could start on a full disk. The log has a reserve of
-//! its own: the next segment, which is always preallocated.
+//! A start does not depend on it, because the freed blocks may go to another process, or to the share that ext4 keeps for
+//! root. The log has a reserve of its own: the next segment, which is always preallocated.
 
 use std::io;
 

@@ -1,10 +1,15 @@
 //! Small text files that cannot be made again: each is kept twice, with a checksum, and a damaged or missing copy is
 //! replaced by the other one.
+//!
+//! A copy is normally replaced by a rename. On a full disk it is overwritten in place, which needs no new block. A crash can
+//! then tear it, so the other copy is made durable first.
+
+use std::io;
 
 use tracing::warn;
 
 use crate::wal::disk::replace::replace;
-use crate::wal::disk::{Disk, read_file};
+use crate::wal::disk::{Disk, DiskFile, is_full, read_file};
 use crate::wal::error::StorageError;
 
 /// The longest file, in bytes; a longer one is damaged.
@@ -96,8 +101,36 @@ impl TwoCopies {
     }
 
     fn write<D: Disk>(&self, disk: &D, name: &str, text: &str) -> Result<(), StorageError> {
-        replace(disk, name, self.next, text.as_bytes())
-            .map_err(StorageError::io(disk, "write", name))
+        let written = match replace(disk, name, self.next, text.as_bytes()) {
+            Err(error) if is_full(&error) => self.write_in_place(disk, name, text, error),
+            replaced => replaced,
+        };
+        written.map_err(StorageError::io(disk, "write", name))
+    }
+
+    /// Overwrites the copy `name`. Fails with `no_space` if that copy is missing, or if the other one is not intact.
+    fn write_in_place<D: Disk>(
+        &self,
+        disk: &D,
+        name: &str,
+        text: &str,
+        no_space: io::Error,
+    ) -> io::Result<()> {
+        let [first, second] = self.names;
+        let other = if name == first { second } else { first };
+        let Copy::Whole((), other_text) = self.read(disk, other, |_| Some(())) else {
+            return Err(no_space);
+        };
+
+        // Write the other copy again, unchanged, because a killed process or a failed sync may have left it only in the
+        // page cache.
+        overwrite(disk, other, &other_text)?;
+        disk.sync_folder("")?;
+
+        match overwrite(disk, name, text) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(no_space),
+            written => written,
+        }
     }
 
     fn read<D: Disk, T>(&self, disk: &D, name: &str, parse: impl Fn(&str) -> Option<T>) -> Copy<T> {
@@ -120,6 +153,18 @@ impl TwoCopies {
             None => Copy::Damaged,
         }
     }
+}
+
+/// Replaces the content of an existing file durably, but not atomically.
+fn overwrite<D: Disk>(disk: &D, name: &str, text: &str) -> io::Result<()> {
+    let mut file = disk.open(name)?;
+    file.write_at(0, text.as_bytes())?;
+
+    let length = text.len() as u64;
+    if file.length()? > length {
+        file.shorten(length)?;
+    }
+    file.sync()
 }
 
 /// Append the line with the checksum of the lines before it (CRC-32C).

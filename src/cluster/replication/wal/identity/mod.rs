@@ -10,8 +10,7 @@
 //! check 8a51c2f0
 //! ```
 //!
-//! The check is the CRC-32C of the lines before. The file is replaced as a whole, never changed in place. There are two
-//! copies: a damaged one is replaced by the other.
+//! The check is the CRC-32C of the lines before. There are two copies: a damaged one is replaced by the other.
 
 pub(super) mod copies;
 pub mod credentials;

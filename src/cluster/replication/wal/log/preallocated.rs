@@ -55,7 +55,7 @@ impl<D: Disk> Preallocated<D> {
         }
     }
 
-    /// Adopt the spare files that are on the disk, and remove incomplete ones.
+    /// Adopts the spare files and the next segment that are on the disk, and removes other temporary files.
     ///
     /// # Errors
     ///
@@ -63,13 +63,29 @@ impl<D: Disk> Preallocated<D> {
     pub(crate) fn adopt(&mut self) -> io::Result<()> {
         for file in self.disk.list(FOLDER)? {
             let name = format!("{FOLDER}/{file}");
-            if file.ends_with(".tmp") {
+            if name == filling_name() {
+                self.resume_filling()?;
+            } else if file.ends_with(".tmp") {
                 self.disk.remove(&name)?;
             } else if file.ends_with(".spare") {
                 let length = self.disk.open(&name)?.length()?;
                 self.keep(name, length)?;
             }
         }
+        Ok(())
+    }
+
+    /// Continues with the next segment that an earlier process began. On a full disk, its blocks could not be allocated again.
+    ///
+    /// The file holds at most a header, because records are written only after its new name is durable.
+    fn resume_filling(&mut self) -> io::Result<()> {
+        let file = self.disk.open(&filling_name())?;
+        let filled = file.length()?;
+        if filled > self.length {
+            return self.disk.remove(&filling_name());
+        }
+
+        self.filling = Some(Filling { file, filled });
         Ok(())
     }
 
@@ -126,6 +142,7 @@ impl<D: Disk> Preallocated<D> {
         self.given_up = true;
         if is_full(error) {
             self.is_disk_full = true;
+            self.filling = None;
             for name in [filling_name(), large_name()] {
                 if let Err(error) = remove_if_there(&self.disk, &name) {
                     tracing::warn!(path = %self.disk.path_of(&name), %error, "file not removed");

@@ -240,3 +240,21 @@ fn a_record_that_waits_for_space_stays_in_its_segment() {
         log.rest();
     }
 }
+
+#[test]
+fn the_next_segment_survives_a_restart_on_a_full_disk() {
+    let mut log = Log::new(1);
+    for _ in 0..3 {
+        log.append(BLOCK);
+    }
+    let disk = log.disk.crash();
+    disk.fill(true);
+
+    (log.wal, _) = Wal::open(disk.clone(), options(2)).expect("a start needs no space");
+    for _ in 0..3 {
+        log.append(BLOCK);
+    }
+
+    let (_, recovered) = Wal::open(disk.crash(), options(3)).expect("an intact log");
+    assert_eq!(recovered.entries, log.model.entries);
+}

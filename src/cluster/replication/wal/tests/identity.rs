@@ -3,7 +3,7 @@
 use oxetcd_base::cluster::{ClusterId, MemberId};
 
 use crate::wal::identity::{MEMBER_FILE, MEMBER_FILE_COPY};
-use crate::wal::simulated::{Fault, Operation, SimDisk};
+use crate::wal::simulated::{Fault, Operation, Random, SimDisk};
 use crate::wal::{Founding, Identity, StorageError};
 
 fn identity(boots: u64) -> Identity {
@@ -42,6 +42,54 @@ fn a_crash_leaves_the_old_one_or_the_new_one() {
         assert!(boots == Some(2) || (boots == Some(1) && !saved), "{seed}");
         identity(3).save(&disk).expect("whatever was left");
     }
+}
+
+/// Each start is interrupted at a random step, by a power failure or by an error that leaves unsynced bytes behind.
+#[test]
+fn interrupted_starts_on_a_full_disk_never_lose_it_or_repeat_a_number() {
+    for seed in 0..500 {
+        let mut random = Random(seed);
+        let mut disk = SimDisk::new(seed);
+        let mut last_counted = 10;
+        identity(last_counted).save(&disk).expect("a good disk");
+        disk.fill(true);
+
+        for _ in 0..8 {
+            let fault = if random.coin() {
+                Fault::Crash
+            } else {
+                Fault::Io
+            };
+            disk.plan(Operation::Change, random.number() % 20, fault);
+            match count_start(&disk) {
+                Ok(boots) => {
+                    assert!(boots > last_counted, "{seed}");
+                    last_counted = boots;
+                }
+                Err(error) => assert!(matches!(error, StorageError::Io { .. }), "{seed}: {error}"),
+            }
+            disk = disk.kill();
+        }
+
+        let boots = count_start(&disk.crash()).expect("a start needs no space");
+        assert!(boots > last_counted, "{seed}");
+    }
+}
+
+fn count_start(disk: &SimDisk) -> Result<u64, StorageError> {
+    let boots = Identity::load(disk)?.expect("it was saved").boots + 1;
+    identity(boots).save(disk).map(|()| boots)
+}
+
+#[test]
+fn the_only_intact_copy_is_never_overwritten() {
+    let disk = SimDisk::new(1);
+    identity(1).save(&disk).expect("a good disk");
+    disk.delete(MEMBER_FILE_COPY);
+    disk.fill(true);
+
+    assert!(identity(2).save(&disk).is_err());
+    assert_eq!(Identity::peek(&disk), Some(identity(1)));
 }
 
 #[test]

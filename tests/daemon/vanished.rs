@@ -95,3 +95,23 @@ fn one_of_three_stops_and_joins_again_and_two_acknowledge_nothing() {
         assert_stops(&mut cluster.members[number]);
     }
 }
+
+/// In etcd, removing `member` is the customary way to start afresh.
+#[test]
+fn the_log_names_the_way_to_reset_if_only_the_member_file_is_removed() {
+    let mut cluster = Cluster::start(1);
+    cluster.members[0].kill();
+    assert!(!cluster.members[0].log().contains("to reset"));
+
+    std::fs::remove_file(cluster.directory().join("m0.etcd/member")).expect("it exists");
+    cluster.members[0].start();
+    cluster.wait_for(0, |member| {
+        member.has("/formed") && member.log().contains("start it once with -force")
+    });
+
+    cluster.members[0].kill();
+    cluster.members[0].add_argument("-force");
+    cluster.members[0].start();
+    cluster.wait_for(0, |member| member.serves());
+    assert!(!cluster.members[0].has("/formed"));
+}

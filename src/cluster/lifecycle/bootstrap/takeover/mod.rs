@@ -218,6 +218,16 @@ impl Takeover {
 
     fn read(config: &MemberConfig) -> Result<Option<Self>, Failure> {
         let path = &config.data_dir;
+        let is_nested = path.ends_with(oxetcd_system::config::OWN_FOLDER);
+        if is_nested && config.etcd_files.is_none() && DataDir::is_used(path) && !config.force {
+            // The operator may have removed etcd's folder to free its space, or to start afresh.
+            info!(
+                path = %path.display(),
+                "keys are kept outside etcd's folder 'member'; to reset this member, stop etcd and remove everything in \
+                 its data directory, or start it once with -force"
+            );
+        }
+
         let stored = Record::load(path)?;
         if stored.is_none() && DataDir::is_used(path) {
             return Ok(None);

@@ -114,11 +114,21 @@ impl DataDir {
             });
         }
         let successor = Successor::load(&disk)?;
+        let lacks_member_file = !path.join(MEMBER_FILE).exists();
         let member = match load_member(&disk) {
             // Nothing of the old member is needed any more.
             Err(StorageError::Damaged { .. }) if successor.is_some() => None,
             member => member?,
         };
+        if lacks_member_file && member.is_some() {
+            // In etcd, `member` is the folder with all data, and operators remove it to start afresh.
+            tracing::warn!(
+                path = %path.display(),
+                "all keys kept, although the file 'member' was removed; to reset this member, stop etcd and remove \
+                 everything in its data directory, or start it once with -force"
+            );
+        }
+
         let (identity, credentials) = member.unzip();
         let mut directory = Self {
             disk,

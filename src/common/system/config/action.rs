@@ -139,6 +139,7 @@ fn to_action(
     config.values = merged.values();
     config.v3 = merged.v3(&config)?;
     notes.extend(config.client_address_warning());
+    notes.extend(merged.explain_closed_v3_port(&config));
     if merged.require(OptionId::PrintConfig, values::parse_bool)? {
         let text = print::print_with_etcd3(merged, derived, &config);
         return Ok(Action::PrintConfig { text, notes });

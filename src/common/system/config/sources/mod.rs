@@ -22,6 +22,7 @@ use super::errors::ConfigError;
 use super::origin::Source;
 use super::table::OptionId;
 use super::table::etcd3::DEFINING;
+use super::values::refuse_dash;
 pub(crate) use dialect::Dialect;
 pub use file_faults::ConfigObstacles;
 pub(crate) use file_faults::FileFaults;
@@ -39,6 +40,9 @@ pub(crate) fn read_layers(
         given.extend_below(daemon_args::read(variables)?);
     }
     given.extend_below(env::read_all(variables, dialect)?);
+    given.get(OptionId::Config, refuse_dash)?;
+    given.get_etcd("config-file", refuse_dash)?;
+
     let file = read_file(&given, variables, dialect, faults);
     let mut file = faults.check_file(file)?;
     prefer_data_dir_of_file(&mut given, &file);

@@ -431,3 +431,38 @@ fn unusual_configurations_that_etcd_or_the_last_release_runs_are_accepted() {
         "{notes}"
     );
 }
+
+#[test]
+fn an_option_of_etcd_3_names_the_way_to_open_its_port() {
+    for (line, is_named) in [
+        ("--enable-v2=true", true),
+        ("ETCD_AUTO_COMPACTION_RETENTION=1", true),
+        ("--logger=zap", true),
+        ("", false),
+        ("--election-timeout=2000", false),
+        ("--enable-v2=true -addr=127.0.0.1:2379", false),
+        ("--enable-v2=true -v3-addr=off", false),
+        (
+            "--enable-v2=true --listen-client-urls=http://127.0.0.1:12379",
+            false,
+        ),
+        (
+            "OXETCD_V3_ADDR_DEFAULT=127.0.0.1:2379 --enable-v2=true",
+            false,
+        ),
+    ] {
+        let (config, notes) = read(&format!("{line} -data-dir=DIR/d"), &[]).expect(line);
+        assert_eq!(notes.contains("set -v3-addr"), is_named, "{line}: {notes}");
+        assert!(!is_named || config.v3.is_none(), "{line}");
+    }
+}
+
+#[test]
+fn a_dash_is_not_a_path() {
+    let flags = "config config-file data-dir wal-dir unix-socket peers-file peer-secret-file roles-file join-token-file \
+                 cert-file key-file ca-file trusted-ca-file peer-cert-file peer-key-file peer-ca-file";
+    for flag in flags.split(' ') {
+        let error = read(&format!("-{flag} -"), &[]).expect_err(flag);
+        assert!(error.contains(flag) && error.contains("stdin"), "{error}");
+    }
+}

@@ -6,13 +6,16 @@ use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::sources::env::Variables;
 use crate::config::sources::layer::Layer;
-use crate::config::table::OptionId;
+use crate::config::table::{OptionId, etcd2};
 use crate::config::values::address::{Listen, PortAddress};
 use crate::config::values::{InvalidValue, invalid};
 
 /// The variable with which the package sets the default of `-v3-addr` on a new installation. Unlike `ETCD_V3_ADDR` it has
 /// the lowest precedence, and yields to any other use of its port.
 pub(crate) const V3_DEFAULT_VARIABLE: &str = "OXETCD_V3_ADDR_DEFAULT";
+
+/// The port at which clients expect etcd 3.
+const ETCD3_PORT: u16 = 2379;
 
 impl MemberConfig {
     /// Parses the address. Unless it is on loopback, it listens on the hosts of `-bind-addr`: it serves the same endpoints.
@@ -67,6 +70,23 @@ impl Merged {
             address @ (Some(_) | None) => Ok(address),
         });
         Ok(address?.flatten())
+    }
+
+    /// Returns a warning if an option that only etcd 3 has is set, but nothing listens where its clients connect.
+    pub(crate) fn explain_closed_v3_port(&self, config: &MemberConfig) -> Option<String> {
+        let has_chosen_port =
+            self.is_given(OptionId::V3Addr) || self.0.find_etcd("listen-client-urls").is_some();
+        if has_chosen_port || config.client.listen.has_port(ETCD3_PORT) {
+            return None;
+        }
+
+        let is_of_etcd2 = |name: &str| etcd2::find(&name.replace('-', "_")).is_some();
+        let (_, source, _) = self.0.etcd_values().find(|(name, ..)| !is_of_etcd2(name))?;
+        Some(format!(
+            "{source} is an option of etcd 3, but port {ETCD3_PORT} stays closed and clients are served at {}; to open it, \
+             set -v3-addr 127.0.0.1:{ETCD3_PORT} (ETCD_V3_ADDR)",
+            config.client.advertised.url()
+        ))
     }
 }
 

@@ -174,8 +174,19 @@ pub(crate) fn parse_path(text: &str) -> Result<PathBuf, InvalidValue> {
     match text {
         "" => invalid("is empty", EXPECTED),
         _ if text.contains('\0') => invalid("contains a NUL byte", EXPECTED),
-        _ => Ok(PathBuf::from(text)),
+        _ => refuse_dash(text).map(|()| PathBuf::from(text)),
     }
+}
+
+/// Refuses `-` as a path. A daemon cannot use stdin instead of a file, because it reads its files again at each reload.
+pub(crate) fn refuse_dash(path: &str) -> Result<(), InvalidValue> {
+    if path == "-" {
+        return invalid(
+            "cannot stand for stdin or stdout here",
+            "a path, such as ./- for that name",
+        );
+    }
+    Ok(())
 }
 
 /// Parse an integer.
@@ -280,6 +291,8 @@ pub(crate) fn read_addresses(file: &str) -> Result<Vec<Address>, InvalidValue> {
     if file.is_empty() {
         return Ok(Vec::new());
     }
+    refuse_dash(file)?;
+
     let text = user_file::read(Path::new(file), user_file::SIZE_MAX)
         .or_else(|error| invalid(format!("cannot be read: {error}"), EXPECTED))?;
     let mut addresses = Vec::new();

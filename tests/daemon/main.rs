@@ -18,6 +18,7 @@ mod discovery_notify;
 mod discovery_service;
 mod durability;
 mod etcdctl;
+mod etcdctl_arguments;
 mod etcdctl_cluster;
 mod etcdctl_config;
 mod etcdctl_directories;

@@ -1,5 +1,10 @@
 //! Commands by the names that other programs have for them.
 
+use clap::error::{ContextKind, ContextValue};
+
+use crate::context;
+use crate::mode::Mode;
+
 /// (A name in other programs, the command of this one.) For misspelled names clap finds the nearest one.
 const ALIASES: &[(&str, &str)] = &[
     ("add", "mk"),
@@ -36,4 +41,50 @@ const ALIASES: &[(&str, &str)] = &[
 pub(super) fn find(name: &str) -> Option<&'static str> {
     let found = ALIASES.iter().find(|(other, _)| *other == name);
     found.map(|(_, command)| *command)
+}
+
+/// Returns the command to recommend in place of `command`. A user who expects v3 is never sent to the v2 keys.
+pub(super) fn adapt(mode: Mode, command: &str) -> &str {
+    if !mode.expects_v3() {
+        return command;
+    }
+
+    let in_v3 = match command {
+        "set" | "mk" | "update" | "mkdir" | "setdir" | "updatedir" => "v3 put",
+        "rm" | "rmdir" => "v3 del",
+        "ls" => "v3 get --prefix --keys-only",
+        "get" => "v3 get",
+        "txn" => "v3 txn",
+        "watch" | "exec-watch" => "v3 watch",
+        "lock" | "with-lock" => "v3 lock",
+        _ => return command,
+    };
+    if mode == Mode::Etcd {
+        in_v3.trim_start_matches("v3 ")
+    } else {
+        in_v3
+    }
+}
+
+/// Applies [`adapt`] to the similar commands that clap suggests, if `error` is about the top-level command `name`.
+pub(super) fn adapt_suggestions(mode: Mode, mut error: clap::Error, name: &str) -> clap::Error {
+    if context(&error, ContextKind::InvalidSubcommand) != Some(name) {
+        return error;
+    }
+    let Some(ContextValue::Strings(similar)) = error.get(ContextKind::SuggestedSubcommand) else {
+        return error;
+    };
+
+    let mut adapted = Vec::new();
+    for command in similar {
+        let command = adapt(mode, command).to_owned();
+        if !adapted.contains(&command) {
+            adapted.push(command);
+        }
+    }
+    error.insert(
+        ContextKind::SuggestedSubcommand,
+        ContextValue::Strings(adapted),
+    );
+    error
 }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use super::mode::Mode;
-use super::{Exit, Parser, args, execute, global, wants_json};
+use super::{Exit, Parsed, Parser, execute, global, wants_json};
 
 /// The commands that have a fallback. They concern no keys, so both forms act on the same data.
 pub(super) const VERBS: [&str; 2] = ["snapshot", "member"];
@@ -11,7 +11,7 @@ pub(super) const VERBS: [&str; 2] = ["snapshot", "member"];
 /// Returns the result of a command line after our form of it has ended with `own`.
 pub(super) fn retry(mode: Mode, arguments: &[OsString], own: Exit) -> Result<(), Exit> {
     let is_wanted = mode == Mode::Own
-        && args::variable("ETCDCTL_API").is_some_and(|api| api == "3")
+        && mode.expects_v3()
         // 5 reports the state of the cluster, after the output.
         && !matches!(own.code, 0 | 5)
         // Without a quorum, etcd's form would save a stale backup, or repeat a removal.
@@ -21,7 +21,12 @@ pub(super) fn retry(mode: Mode, arguments: &[OsString], own: Exit) -> Result<(),
     if !is_wanted {
         return Err(own);
     }
-    let Ok((matches, true)) = Parser::new(Mode::Etcd).parse(arguments) else {
+    let Ok(Parsed {
+        matches,
+        is_etcd: true,
+        ..
+    }) = Parser::new(Mode::Etcd).parse(arguments)
+    else {
         return Err(own);
     };
     if !matches

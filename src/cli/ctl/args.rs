@@ -5,11 +5,14 @@ use std::io::{Read, stdin};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::builder::{BoolishValueParser, ValueParser};
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 
 use oxetcd_client::Put;
 
 use super::{Exit, number};
+
+/// The id of [`rest`].
+pub(crate) const REST: &str = "rest";
 
 /// A flag without a value. If it is given twice, the last one wins.
 pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
@@ -22,11 +25,16 @@ pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
 
 /// A flag with a value. If it is given twice, the last one wins.
 pub(crate) fn option(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
+    let flag = Arg::new(name)
         .long(name)
         .overrides_with(name)
         .value_name(placeholder)
-        .help(help)
+        .help(help);
+    match placeholder {
+        "FILE" => flag.value_hint(ValueHint::FilePath),
+        "DIR" | "DIRECTORY" => flag.value_hint(ValueHint::DirPath),
+        _ => flag,
+    }
 }
 
 /// A switch that is on by default, and turned off by `=false`.
@@ -86,9 +94,9 @@ pub(crate) fn command() -> Arg {
         .help("Command to run, with its arguments.")
 }
 
-/// Surplus arguments, which are ignored as in 0.4.
+/// Surplus arguments, which are ignored as in 0.4, but with a warning.
 pub(crate) fn rest() -> Arg {
-    Arg::new("rest")
+    Arg::new(REST)
         .num_args(0..)
         .value_parser(ValueParser::os_string())
         .hide(true)

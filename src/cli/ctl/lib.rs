@@ -16,6 +16,7 @@ mod change;
 mod client_config;
 mod cluster;
 mod compat;
+mod dash;
 mod drain;
 mod exit_code;
 mod failures;
@@ -26,6 +27,7 @@ mod health;
 mod history;
 mod hook;
 mod host;
+mod ignored;
 mod keys;
 mod lock;
 mod manual;
@@ -251,7 +253,28 @@ fn wants_json(arguments: Vec<OsString>) -> bool {
 }
 
 fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
-    let (matches, is_etcd) = Parser::new(mode).parse(arguments)?;
+    let Parsed {
+        matches,
+        is_etcd,
+        refusal,
+        warnings,
+    } = Parser::new(mode).parse(arguments)?;
+    if let Some(refusal) = refusal {
+        return Err(refusal);
+    }
+
+    // With `--output json`, the stderr of a failed command is one JSON object, so warn only after a success.
+    if args::text(&matches, "output") == Some("json") {
+        dispatch(mode, &matches, is_etcd)?;
+        ignored::print(&warnings);
+        return Ok(());
+    }
+
+    ignored::print(&warnings);
+    dispatch(mode, &matches, is_etcd)
+}
+
+fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit> {
     flag_name::select(is_etcd);
     let Some((name, inner)) = matches.subcommand() else {
         return Ok(terminal::output::print(
@@ -259,15 +282,15 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         )?);
     };
     if is_etcd {
-        if global::is_given(&matches, "site") {
+        if global::is_given(matches, "site") {
             return Err(Exit::usage(
                 "the commands of etcd 3 have no --site; use etcdctl v3",
             ));
         }
-        return etcd::run(mode, &matches);
+        return etcd::run(mode, matches);
     }
 
-    let is_given = |id: &&str| global::is_given(&matches, id);
+    let is_given = |id: &&str| global::is_given(matches, id);
     if let Some(flag) = ["write-out", "hex"].into_iter().find(is_given)
         && name != "v3"
     {
@@ -281,7 +304,7 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         return Err(Exit::usage(format!("unknown command {name}")));
     };
     let policy = (verb.policy)(inner);
-    let global = GlobalOptions::read(mode, policy, &matches)?;
+    let global = GlobalOptions::read(mode, policy, matches)?;
     let global = site::select::select_cluster(name, policy, global, inner)?;
 
     let has_fallback = api_fallback::VERBS.contains(&name);
@@ -297,6 +320,30 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         v3::hints::explain_api_variable(name, &global);
     }
     Ok(())
+}
+
+/// A parsed command line.
+struct Parsed {
+    matches: ArgMatches,
+    /// Whether the command emulates upstream etcdctl 3.
+    is_etcd: bool,
+    /// The error about a `-` where the command needs a real path.
+    refusal: Option<Exit>,
+    /// The warnings about ignored arguments.
+    warnings: Vec<String>,
+}
+
+impl Parsed {
+    /// Parses the normalized `words`.
+    fn new(command: &mut Command, words: &[OsString], is_etcd: bool) -> Result<Self, clap::Error> {
+        let matches = command.try_get_matches_from_mut(words)?;
+        Ok(Self {
+            refusal: dash::check(command, &matches).err(),
+            warnings: ignored::list(command, &matches, words),
+            matches,
+            is_etcd,
+        })
+    }
 }
 
 /// The parser for `etcdctl` arguments, in native or etcd 3 compatibility mode.
@@ -316,8 +363,8 @@ impl Parser {
         }
     }
 
-    /// Parses a command line. Returns the matches, and whether the command emulates upstream etcdctl 3.
-    fn parse(self, arguments: &[OsString]) -> Result<(ArgMatches, bool), Exit> {
+    /// Parses a command line.
+    fn parse(self, arguments: &[OsString]) -> Result<Parsed, Exit> {
         if let Some(parsed) = self.try_parse(arguments) {
             return Ok(parsed);
         }
@@ -328,12 +375,13 @@ impl Parser {
         }
         let words = argv::normalize(&command, arguments.iter().cloned());
         let words = words.map_err(|error| Exit::usage(error.to_string()))?;
-        let error = match command.try_get_matches_from_mut(&words) {
-            Ok(matches) => return Ok((matches, false)),
+        let error = match Parsed::new(&mut command, &words, false) {
+            Ok(parsed) => return Ok(parsed),
             Err(error) => explain_missing(argv::correct_tip(error, arguments), &command, &words),
         };
 
         let (name, _) = command_path(&words);
+        let error = aliases::adapt_suggestions(self.mode, error, name);
         let mut exit = to_exit(self.mode, &error, &words);
         if exit.code == 0 {
             return Err(exit);
@@ -361,7 +409,7 @@ impl Parser {
     }
 
     /// Parses a command line without building the help. Returns `None` on any error, which [`Self::parse`] then explains.
-    fn try_parse(self, arguments: &[OsString]) -> Option<(ArgMatches, bool)> {
+    fn try_parse(self, arguments: &[OsString]) -> Option<Parsed> {
         self.list_candidates(arguments).find_map(|candidate| {
             let mut command = root(self.mode).subcommand(candidate);
             command.build();
@@ -369,7 +417,7 @@ impl Parser {
             let words = argv::normalize(&command, arguments.iter().cloned()).ok()?;
             let (name, inner) = command_path(&words);
             let is_etcd = etcd::is_active(self.commands, name, inner);
-            Some((command.try_get_matches_from(&words).ok()?, is_etcd))
+            Parsed::new(&mut command, &words, is_etcd).ok()
         })
     }
 
@@ -511,7 +559,7 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
         return Exit::plain(etcd::parse_status(error, name), text.trim_end());
     }
 
-    let message = unsupported_format(error).or_else(|| foreign_name(error, name));
+    let message = unsupported_format(error).or_else(|| foreign_name(mode, error, name));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))
 }
 
@@ -548,14 +596,14 @@ fn context(error: &clap::Error, kind: ContextKind) -> Option<&str> {
 }
 
 /// Returns an error message with a tip if the unknown command is known from another tool, such as upstream etcdctl.
-fn foreign_name(error: &clap::Error, first: &str) -> Option<String> {
+fn foreign_name(mode: Mode, error: &clap::Error, first: &str) -> Option<String> {
     let name = context(error, ContextKind::InvalidSubcommand).filter(|name| *name == first)?;
     let tip = if etcd::MISSING.contains(&name) {
         String::from("only etcd's own etcdctl has this command; it works with this cluster")
     } else {
         format!(
             "use 'etcdctl {}'; see 'etcdctl --help'",
-            aliases::find(name)?
+            aliases::adapt(mode, aliases::find(name)?)
         )
     };
     Some(format!(

@@ -71,6 +71,11 @@ impl Mode {
         (self == Self::Etcd && variable(name).is_some()).then_some(name)
     }
 
+    /// Returns whether the user has asked for the v3 API, by the setting or only by `ETCDCTL_API=3`.
+    pub(super) fn expects_v3(self) -> bool {
+        self == Self::Etcd || variable("ETCDCTL_API").is_some_and(|api| api == "3")
+    }
+
     /// Returns how to get etcd's commands.
     pub(super) fn remedy(self) -> String {
         if self == Self::OwnByRequest {

@@ -125,7 +125,7 @@ fn a_value_may_be_the_name_of_another_command() {
             let words = Vec::from_iter(line.split(' ').map(OsString::from));
             let parsed = Parser::new(mode).try_parse(&words).expect(line);
             assert_eq!(
-                (parsed.0.subcommand_name(), parsed.1),
+                (parsed.matches.subcommand_name(), parsed.is_etcd),
                 (Some(command), is_etcd)
             );
         }

@@ -75,7 +75,7 @@ pub(crate) fn command() -> Command {
             Arg::new("file")
                 .value_name("FILE")
                 .value_hint(ValueHint::FilePath)
-                .help("Output file, replaced atomically with mode 0600 (default: stdout). With --format keys and no --prefix, the prefix."),
+                .help("Output file, replaced atomically with mode 0600; - for stdout (the default). With --format keys and no --prefix, the prefix."),
             args::option("format", "FORMAT", "json for import (the default), or keys for diff and apply.")
                 .value_parser(["json", "keys"]),
             args::option("prefix", "KEY", "Directory or key to export (default: /)."),

@@ -52,7 +52,7 @@ pub(crate) fn command() -> Command {
             Arg::new("file")
                 .value_name("FILE")
                 .value_hint(ValueHint::FilePath)
-                .help("File written by etcdctl export or etcdctl snapshot save, or a snapshot of etcd 3.4 to 3.7 (default: stdin)."),
+                .help("File written by etcdctl export or etcdctl snapshot save, or a snapshot of etcd 3.4 to 3.7; - for stdin (the default)."),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
             Apis::flag(),
         ])

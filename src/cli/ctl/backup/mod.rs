@@ -1,6 +1,7 @@
 //! Commands for backups and migration.
 
 pub(super) mod data_dir;
+pub(crate) mod destination;
 pub(super) mod dump;
 mod etcd_snapshot;
 pub(super) mod export;

@@ -1,7 +1,7 @@
 //! `etcdctl snapshot`: backups.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io::{self, Cursor, IsTerminal, Read, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,10 +15,12 @@ use oxetcd_client::{Answer, Request};
 use oxetcd_lifecycle::backup::{self, Backup, BackupError, Description, Summary, V3Summary};
 use oxetcd_lifecycle::bootstrap::RestoreInputs;
 use oxetcd_system::config::hostname;
-use oxetcd_system::host::atomic_file::{self, AtomicFile, PRIVATE};
+use oxetcd_system::host::atomic_file;
 use oxetcd_system::host::{stderr, systemd};
 
+use super::destination::Destination;
 use super::etcd_snapshot;
+use crate::dash::is_dash;
 use crate::security::host_print;
 use crate::session::{self, Session};
 use crate::terminal::progress::Progress;
@@ -48,6 +50,7 @@ pub(crate) fn command() -> Command {
                 .after_help(
                     "Examples:\n  \
                      etcdctl snapshot save backup.snap\n  \
+                     etcdctl snapshot save - | gzip >backup.snap.gz\n  \
                      etcdctl snapshot save --keep 14 /var/backups/etcd\n\
                      \n\
                      The file is verified before it is renamed into place. It contains users and their \
@@ -55,7 +58,7 @@ pub(crate) fn command() -> Command {
                      host of a member, or with --username root.",
                 )
                 .args([
-                    file("Output file, or a directory in which to create a timestamped file."),
+                    file("Output file, or a directory in which to create a timestamped file; - for stdout."),
                     args::number(
                         "keep",
                         "COUNT",
@@ -69,7 +72,7 @@ pub(crate) fn command() -> Command {
             Command::new("status")
                 .about("Verify a backup, and print its index, key count and size.")
                 .after_help("Example: etcdctl snapshot status backup.snap")
-                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7.")),
+                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7; - for stdin.")),
             Command::new("restore")
                 .about("Create the data directory of a new cluster from a backup.")
                 .after_help(
@@ -79,7 +82,7 @@ pub(crate) fn command() -> Command {
                      founds a new cluster; others join it with empty directories and -peers.",
                 )
                 .args([
-                    file("Backup, or snapshot of etcd 3.4 to 3.7."),
+                    file("Backup, or snapshot of etcd 3.4 to 3.7; - for stdin."),
                     args::option("data-dir", "DIR", "Data directory to create; it must be empty.")
                         .required(true)
                         .value_parser(value_parser!(PathBuf))
@@ -120,6 +123,23 @@ fn check<T>(read: impl FnOnce() -> T) -> T {
     result
 }
 
+/// Opens a backup, or reads stdin into memory if `file` is `-`.
+pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
+    if !is_dash(file) {
+        return backup::open(file).map_err(invalid);
+    }
+    if io::stdin().is_terminal() {
+        return Err(Exit::usage(
+            "cannot read a backup from a terminal; redirect stdin, or name a file",
+        ));
+    }
+
+    let mut bytes = Vec::new();
+    let read = io::stdin().read_to_end(&mut bytes);
+    read.map_err(|error| Exit::usage(format!("cannot read stdin: {error}")))?;
+    Ok(Box::new(Cursor::new(bytes)))
+}
+
 /// Decodes the content of `file`: a backup, or a snapshot of etcd.
 pub(crate) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Backup, Exit> {
     match check(|| etcd_snapshot::read(file, &mut input))? {
@@ -129,8 +149,7 @@ pub(crate) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Bac
 }
 
 /// Checks a backup of oxetcd, without holding its keys in memory.
-pub(crate) fn inspect(file: &Path) -> Result<Description, Exit> {
-    let input = backup::open(file).map_err(invalid)?;
+pub(crate) fn inspect(file: &Path, input: impl backup::Input) -> Result<Description, Exit> {
     check(|| Description::read_from(file, input)).map_err(invalid)
 }
 
@@ -139,25 +158,39 @@ fn invalid(error: BackupError) -> Exit {
 }
 
 pub(crate) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
-    move |error| Exit::usage(format!("cannot write {}: {error}", path.display()))
+    let target = if is_dash(path) {
+        String::from("to stdout")
+    } else {
+        path.display().to_string()
+    };
+    move |error| Exit::usage(format!("cannot write {target}: {error}"))
 }
 
 async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
-    let is_directory = file.is_dir();
+    let is_directory = !is_dash(file) && file.is_dir();
     let complete = if is_directory {
         atomic_file::remove_abandoned(file);
         unused_name(file).await
     } else {
         file.to_owned()
     };
-    let next = AtomicFile::create(&complete, PRIVATE).map_err(cannot_write(&complete))?;
-    download(session, next.file(), &complete, matches.get_flag("local")).await?;
-    let (content, mut json) = verify_download(&complete, next.file())?;
+
+    let mut next = Destination::create(&complete).map_err(cannot_write(&complete))?;
+    download(session, &mut next, &complete, matches.get_flag("local")).await?;
+    let (content, mut json) = verify_download(&complete, next.content())?;
     next.commit().map_err(cannot_write(&complete))?;
+
     let path = complete.display();
-    let text = format!("saved {path}: {content}\n");
     json["file"] = json!(complete);
-    session.output.print_result(&text, &json)?;
+    if !is_dash(file) {
+        let text = format!("saved {path}: {content}\n");
+        session.output.print_result(&text, &json)?;
+    } else if session.output == Output::Json {
+        stderr::line(json);
+    } else {
+        stderr::line(format_args!("saved to stdout: {content}"));
+    }
+
     match args::read_number(matches, "keep") {
         Some(keep) if is_directory => {
             remove_old(file, keep, &complete).map_err(cannot_write(file))?
@@ -173,8 +206,8 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
 /// Verifies a downloaded backup, and describes it as text and as JSON.
 ///
 /// The checksum suffices for one of a later release, so that upgrading the members does not stop the backups of other hosts.
-fn verify_download(path: &Path, file: &File) -> Result<(String, Value), Exit> {
-    let bytes = file.metadata().map_err(cannot_write(path))?.len();
+fn verify_download(path: &Path, mut file: impl backup::Input) -> Result<(String, Value), Exit> {
+    let bytes = file.seek(SeekFrom::End(0)).map_err(cannot_write(path))?;
     let size = table::format_bytes(bytes);
     match Description::read_from(path, file) {
         Ok(backup) => {
@@ -196,10 +229,10 @@ fn verify_download(path: &Path, file: &File) -> Result<(String, Value), Exit> {
     }
 }
 
-/// Writes a member's snapshot to the file that will become `path`.
+/// Appends a member's snapshot to the `destination` for `path`.
 async fn download(
     session: &Session,
-    mut file: &File,
+    destination: &mut Destination,
     path: &Path,
     is_local: bool,
 ) -> Result<(), Exit> {
@@ -215,7 +248,7 @@ async fn download(
         .download(&Request::page(page), |piece| {
             written += piece.len() as u64;
             progress.show_throttled(|| format!("{} saved", table::format_bytes(written)));
-            result = file.write_all(&piece);
+            result = destination.append(&piece);
             result.is_ok()
         })
         .await;
@@ -288,7 +321,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
         .filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| Exit::usage("this host has no name: set --name"))?;
     let (text, json) = restore_as(file, data_dir, &name, matches, |path| {
-        Ok((read(path, backup::open(path).map_err(invalid)?)?, None))
+        Ok((read(path, open(path)?)?, None))
     })?;
     Ok(format.print_result(&text, &json)?)
 }
@@ -399,13 +432,13 @@ fn to_json(backup: &Description) -> Value {
 }
 
 fn print_status(file: &Path, format: Output) -> Result<(), Exit> {
-    let mut input = backup::open(file).map_err(invalid)?;
+    let mut input = open(file)?;
     if let Some(backup) = check(|| etcd_snapshot::read(file, &mut input))?
         && let Some(origin) = backup.origin()
     {
         return etcd_snapshot::print_summary(&backup, origin, format);
     }
-    let backup = check(|| Description::read_from(file, input)).map_err(invalid)?;
+    let backup = inspect(file, input)?;
     let summary = &backup.summary;
     let row = [
         summary.index.to_string(),

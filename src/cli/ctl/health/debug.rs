@@ -14,8 +14,10 @@ use super::doctor::{examine, format_findings};
 use super::expiry;
 use super::rollouts::HaltDetails;
 use super::survey::Survey;
+use crate::dash::is_dash;
 use crate::hook::STATE_DIRECTORY;
 use crate::session::{self, Session};
+use crate::terminal::output;
 use crate::terminal::progress::Progress;
 use crate::{Exit, GlobalOptions};
 
@@ -58,7 +60,7 @@ pub(crate) fn command() -> Command {
                 .required(true)
                 .value_parser(value_parser!(PathBuf))
                 .value_hint(ValueHint::FilePath)
-                .help("Output file."),
+                .help("Output file; - for stdout."),
         )
 }
 
@@ -73,6 +75,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let collected = collect(session).await;
         progress.clear();
         let text = redact(&collected?);
+        if is_dash(file) {
+            return Ok(output::print(&text)?);
+        }
+
         std::fs::write(file, text)
             .map_err(|error| Exit::usage(format!("cannot write {}: {error}", file.display())))?;
         let text = format!("written to {}\n", file.display());

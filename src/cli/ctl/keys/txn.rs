@@ -47,7 +47,7 @@ pub(crate) fn command() -> Command {
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))
                 .value_hint(ValueHint::FilePath)
-                .help("File with the transaction, in JSON (default: stdin)."),
+                .help("File with the transaction, in JSON; - for stdin (the default)."),
         )
 }
 

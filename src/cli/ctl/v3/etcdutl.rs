@@ -14,7 +14,7 @@ use super::failure::Failure;
 use super::{Context, Outcome, Printer, etcd, print_version_of, snapshot, subcommand};
 use crate::mode::Mode;
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions, Output, context, global};
+use crate::{Exit, GlobalOptions, Output, context, dash, global, ignored};
 
 /// The name under which `etcdctl` is this program.
 pub(crate) const NAME: &str = "etcdutl";
@@ -63,8 +63,12 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<(), Exit> {
     let moved = etcd::move_early_flags(Mode::Etcd, &command, arguments);
     let words = argv::normalize(&command, moved.unwrap_or_else(|| arguments.to_vec()));
     let words = words.map_err(|error| Exit::usage(error.to_string()))?;
-    let error = match command.try_get_matches_from_mut(words) {
-        Ok(matches) => return dispatch(&matches).map_err(Failure::into_etcd),
+    let error = match command.try_get_matches_from_mut(&words) {
+        Ok(matches) => {
+            dash::check(&command, &matches)?;
+            ignored::print(&ignored::list(&command, &matches, &words));
+            return dispatch(&matches).map_err(Failure::into_etcd);
+        }
         Err(error) => argv::correct_tip(error, arguments),
     };
     let text = error.render().to_string();

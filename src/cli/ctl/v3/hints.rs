@@ -26,7 +26,7 @@ fn is_wanted(output: Output) -> bool {
 
 /// Warns, also in scripts, that `ETCDCTL_API=3` alone does not give the command `verb` etcd's meaning.
 pub(crate) fn explain_api_variable(verb: &str, global: &GlobalOptions) {
-    let is_set = std::env::var_os("ETCDCTL_API").is_some_and(|api| api == "3");
+    let is_set = global.mode.expects_v3();
     // Only we have `--output json`, with which stderr is JSON.
     if is_set && global.mode == Mode::Own && etcd::has(verb) && global.output != Output::Json {
         stderr::line(format_args!(
@@ -96,7 +96,7 @@ async fn suggest_v3(session: &Session, key: &str, error: Error) -> Exit {
 }
 
 /// Prints a hint if the tree has a key that the v3 keyspace lacks.
-pub(super) async fn suggest_tree(session: &Session, key: &[u8]) {
+pub(super) async fn suggest_tree(mode: Mode, session: &Session, key: &[u8]) {
     let key = str::from_utf8(key).unwrap_or_default();
     if !is_wanted(session.output) || key.trim_matches(['/', '\0']).is_empty() {
         return;
@@ -107,8 +107,11 @@ pub(super) async fn suggest_tree(session: &Session, key: &[u8]) {
         } else {
             ("key", "get")
         };
-        stderr::line(format_args!(
-            "hint: the v2 tree has this {kind}; use 'etcdctl {verb}'"
-        ));
+        let advice = if mode.expects_v3() {
+            String::from(", but v3 commands do not see it")
+        } else {
+            format!("; use 'etcdctl {verb}'")
+        };
+        stderr::line(format_args!("hint: the v2 tree has this {kind}{advice}"));
     }
 }

@@ -203,7 +203,7 @@ pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
         let response = session.client.call(&request).await?;
         printer.print(&response)?;
         if response.count == 0 && !context.global.is_etcd_command {
-            hints::suggest_tree(session, &request.key).await;
+            hints::suggest_tree(context.global.mode, session, &request.key).await;
         }
         Ok(())
     })

@@ -11,7 +11,7 @@ use clap::ArgMatches;
 use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 
-use oxetcd_lifecycle::backup::{self, Backup};
+use oxetcd_lifecycle::backup::Backup;
 use oxetcd_lifecycle::bootstrap::{RestoreInputs, stage_restore};
 use oxetcd_lifecycle::upstream::etcd3;
 use oxetcd_system::config::values::initial_cluster::split_members;
@@ -57,7 +57,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     // A member that starts there reads etcd's variables, as after a takeover.
     let own = data_dir.join(OWN_FOLDER);
     let (text, _) = snapshot::restore_as(file, &own, name, matches, |path| {
-        let mut input = backup::open(path).map_err(|error| Exit::usage(error.to_string()))?;
+        let mut input = snapshot::open(path)?;
         let mut joint = None;
         if size > 1 {
             let token = args::text(matches, "initial-cluster-token").unwrap_or("etcd-cluster");

@@ -1,14 +1,12 @@
 //! `etcdctl v3 snapshot`.
 
-use std::fs::File;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
-use oxetcd_lifecycle::backup::Backup;
+use oxetcd_lifecycle::backup::{Backup, Input};
 use oxetcd_lifecycle::upstream::etcd3;
-use oxetcd_system::host::atomic_file::{AtomicFile, PRIVATE};
 use oxetcd_system::host::stderr;
 
 use super::failure::{Failure, Status};
@@ -17,7 +15,9 @@ use super::print::field;
 use super::report::{Report, format_size};
 use super::restore::{invalid, restore};
 use super::{Context, Outcome, describe, subcommand};
+use crate::backup::destination::Destination;
 use crate::backup::snapshot;
+use crate::dash::is_dash;
 use crate::terminal::output;
 use crate::{Exit, args};
 
@@ -38,16 +38,16 @@ pub(super) fn command() -> Command {
     describe("snapshot save etcd.snap", "Save, check or restore a backup.", 0)
         .subcommand_required(true)
         .subcommands([
-            describe("snapshot save etcd.snap", "Save a backup from one endpoint.", 1).arg(file("Output file.")),
+            describe("snapshot save etcd.snap", "Save a backup from one endpoint.", 1).arg(file("Output file; - for stdout.")),
             describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys and size.", 1)
-                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7.")),
+                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7; - for stdin.")),
             describe(
                 "snapshot restore etcd.snap --data-dir /var/lib/etcd",
                 "Create the data directory of a member of a new cluster. Restore the same file on each host of --initial-cluster.",
                 1,
             )
             .args([
-                file("Backup, or snapshot of etcd 3.4 to 3.7."),
+                file("Backup, or snapshot of etcd 3.4 to 3.7; - for stdin."),
                 path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
                 args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else default)."),
                 args::option("initial-cluster", "NAME=URL,...", "All members with their peer URLs; needed with --name."),
@@ -87,20 +87,25 @@ fn save(context: &Context, path: &Path) -> Outcome {
         return Err(Exit::usage(message).into());
     }
     let cannot_write = snapshot::cannot_write(path);
-    let next = AtomicFile::create(path, PRIVATE).map_err(&cannot_write)?;
-    let (mut file, mut written) = (next.file(), Ok(()));
+    let mut next = Destination::create(path).map_err(&cannot_write)?;
+    let mut written = Ok(());
     context.run(async |session| {
         let reading = session.client.read_snapshot(|piece| {
-            written = file.write_all(&piece);
+            written = next.append(&piece);
             written.is_ok()
         });
         Ok(reading.await?)
     })?;
     written.map_err(&cannot_write)?;
     // Our members end a backup with etcd's checksum too.
-    let verified = etcd3::verify_checksum(&mut file);
+    let verified = etcd3::verify_checksum(&mut next.content());
     verified.map_err(|_| Exit::refused("not saved: the snapshot is incomplete or damaged"))?;
     next.commit().map_err(&cannot_write)?;
+
+    if is_dash(path) {
+        stderr::line("Snapshot saved to stdout");
+        return Ok(());
+    }
     Ok(output::print(&format!(
         "Snapshot saved at {}\n",
         path.display()
@@ -117,31 +122,22 @@ fn suggest_local(context: &Context, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Opens a database of etcd. Returns none for another kind of file.
-fn open_database(path: &Path) -> Result<Option<File>, Exit> {
-    if !path.is_file() {
-        return Ok(None);
-    }
-    let mut file = File::open(path).map_err(invalid(path))?;
-    let is_database = etcd3::is_database(&mut file).map_err(invalid(path))?;
-    Ok(is_database.then_some(file))
-}
-
 fn read_status(path: &Path) -> Result<Report, Exit> {
+    let mut input = snapshot::open(path)?;
     let etcd3::Totals {
         hash,
         revision,
         entries,
         bytes,
-    } = if let Some(file) = open_database(path)? {
-        let totals = etcd3::read_totals(&file).map_err(invalid(path))?;
-        warn_unless_restorable(path, &file);
+    } = if etcd3::is_database(&mut input).map_err(invalid(path))? {
+        let totals = etcd3::read_totals(&mut input).map_err(invalid(path))?;
+        warn_unless_restorable(path, &mut input);
         totals
     } else {
-        let backup = snapshot::inspect(path)?;
+        let backup = snapshot::inspect(path, &mut input)?;
         let (summary, v3) = (backup.summary, backup.v3.unwrap_or_default());
         etcd3::Totals {
-            hash: checksum(path).map_err(invalid(path))?,
+            hash: checksum(&mut input).map_err(invalid(path))?,
             revision: v3.revision.max(1),
             entries: summary.keys as u64,
             bytes: summary.bytes,
@@ -169,10 +165,10 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
 }
 
 /// Warns of a database that `snapshot restore` refuses. The exit status stays 0, as that of etcd's command does.
-fn warn_unless_restorable(path: &Path, file: &File) {
-    let reason = match Backup::read_etcd(file) {
+fn warn_unless_restorable(path: &Path, mut input: impl Input) {
+    let reason = match Backup::read_etcd(&mut input) {
         Ok(_) => return,
-        Err(etcd3::Error::NoChecksum) => match Backup::read_etcd_copy(file) {
+        Err(etcd3::Error::NoChecksum) => match Backup::read_etcd_copy(input) {
             Ok(_) => String::from("it has no checksum, so a restore needs --skip-hash-check"),
             Err(error) => error.to_string(),
         },
@@ -185,9 +181,10 @@ fn warn_unless_restorable(path: &Path, file: &File) {
     ));
 }
 
-fn checksum(path: &Path) -> io::Result<u32> {
+fn checksum(mut input: impl Input) -> io::Result<u32> {
+    input.rewind()?;
     let mut writer = crc32c::Crc32cWriter::new(io::sink());
-    io::copy(&mut File::open(path)?, &mut writer)?;
+    io::copy(&mut input, &mut writer)?;
     Ok(writer.crc32c())
 }
 

@@ -30,7 +30,8 @@ pub(super) fn command() -> Command {
         )
         .args(range_args())
         .args([
-            args::rest(),
+            // These are refused instead of ignored.
+            args::rest().id("surplus"),
             args::command(),
             number_arg("rev", "REVISION", "First revision to print (default: the next one)."),
             args::switch("prev-kv", "Print the previous key and value before the new ones."),
@@ -44,7 +45,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         return Err(Status::Error
             .usage("only etcd's own etcdctl has watch --interactive; it works with this cluster"));
     }
-    if matches.contains_id("rest") {
+    if matches.contains_id("surplus") {
         return Err(
             Status::BadArguments.usage("v3 watch: too many arguments; a command follows --")
         );

@@ -418,7 +418,8 @@ mod tests {
 
     #[test]
     fn the_pages_have_every_option_and_key() {
-        let [(_, conf), (_, hooks), (_, site)] = pages();
+        let [(_, conf), (_, hooks), (_, site), (_, cloud_config)] = pages();
+        assert!(cloud_config.contains("\\fBappend\\fR"), "{cloud_config}");
         let options = ETCD_OPTIONS
             .iter()
             .filter(|option| option.section != Section::Ignored);

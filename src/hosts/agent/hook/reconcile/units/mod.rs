@@ -29,7 +29,10 @@ use self::plan::{Call, UnitChange, Verb};
 use super::owned_units::has_systemd;
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
-use crate::unit::run_systemctl;
+use crate::unit::{UnitState, run_systemctl};
+
+/// The time for which a unit must survive its start, if no health check follows.
+const SURVIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// Starts, restarts or reloads the units. systemd must have read their new files.
 ///
@@ -70,6 +73,34 @@ pub(super) async fn activate(
         let outcome = Box::pin(command::run(spec, input.clone(), stage.clone())).await;
         if !outcome.is_success() {
             return outcome;
+        }
+    }
+
+    if change.confirms_starts {
+        return Box::pin(confirm_starts(&calls, &units)).await;
+    }
+    Outcome::Exited(0)
+}
+
+/// Fails if a listed unit dies right after `calls` have started it. For a unit of `Type=simple`,
+/// `systemctl` succeeds before the program has read its configuration.
+async fn confirm_starts(calls: &[Call], units: &[UnitFacts]) -> Outcome {
+    let was_started = |unit: &&UnitFacts| {
+        let survives_reload = unit.can_reload && unit.is_running();
+        let mut own = calls.iter().filter(|call| call.units.contains(&unit.name));
+        unit.is_listed && own.any(|call| call.verb != Verb::Reload || !survives_reload)
+    };
+    let started = Vec::from_iter(units.iter().filter(was_started));
+    if !started.is_empty() {
+        tokio::time::sleep(SURVIVAL_TIME).await;
+    }
+
+    for UnitFacts { name, .. } in started {
+        let state = UnitState::query(name).await;
+        if state.is_some_and(|state| state.has_failed() || state.has_restarted) {
+            return Outcome::NotLoaded(format!(
+                "{name} has failed right after its start; see journalctl -u {name}"
+            ));
         }
     }
     Outcome::Exited(0)

@@ -107,6 +107,7 @@ impl Attempt {
             reloads: may_reload && !self.plan.owes_restart(),
             enables: manages_units,
             keeps_stopped: !manages_units,
+            confirms_starts: hook.verify.is_none(),
             ran_before,
         }
     }

@@ -1,0 +1,252 @@
+# The case `hooks` of tests/system/run: hooks with `reload` or `restart` on real systemd, and the effect of the manual's hooks.
+#
+# shellcheck shell=bash disable=SC2016 # The host expands the variables.
+
+hooks_run() { host_run h1 bash -ec "$1"; }
+hooks_set() { host_run h1 etcdctl set "$1" "$2" >/dev/null; }
+hooks_add() { host_run h1 "cat >/root/draft && mv /root/draft /etc/etcd/hooks.d/$1.yaml"; }
+hooks_has_status() { hooks_run "etcdctl hook status | grep -E '^$1 .* $2'"; }
+hooks_count_loads() { hooks_run "wc -l </run/$1.loads"; }
+hooks_count_skips() { hooks_run "journalctl -u etcd-hooks | grep -c '$1.service is stopped' || true"; }
+hooks_has_more_skips() { [ "$(hooks_count_skips "$1")" -gt "$2" ]; }
+hooks_serves() { hooks_run "curl -sf -m 2 $1 | grep -x '$2'"; }
+
+# hooks_wait_for UNIT LINE: wait until the unit runs, and has last logged this line.
+hooks_wait_for() { within 90 hooks_run "tail -n 1 /run/$1.loads | grep -x '$2' && systemctl is-active $1"; }
+
+# hooks_start_unit UNIT COMMAND [SETTING...]: start a unit that logs the output of COMMAND at each start and reload.
+# Both fail if that output is `bad`.
+hooks_start_unit() {
+  printf '%s\n' "value=\$($2)" "echo \$1 \$value >>/run/$1.loads" '[ "$value" != bad ]' >"$(host_disk h1)/root/$1.sh"
+  printf '%s\n' '[Install]' WantedBy=multi-user.target '[Service]' "ExecStartPre=/bin/sh /root/$1.sh start" \
+    "ExecReload=/bin/sh /root/$1.sh reload" 'ExecStart=/bin/sleep infinity' "${@:3}" \
+    >"$(host_disk h1)/etc/systemd/system/$1.service"
+  hooks_run "rm -f /run/$1.loads; systemctl daemon-reload; systemctl restart $1"
+}
+
+# hooks_add_copy NAME SETTING...: add a hook that copies the key /NAME/value, at first 1, to /etc/NAME.conf.
+hooks_add_copy() {
+  hooks_set "/$1/value" 1
+  printf '%s\n' "key: /$1" "files: [{dest: /etc/$1.conf, copy: /$1/value}]" "${@:2}" | hooks_add "$1"
+}
+
+# hooks_check_stop UNIT VALUE: stop the unit, and check that a change writes the file but does not start the unit.
+hooks_check_stop() {
+  local skips
+  skips=$(hooks_count_skips "$1")
+  hooks_run "systemctl stop $1"
+  hooks_set "/$1/value" "$2"
+  within 60 hooks_has_more_skips "$1" "$skips"
+  within 60 hooks_run "grep -x $2 /etc/$1.conf"
+  within 60 hooks_has_status "$1" 'up to date'
+  hooks_run "! systemctl is-active --quiet $1 && ! grep -w $2 /run/$1.loads"
+}
+
+# hooks_validate FILE: check a hook against the JSON Schema, with the validator that cloud-init brings.
+hooks_validate() {
+  host_run h1 python3 -c 'import json, jsonschema, sys, yaml
+jsonschema.validate(yaml.safe_load(open(sys.argv[1])), json.load(open("/root/schema.json")))' "$1"
+}
+
+# hooks_add_example NAME PAGE NUMBER: add that hook of a page of the manual, which must pass its checks.
+hooks_add_example() {
+  awk -v number="$3" '
+    /^```/ { is_first = /^```yaml/; inside = 0; next }
+    is_first && /^(key|api):/ { inside = ++count == number }
+    { is_first = 0 }
+    inside' "docs/$2.md" | hooks_add "$1"
+  hooks_validate "/etc/etcd/hooks.d/$1.yaml"
+  hooks_run "etcdctl hook check $1"
+  within 60 hooks_has_status "$1" 'up to date'
+}
+
+hooks_remove() {
+  hooks_run "rm /etc/etcd/hooks.d/$1.yaml"
+  within 60 hooks_run "! etcdctl hook status | grep '^$1 '"
+}
+
+case_hooks() {
+  HOSTS_BASE=$(hosts_cloud_base) install_on_disk h1
+  touch "$(host_disk h1)/etc/cloud/cloud-init.disabled"
+  host_boot h1
+  within 60 hooks_set /ready yes
+  hooks_run 'etcdctl hook schema >/root/schema.json'
+
+  guide h1 one-host/hook
+  guide h1 one-host/start-hooks >/dev/null
+  within 60 guide h1 one-host/rendered
+}
+
+scenario_hooks_bursts() {
+  local first loads
+  local put='for value; do curl -sf -o /dev/null -X PUT 127.0.0.1:4001/v2/keys/cache/a/size -d value=$value; done'
+  hooks_set /cache/a/size 0
+  # systemd alone would refuse the third start.
+  hooks_start_unit cache 'etcdctl get /cache/a/size' '[Unit]' StartLimitBurst=2 StartLimitIntervalSec=1h
+  printf 'key: /cache\nrestart: cache\n' | hooks_add cache
+  within 60 hooks_has_status cache 'up to date'
+
+  loads=$(hooks_count_loads cache)
+  for first in 1 41 81 121 161; do
+    hooks_run "set -- {$first..$((first + 39))}; $put"
+    hooks_wait_for cache "start $((first + 39))"
+  done
+  loads=$(($(hooks_count_loads cache) - loads))
+  echo "  200 changes in 5 bursts: $loads restarts"
+  [ "$loads" -le 12 ] || fail "too many restarts"
+
+  hooks_run "systemctl stop etcd-hooks; set -- {201..250}; $put"
+  loads=$(hooks_count_loads cache)
+  hooks_run 'systemctl start etcd-hooks'
+  hooks_wait_for cache 'start 250'
+  within 60 hooks_has_status cache 'up to date'
+  is $((loads + 1)) hooks_count_loads cache
+  is disabled hooks_run 'systemctl show -P UnitFileState cache'
+}
+
+scenario_hooks_stopped() {
+  hooks_start_unit plain 'cat /etc/plain.conf'
+  hooks_add_copy plain 'reload: plain'
+  hooks_wait_for plain 'reload 1'
+  hooks_check_stop plain 2
+  says "$(hooks_run 'etcdctl hook check plain 2>&1')" 'plain.service is stopped'
+
+  # A stop also holds while the hook is retrying.
+  hooks_run 'systemctl start plain'
+  hooks_set /plain/value bad
+  within 60 hooks_has_status plain 'failing .* 3 tries'
+  hooks_check_stop plain 3
+
+  # This unit counts as failed after a stop, as most Java programs do. After a crash, it is started.
+  hooks_start_unit java 'cat /etc/java.conf' ExecStart= \
+    "ExecStart=/bin/sh -c 'trap \"exit 143\" TERM; sleep infinity & wait'"
+  hooks_add_copy java 'restart: java'
+  hooks_wait_for java 'start 1'
+  within 60 hooks_has_status java 'up to date'
+  hooks_run 'systemctl kill --signal=KILL java'
+  hooks_set /java/value 2
+  hooks_wait_for java 'start 2'
+  within 60 hooks_has_status java 'up to date'
+  hooks_check_stop java 3
+  is failed hooks_run 'systemctl show -P ActiveState java'
+}
+
+scenario_hooks_failures() {
+  hooks_add_copy late 'restart: [late, second]'
+  within 60 hooks_has_status late failing
+  says "$(hooks_run 'etcdctl hook check late 2>&1')" 'no unit late.service'
+  hooks_start_unit second 'cat /etc/late.conf'
+  hooks_start_unit late 'cat /etc/late.conf'
+  within 90 hooks_has_status late 'up to date'
+
+  # The failed attempt clears the failure of the second unit, which must not pass for a stop.
+  hooks_run 'systemctl kill --signal=KILL second'
+  hooks_set /late/value bad
+  within 60 hooks_has_status late failing
+  hooks_set /late/value 2
+  hooks_wait_for late 'start 2'
+  hooks_wait_for second 'start 2'
+
+  # systemctl reports a success, because only the main process rejects the value.
+  hooks_start_unit back 'cat /etc/back.conf' ExecStartPre= ExecStart= \
+    "ExecStart=/bin/sh -c 'sh /root/back.sh start && exec sleep infinity'"
+  hooks_add_copy back 'restart: back' 'on-failure: rollback'
+  hooks_wait_for back 'start 1'
+  hooks_set /back/value bad
+  within 60 hooks_has_status back 'rolled back .*right after its start'
+  hooks_wait_for back 'start 1'
+}
+
+# `prepare` runs in a unit of its own, as the steps of a site do, and a health check runs in its announcer.
+scenario_hooks_environment() {
+  local step
+  echo 'echo ~ $USER $LOGNAME >/run/$1.login' >"$(host_disk h1)/root/login.sh"
+  hooks_add_copy login 'prepare: sh /root/login.sh prepare' 'command: sh /root/login.sh command'
+  hooks_run 'systemd-run -q -u login-check etcdctl announce --check "sh /root/login.sh health" /alive yes'
+
+  for step in prepare command health; do within 60 hooks_run "grep -x '/root root root' /run/$step.login"; done
+  hooks_run 'systemctl stop login-check'
+}
+
+scenario_hooks_new() {
+  local mistake
+  hooks_start_unit fresh 'grep port /etc/fresh.conf'
+  hooks_run 'etcdctl hook new fresh' >/dev/null
+  is '' hooks_run 'etcdctl hook check fresh 2>&1'
+  hooks_wait_for fresh 'start port = 8080'
+  hooks_set /config/fresh/port 81
+  hooks_wait_for fresh 'start port = 81'
+
+  hooks_validate /etc/etcd/hooks.d/fresh.yaml
+  for mistake in s/^restart:/restrat:/ 's/^prune:.*/reload: a/' s/rollback/undo/ s/dest:/link:/ /^key:/d; do
+    hooks_run "sed '$mistake' /etc/etcd/hooks.d/fresh.yaml >/root/wrong.yaml"
+    says "$(print_failure 1 hooks_validate /root/wrong.yaml)" ValidationError
+    says "$(print_failure 1 hooks_run 'etcdctl hook check /root/wrong.yaml')" 'wrong.yaml:.* error'
+  done
+}
+
+scenario_hooks_manual() {
+  guide h1 one-host/unit-hook
+  hooks_set /config/journal/size 500M
+  within 60 hooks_run 'journalctl -u systemd-journald | grep -E "max 500(\.0)?M"'
+
+  hooks_add_example log reference/hooks 2
+  hooks_set /orders/a/1 paid
+  within 60 hooks_run 'journalctl -u etcd-hooks | grep "/orders/a/1 is paid"'
+
+  hooks_run 'mkdir -p /etc/zookeeper/conf /srv/health; echo ok >/srv/health/health'
+  hooks_start_unit zookeeper 'cat /etc/zookeeper/conf/zoo.cfg'
+  hooks_set /config/zookeeper/zoo.cfg tickTime=1
+  hooks_add_example zookeeper reference/rollouts 1
+  hooks_set /config/zookeeper/zoo.cfg tickTime=2
+  hooks_wait_for zookeeper 'start tickTime=2'
+
+  hooks_start_unit web 'cat /etc/web.env /tmp/web.conf' ExecStart= 'ExecStart=python3 -m http.server -d /srv/health 8080'
+  hooks_add_example web reference/hook-rollouts 1
+  hooks_set /config/web/threads 6
+  hooks_wait_for web 'start THREADS=6'
+
+  hooks_set /config/web/vars.yml '{workers: 1, allow: [a]}'
+  hooks_add_example vars reference/templates 2
+  hooks_set /config/web/vars.yml '{workers: 4, allow: [a, b]}'
+  hooks_wait_for web 'reload THREADS=6 threads 8 allow a b'
+}
+
+scenario_hooks_manual_balancers() {
+  local reloads count='journalctl -u haproxy | grep -c Reloaded'
+  hooks_run 'mkdir -p /srv/backend; echo ok >/srv/backend/index.html; systemctl start nginx haproxy
+    systemd-run -q python3 -m http.server -d /srv/backend 8090'
+
+  hooks_add_example shortest reference/hooks 1
+  reloads=$(hooks_run "$count")
+  hooks_set /services/web/a 127.0.0.1:1
+  within 60 hooks_run "[ \$($count) -gt $reloads ]"
+  hooks_remove shortest
+
+  hooks_add_example postgres reference/templates 1
+  reloads=$(hooks_run "$count")
+  host_run h1 etcdctl v3 put /service/demo/members/pg1 '{"conn_url":"postgres://127.0.0.1:5432/a"}' >/dev/null
+  host_run h1 etcdctl v3 put /service/demo/leader pg1 >/dev/null
+  within 60 hooks_run "grep 'primary 127.0.0.1:5432' /tmp/postgres.cfg && [ \$($count) -gt $reloads ]"
+
+  hooks_set /config/web/ticket.key secret
+  hooks_set /config/web/www/index.html hello
+  hooks_set /config/web/site.conf 'server { listen 82; root /srv/www; }'
+  hooks_add_example pages reference/hooks 3
+  hooks_set /config/web/site.conf 'server { listen 83; root /srv/www; }'
+  within 60 hooks_serves 127.0.0.1:83 hello
+
+  # `systemctl reload` succeeds although the port is in use.
+  hooks_set /config/web/site.conf 'server { listen 8090; }'
+  within 60 hooks_has_status pages 'rolled back .*rejected the reload'
+
+  hooks_add_example nginx run/balancers 1
+  hooks_set /services/web/a 127.0.0.1:8090
+  within 60 hooks_serves 127.0.0.1 ok
+  hooks_run 'systemctl stop nginx'
+
+  hooks_set /services/web/a 127.0.0.1:1
+  hooks_add_example haproxy run/balancers 2
+  hooks_set /services/web/a 127.0.0.1:8090
+  within 60 hooks_serves 127.0.0.1 ok
+}

@@ -294,7 +294,7 @@ impl Document {
                 let items = entry.value.items("coreos.units", report);
                 for item in items {
                     self.units
-                        .extend(units::parse(item, &mut self.ignored, report));
+                        .extend(units::parse(item, &mut self.ignored.drop_ins, report));
                 }
                 misplaced::check_units(entry.value, self, report);
             }

@@ -3,7 +3,6 @@
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
 
-use super::ignored::Ignored;
 use crate::keys::{DROP_IN, UNIT, list_names};
 
 /// An item of `coreos.units`, before validation.
@@ -39,7 +38,8 @@ pub struct DropIn {
     pub content: String,
 }
 
-pub(super) fn parse(node: &Node, ignored: &mut Ignored, report: &mut Report) -> Option<Unit> {
+/// Parses a unit, and adds to `emptied` each drop-in that has an ignored key in place of its content.
+pub(super) fn parse(node: &Node, emptied: &mut Vec<DropIn>, report: &mut Report) -> Option<Unit> {
     const WHAT: &str = "a unit";
     let mut unit = Unit {
         position: node.position.without_column(),
@@ -60,7 +60,7 @@ pub(super) fn parse(node: &Node, ignored: &mut Ignored, report: &mut Report) -> 
                     let mut findings = Report::default();
                     let drop_in = drop_in(item, &mut findings);
                     if drop_in.content.is_empty() && !findings.is_clean() {
-                        ignored.drop_ins.push(drop_in.clone());
+                        emptied.push(drop_in.clone());
                     }
                     report.append(findings);
                     unit.drop_ins.push(drop_in);

@@ -120,7 +120,7 @@ pub const HOOK_KEYS: &[HookKey] = &[
 ];
 
 /// The settings that say what a hook does after a change. They exclude each other.
-pub const ACTIONS: [&str; 3] = ["reload", "restart", "command"];
+pub(super) const ACTIONS: [&str; 3] = ["reload", "restart", "command"];
 
 /// The settings that take one of a few words.
 pub(super) const CHOICES: [(&str, &[&str]); 5] = [

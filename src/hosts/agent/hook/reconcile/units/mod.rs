@@ -26,7 +26,6 @@ use oxetcd_hookfile::schema::file::Hook;
 use self::facts::{Activity, UnitFacts};
 pub(super) use self::plan::UnitTurn;
 use self::plan::{Call, UnitChange, Verb};
-use super::owned_units::has_systemd;
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
 use crate::unit::{UnitState, run_systemctl};
@@ -134,9 +133,6 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
     let Some(action) = &hook.unit_action else {
         return Vec::new();
     };
-    if !has_systemd() {
-        return Vec::new();
-    }
 
     let names = Vec::from_iter(action.units.iter().map(String::as_str));
     let mut warnings = Vec::new();

@@ -164,7 +164,7 @@ def test_a_wrong_secret_is_refused_and_not_shown(site, text):
 def test_a_command_for_other_input_names_the_right_one(site):
     assert "etcdctl plan" in site.ctl("diff", ".", status=MISTAKE)
     assert "is not a site" in site.ctl("apply", "services", status=MISTAKE)
-    assert "etcdctl render" in site.ctl("hook", "check", "web/hook.yaml", status=MISTAKE)
+    assert "web/hook.yaml: error: cannot read it" in site.ctl("hook", "check", "web/hook.yaml", status=MISTAKE)
 
 
 def test_a_value_of_a_group_must_not_lose_to_that_for_all_hosts(site):

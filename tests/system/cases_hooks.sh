@@ -157,6 +157,35 @@ scenario_hooks_failures() {
   hooks_wait_for back 'start 1'
 }
 
+# systemctl succeeds in both cases, and so does a `verify` that comes too early or checks too little.
+scenario_hooks_silent_deaths() {
+  hooks_start_unit hangup 'cat /etc/hangup.conf' ExecReload= \
+    "ExecReload=/bin/sh -c 'sh /root/hangup.sh reload || kill -KILL \$MAINPID'"
+  hooks_add_copy hangup 'reload: hangup' 'verify: "true"' 'on-failure: rollback'
+  within 60 hooks_has_status hangup 'up to date'
+  hooks_set /hangup/value bad
+  within 60 hooks_has_status hangup 'rolled back'
+  hooks_wait_for hangup 'start 1'
+
+  hooks_start_unit quits 'cat /etc/quits.conf' ExecStartPre= ExecStart= \
+    "ExecStart=/bin/sh -c 'sh /root/quits.sh start || exit 0; exec sleep infinity'"
+  hooks_add_copy quits 'restart: quits' 'verify: "true"'
+  within 60 hooks_has_status quits 'up to date'
+  hooks_set /quits/value bad
+  within 60 hooks_has_status quits 'failing .*right after its start'
+  hooks_set /quits/value 2
+  hooks_wait_for quits 'start 2'
+}
+
+scenario_hooks_futile_actions() {
+  hooks_start_unit dnsmasq true
+  hooks_run 'echo "{key: /ready, reload: dnsmasq, files: [{dest: /etc/dnsmasq.conf, copy: /ready}]}" >/root/dns.yaml'
+  says "$(hooks_run 'etcdctl hook check /root/dns.yaml 2>&1')" 'does not read its configuration'
+
+  hooks_run 'echo "{key: /ready, restart: apt-daily}" >/root/job.yaml'
+  says "$(hooks_run 'etcdctl hook check /root/job.yaml 2>&1')" 'inactive oneshot unit'
+}
+
 # `prepare` runs in a unit of its own, as the steps of a site do, and a health check runs in its announcer.
 scenario_hooks_environment() {
   local step

@@ -413,7 +413,6 @@ fn is_owner(text: &str) -> bool {
         && text.matches(':').count() <= 1
 }
 
-/// Returns the full name of a unit. Its characters need no quotes in a shell or a unit file.
 fn parse_time(text: &str) -> Option<Duration> {
     let time = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),

@@ -54,6 +54,7 @@ pub(super) struct UnitFacts {
     pub(super) source: PathBuf,
     pub(super) drop_ins: Vec<PathBuf>,
     pub(super) can_reload: bool,
+    pub(super) is_oneshot: bool,
     /// Whether the unit is a socket that starts a service for each connection.
     pub(super) accepts: bool,
     /// The time that a stop and a start may take together, or `None` if it is unlimited.
@@ -126,6 +127,7 @@ impl UnitFacts {
             source: PathBuf::from(text("SourcePath")),
             drop_ins: Vec::from_iter(list(&["DropInPaths"]).into_iter().map(PathBuf::from)),
             can_reload: text("CanReload") == "yes",
+            is_oneshot: text("Type") == "oneshot",
             accepts: text("Accept") == "yes",
             time_limit: limits.map(|(start, stop)| start.saturating_add(stop)),
             triggers: list(&["Triggers"]),

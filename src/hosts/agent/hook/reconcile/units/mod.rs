@@ -30,7 +30,7 @@ use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
 use crate::unit::{UnitState, run_systemctl};
 
-/// The time for which a unit must survive its start, if no health check follows.
+/// The time for which the unit of a hand-written hook must survive its start or reload.
 const SURVIVAL_TIME: Duration = Duration::from_secs(1);
 
 /// Starts, restarts or reloads the units. systemd must have read their new files.
@@ -75,30 +75,35 @@ pub(super) async fn activate(
         }
     }
 
-    if change.confirms_starts {
-        return Box::pin(confirm_starts(&calls, &units)).await;
+    if change.confirms_survival {
+        return Box::pin(confirm_survival(&calls, &units)).await;
     }
     Outcome::Exited(0)
 }
 
-/// Fails if a listed unit dies right after `calls` have started it. For a unit of `Type=simple`,
-/// `systemctl` succeeds before the program has read its configuration.
-async fn confirm_starts(calls: &[Call], units: &[UnitFacts]) -> Outcome {
-    let was_started = |unit: &&UnitFacts| {
-        let survives_reload = unit.can_reload && unit.is_running();
-        let mut own = calls.iter().filter(|call| call.units.contains(&unit.name));
-        unit.is_listed && own.any(|call| call.verb != Verb::Reload || !survives_reload)
+/// Fails if a listed unit dies right after `calls`. `systemctl` succeeds before the program has read its
+/// configuration if the unit has `Type=simple`, or if its reload only sends a signal.
+async fn confirm_survival(calls: &[Call], units: &[UnitFacts]) -> Outcome {
+    let was_called = |unit: &&UnitFacts| {
+        unit.is_listed && calls.iter().any(|call| call.units.contains(&unit.name))
     };
-    let started = Vec::from_iter(units.iter().filter(was_started));
-    if !started.is_empty() {
+    let called = Vec::from_iter(units.iter().filter(was_called));
+    if !called.is_empty() {
         tokio::time::sleep(SURVIVAL_TIME).await;
     }
 
-    for UnitFacts { name, .. } in started {
-        let state = UnitState::query(name).await;
-        if state.is_some_and(|state| state.has_failed() || state.has_restarted) {
+    for unit in called {
+        let name = &unit.name;
+        let Some(state) = UnitState::query(name).await else {
+            return Outcome::Lost(format!("systemctl does not show the state of {name}"));
+        };
+
+        // Some daemons reject their configuration with exit status 0.
+        let must_stay_up = !unit.is_oneshot && unit.triggered_by.is_empty();
+        let has_quit = must_stay_up && state.is_stopped();
+        if state.has_failed() || state.has_restarted || has_quit {
             return Outcome::NotLoaded(format!(
-                "{name} has failed right after its start; see journalctl -u {name}"
+                "{name} has failed right after its start or reload; see journalctl -u {name}"
             ));
         }
     }
@@ -142,6 +147,17 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
             warnings.push(format!(
                 "this host has no unit {name}; install it, or correct the name"
             ));
+        } else if action.reloads && is_reload_futile(name, hook) {
+            warnings.push(format!(
+                "a reload of {name} does not read its configuration; write `restart`"
+            ));
+        } else if unit.is_turned_off && unit.is_oneshot {
+            warnings.push(format!("{name} is an inactive oneshot unit, so the hook does not run it; write `once: true` and `command: systemctl start {name}`"));
+        } else if unit.is_turned_off && hook.verify.is_some() {
+            let stopped = describe_stopped(name);
+            warnings.push(format!(
+                "{stopped}; until then `verify` may fail, which halts a rollout"
+            ));
         } else if unit.is_turned_off {
             warnings.push(describe_stopped(name));
         } else if action.reloads && !unit.can_reload {
@@ -149,6 +165,14 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// Returns whether `unit` is known to ignore a file of `hook` at a reload. systemd cannot tell that.
+fn is_reload_futile(unit: &str, hook: &Hook) -> bool {
+    // On SIGHUP, dnsmasq reads only its lists of hosts and servers: dnsmasq(8).
+    let is_configuration =
+        |dest: PathBuf| dest.starts_with("/etc/dnsmasq.d") || dest.starts_with("/etc/dnsmasq.conf");
+    unit == "dnsmasq.service" && hook.list_dests().map(PathBuf::from).any(is_configuration)
 }
 
 fn describe_stopped(unit: &str) -> String {

@@ -51,8 +51,8 @@ pub(crate) struct UnitChange {
     pub(super) enables: bool,
     /// Whether a unit that is turned off stays so, even if it is listed.
     pub(super) keeps_stopped: bool,
-    /// Whether the activation checks that started units survive, because no health check follows.
-    pub(super) confirms_starts: bool,
+    /// Whether the activation checks that the listed units survive. A site's health check does that itself.
+    pub(super) confirms_survival: bool,
     /// The units that ran before the change, and that a failed attempt may have stopped.
     pub(super) ran_before: BTreeSet<String>,
 }

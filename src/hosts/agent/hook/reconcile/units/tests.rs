@@ -40,7 +40,7 @@ fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
         reloads,
         enables: true,
         keeps_stopped: false,
-        confirms_starts: false,
+        confirms_survival: false,
         ran_before: BTreeSet::from(["lost.service", "lost.socket"].map(String::from)),
     };
 

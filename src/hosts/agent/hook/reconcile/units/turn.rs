@@ -107,7 +107,7 @@ impl Attempt {
             reloads: may_reload && !self.plan.owes_restart(),
             enables: manages_units,
             keeps_stopped: !manages_units,
-            confirms_starts: hook.verify.is_none(),
+            confirms_survival: !manages_units,
             ran_before,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 
+use super::dash::is_dash;
 use super::mode::Mode;
 use super::{Exit, Parsed, Parser, execute, global, wants_json};
 
@@ -39,6 +40,10 @@ pub(super) fn retry(mode: Mode, arguments: &[OsString], own: Exit) -> Result<(),
         .iter()
         .any(|id| global::is_given(&matches, id));
     let has_run = !has_format && Parser::new(mode).try_parse(arguments).is_some();
+    if has_run && may_have_used_stream(arguments, &own) {
+        return Err(own);
+    }
+
     execute(Mode::Etcd, arguments).map_err(|theirs| {
         if !has_run {
             return theirs;
@@ -50,4 +55,29 @@ pub(super) fn retry(mode: Mode, arguments: &[OsString], own: Exit) -> Result<(),
         }
         own
     })
+}
+
+/// Returns whether a command that failed with `own` may have read a snapshot from stdin, or written one to stdout.
+fn may_have_used_stream(arguments: &[OsString], own: &Exit) -> bool {
+    arguments.iter().any(is_dash) && !own.is_connection_failure()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_is_retried_only_after_a_connection_failure() {
+        let no_member = Exit::from(oxetcd_client::Error::NoMember(Vec::new()));
+        for (file, own, is_used) in [
+            ("-", Exit::usage("damaged"), true),
+            ("-", Exit::refused("cut off"), true),
+            ("-", Exit::unreachable("refused"), false),
+            ("-", no_member, false),
+            ("backup", Exit::refused("cut off"), false),
+        ] {
+            let arguments = ["etcdctl", "snapshot", "save", file].map(OsString::from);
+            assert_eq!(may_have_used_stream(&arguments, &own), is_used, "{own:?}");
+        }
+    }
 }

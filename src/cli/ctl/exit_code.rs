@@ -29,6 +29,9 @@ const DIFFERENT: u8 = 6;
 /// The beginning of a line for people, with two spaces as in 0.4.
 const PREFIX: &str = "Error:  ";
 
+/// The beginning of the error of 0.4 for a request that reached no member.
+const NO_MEMBER: &str = "501: All the given peers are not reachable";
+
 /// The failure of a command: a line on stderr, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exit {
@@ -111,6 +114,13 @@ impl Exit {
         self.api.is_some() && !self.is_unauthorized
     }
 
+    /// Returns whether no member was reached, or none accepted the caller.
+    pub(super) fn is_connection_failure(&self) -> bool {
+        matches!(self.code, UNREACHABLE | UNAUTHENTICATED)
+            || self.is_unauthorized
+            || self.reason().starts_with(NO_MEMBER)
+    }
+
     /// Returns the line without `Error:`, for use inside another message.
     pub(super) fn reason(&self) -> &str {
         self.message.strip_prefix(PREFIX).unwrap_or(&self.message)
@@ -168,7 +178,7 @@ impl From<Error> for Exit {
                     .map(|(member, cause)| format!("\n{}: {cause}", member.url()))
                     .collect();
                 Self::refused(format!(
-                    "501: All the given peers are not reachable \
+                    "{NO_MEMBER} \
                      (Tried to connect to each peer twice and failed) [0]{causes}"
                 ))
             }

@@ -22,6 +22,8 @@ fn append_adds_its_content_once() {
         ("a\nb", "b\n", "a\nb"),
         ("a", " b", "a b"),
         ("a", "", "a"),
+        ("10.0.0.1 db2\n", "10.0.0.1 db", "10.0.0.1 db2\n10.0.0.1 db"),
+        ("b\na\n", "b", "b\na\n"),
         ("", "b\n", "b\n"),
     ] {
         let host = Host::new(&case(""));
@@ -152,6 +154,9 @@ fn an_ignored_section_removes_nothing() {
             assert_eq!(read(&host, path), written, "{slip}");
         }
 
+        apply(&host, "#cloud-config\ncoreos: x");
+        assert_eq!(read(&host, path), written);
+
         apply(&host, &format!("{start}  unrelated: 1"));
         assert!(!host.path(path).exists(), "{name}");
     }
@@ -167,5 +172,65 @@ fn a_hook_is_not_applied_without_an_essential_part() {
         let document = format!("#cloud-config\ncoreos: {{hooks: [{{name: a, key: /a, {rest}}}]}}");
         assert!(apply(&host, &document).contains("hook a is not applied"));
         assert!(!host.path("/etc/etcd/hooks.d/a.yaml").exists());
+    }
+}
+
+#[test]
+fn the_parts_of_one_line_are_appended_once() {
+    let host = Host::new(&case(""));
+    let document =
+        with_files("{path: /a, append: true, content: a}, {path: /a, append: true, content: b}");
+    for _ in 0..2 {
+        apply(&host, &document);
+        assert_eq!(read(&host, "/a"), "ab");
+    }
+}
+
+#[test]
+fn append_keeps_the_exported_addresses() {
+    let host = Host::new(&case(""));
+    let document = with_files("{path: /etc/environment, append: true, content: A=1}");
+    for address in ["10.0.0.2", "10.0.0.3"] {
+        write(
+            &host,
+            "/run/metadata/afterburn",
+            &format!("AFTERBURN_AWS_IPV4_LOCAL={address}"),
+        );
+        assert!(
+            run(&host, &document, &["--export-addresses"])
+                .status
+                .success()
+        );
+
+        let text = read(&host, "/etc/environment");
+        let lines: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
+        assert_eq!(lines, ["A=1", &format!("COREOS_PRIVATE_IPV4={address}")]);
+    }
+}
+
+#[test]
+fn a_document_that_loses_its_cluster_is_refused() {
+    for (document, is_refused) in [
+        ("coreos:\netcd: {peers: 'a:7001'}", true),
+        ("coreos:\netcd2: {initial-cluster: 'a=http://a:2380'}", true),
+        ("coreos: {etcd: {name: a}, peers: 'a:7001'}", true),
+        ("coreos: {etcd: [{discovery: 'http://a/b'}]}", true),
+        ("coreos: [{etcd: {peers: 'a:7001'}}]", true),
+        ("coreos: {fleet: {etcd: {peers: 'a:7001'}}}", true),
+        ("coreos: {etcd: {name: a}}\npeers: b", false),
+        ("etcd: &a {peers: 'a:7001'}\ncoreos: {etcd: *a}", false),
+    ] {
+        let host = Host::new(&case(""));
+        let output = run(
+            &host,
+            &format!("#cloud-config\n{document}"),
+            &["--sections=coreos"],
+        );
+        assert_eq!(output.status.code(), Some(is_refused.into()), "{document}");
+        assert_eq!(
+            stderr_of(&output).contains("would found a cluster"),
+            is_refused,
+            "{document}"
+        );
     }
 }

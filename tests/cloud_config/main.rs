@@ -12,6 +12,7 @@ mod case;
 mod command_line;
 mod credentials;
 mod documents;
+mod drop_in;
 mod edits;
 mod embedded;
 mod examples;

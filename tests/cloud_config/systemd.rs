@@ -38,7 +38,7 @@ pub fn environment(text: &str) -> BTreeMap<String, String> {
         }
         let equals = line.iter().position(|&byte| byte == b'=');
         let (key, value) = line.split_at(equals.expect("a key and a value"));
-        if !in_service && key == b"After" {
+        if !in_service && (key == b"After" || key == b"PartOf") {
             continue;
         }
         assert!(in_service, "outside of [Service]: {}", shown(&line));

@@ -10,7 +10,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
 use oxetcd_base::yaml::report::Report;
 use oxetcd_system::config::{API_VERSION, argv, help};
-use oxetcd_system::host::systemd::PACKAGED_UNIT;
+use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 use oxetcd_system::host::{exit, stderr, systemd};
 
 use super::addresses::{Addresses, Kind};
@@ -19,13 +19,15 @@ use super::document::{Sections, describe_document};
 use super::embedded;
 use super::existing_files::Existing;
 use super::host_addresses;
+use super::interfaces;
 use super::join;
 use super::merge::HostState;
 use super::paths::ENVIRONMENT;
 use super::prepare::{Context, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
-use super::wait::{self, Need, Wait};
+use super::user_data_copy;
+use super::wait::{self, Need, Printed, Wait};
 
 /// The exit status if the document was rejected, or if applying it failed before etcd's options
 /// were written.
@@ -273,8 +275,9 @@ impl Options {
 
     fn run(&self) -> ExitCode {
         let mut previous = None;
+        let mut printed = Printed::default();
         loop {
-            match self.attempt(previous.as_ref()) {
+            match self.attempt(previous.as_ref(), &mut printed) {
                 Ok(status) => {
                     if previous.is_some() {
                         systemd::status("");
@@ -290,12 +293,22 @@ impl Options {
     }
 
     /// Loads the document and acts on it. Returns the exit status, or else what to wait for.
-    fn attempt(&self, previous: Option<&Wait>) -> Result<ExitCode, Wait> {
-        let loaded = match self.source.load(&self.root) {
+    fn attempt(&self, previous: Option<&Wait>, printed: &mut Printed) -> Result<ExitCode, Wait> {
+        let mut loaded = match self.source.load(&self.root) {
             Ok(loaded) => loaded,
             Err(error) => return Ok(fail(&error.to_string(), REJECTED)),
         };
+        if self.keeps_copy(&loaded) {
+            user_data_copy::restore(&self.root, &mut loaded, previous.is_some());
+        }
+
+        let mut out = std::io::stdout();
+        let mut host = Host::new(&self.root, self.dry_run, &mut out);
+        host.retried_path = previous.and_then(Wait::unwritten_path);
         let Some(bytes) = &loaded.bytes else {
+            if self.keeps_copy(&loaded) {
+                user_data_copy::update(&host, None);
+            }
             stderr::line(format_args!(
                 "etcd-cloudinit: {}: no cloud-config, nothing to apply",
                 loaded.name
@@ -306,8 +319,6 @@ impl Options {
             return Ok(self.check(&loaded, bytes));
         }
 
-        let mut out = std::io::stdout();
-        let mut host = Host::new(&self.root, self.dry_run, &mut out);
         if let Err(error) = host.lock() {
             return Ok(fail(&error.to_string(), REJECTED));
         }
@@ -320,8 +331,13 @@ impl Options {
 
         // Do not begin to wait on a configured host, because that would block each restart of etcd.
         let may_wait = previous.is_some() || self.wait && wait::read_drop_in(&host).is_none();
-        self.apply(&mut host, &loaded, bytes, may_wait)
+        self.apply(&mut host, &loaded, bytes, may_wait, printed)
             .map_err(|need| Wait::new(need, &host))
+    }
+
+    /// Returns whether this run applies cloud-init's user-data at boot.
+    fn keeps_copy(&self, loaded: &Loaded) -> bool {
+        self.wait && loaded.shared
     }
 
     /// Applies the document. Returns the exit status, or, only with `may_wait`, what the host still lacks.
@@ -331,10 +347,11 @@ impl Options {
         loaded: &Loaded,
         bytes: &[u8],
         may_wait: bool,
+        printed: &mut Printed,
     ) -> Result<ExitCode, Need> {
         let mut report = Report::default();
         let mut log = String::new();
-        let context = self.context(host, loaded, &mut log, &mut report);
+        let context = self.context(host, loaded, may_wait, &mut log, &mut report);
         if may_wait && let Some(need) = Need::find(bytes, &context, host) {
             return Err(need);
         }
@@ -350,7 +367,7 @@ impl Options {
             &|path| host.inspect(path),
             &mut report,
         );
-        stderr::print(log + &report.to_text(&loaded.name));
+        printed.print_once(log + &report.to_text(&loaded.name));
         let Some(mut prepared) = prepared else {
             let message = format!("{} was rejected; nothing was changed", loaded.name);
             return Ok(fail(&message, REJECTED));
@@ -366,15 +383,24 @@ impl Options {
             plan.update_copy(&String::from_utf8_lossy(&document.content), &read_file);
         }
         if self.export_addresses {
-            export_addresses(host, &context.addresses);
+            export_addresses(host, &context.addresses, printed);
+            prepared.keep_exported(&context.addresses);
         }
 
         let Outcome::Plan(plan) = prepared.outcome else {
             return Ok(ExitCode::SUCCESS);
         };
+        // A member must start on a full disk, even if its hooks are outdated.
+        host.may_skip_hooks = self.wait
+            && (join::has_member(&self.root, &prepared.etcd_options)
+                || join::has_member(&self.root, &ServiceOptions::read(&self.root).values));
         let applied = host.apply(&plan);
         if may_wait && let Some(need) = applied.as_ref().err().and_then(Need::from_error) {
             return Err(need);
+        }
+
+        if self.keeps_copy(loaded) && matches!(applied, Ok(()) | Err(Error::Incomplete(_))) {
+            user_data_copy::update(host, Some(bytes));
         }
         Ok(to_exit_code(applied))
     }
@@ -463,20 +489,23 @@ impl Options {
         &self,
         host: &Host<'_>,
         loaded: &Loaded,
+        may_wait: bool,
         log: &mut String,
         report: &mut Report,
     ) -> Context {
+        let mut detected = if self.detect_addresses {
+            interfaces::list()
+        } else {
+            Vec::new()
+        };
+        if may_wait && !interfaces::has_network(&detected) {
+            detected.clear();
+        }
+
         Context {
             sections: self.sections.clone(),
             ssh_user: self.ssh_user.clone(),
-            addresses: host_addresses::choose(
-                host,
-                &self.root,
-                loaded,
-                self.detect_addresses,
-                log,
-                report,
-            ),
+            addresses: host_addresses::choose(host, &self.root, loaded, &detected, log, report),
             host: host.state(),
             metadata: loaded.metadata.clone(),
             environment: self
@@ -522,10 +551,10 @@ fn has_unstored_addresses(root: &Path) -> bool {
 
 /// Exports the addresses to `/etc/environment`. If that fails, for example on a read-only `/etc`,
 /// only prints a warning, so that etcd still starts.
-fn export_addresses(host: &mut Host<'_>, addresses: &Addresses) {
+fn export_addresses(host: &mut Host<'_>, addresses: &Addresses, printed: &mut Printed) {
     if let Err(error) = host.edit(ENVIRONMENT, |text| host_addresses::export(text, addresses)) {
-        stderr::line(format_args!(
-            "etcd-cloudinit: warning: cannot write the addresses to {ENVIRONMENT}: {error}"
+        printed.print_once(format!(
+            "etcd-cloudinit: warning: cannot write the addresses to {ENVIRONMENT}: {error}\n"
         ));
     }
 }

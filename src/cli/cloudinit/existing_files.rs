@@ -50,9 +50,14 @@ pub(super) fn resolve(
         files: Vec::new(),
         extended: Vec::new(),
     };
-    for (entry, policy) in items {
+    let mut items = items.into_iter();
+    while let Some((entry, policy)) = items.next() {
         match (to_path(&entry), policy.if_exists) {
-            (Some(path), IfExists::Append) => resolver.append(entry, &path),
+            (Some(path), IfExists::Append) => {
+                let mut later = items.as_slice().iter().map(|(item, _)| item);
+                let next = later.find(|item| to_path(item).as_ref() == Some(&path));
+                resolver.append(entry, &path, next);
+            }
             (Some(path), IfExists::Keep) => resolver.create(entry, &path),
             (None, _) | (_, IfExists::Replace) => resolver.files.push(entry),
         }
@@ -103,8 +108,8 @@ impl Resolver<'_> {
         }
     }
 
-    /// Adds an item that has the content of the file, followed by that of `entry`.
-    fn append(&mut self, entry: FileEntry, path: &str) {
+    /// Adds an item that has the content of the file, followed by that of `entry`. `next` is the next item for that file.
+    fn append(&mut self, entry: FileEntry, path: &str, next: Option<&FileEntry>) {
         let position = entry.position;
         let Some(added) = check::decode_file(&entry, self.report) else {
             return;
@@ -115,7 +120,8 @@ impl Resolver<'_> {
 
         // The check of the earlier item reports its own errors.
         let content = check::decode_file(&base, &mut Report::default()).unwrap_or_default();
-        let value = append_once(content, &added);
+        let next = next.and_then(|item| check::decode_file(item, &mut Report::default()));
+        let value = append_once(content, &added, &next.unwrap_or_default());
         self.files.push(FileEntry {
             position,
             path: base.path,
@@ -132,6 +138,7 @@ impl Resolver<'_> {
         let file = match (self.inspect)(path) {
             Existing::File(file) => file,
             Existing::Missing => {
+                self.extended.push(path.to_owned());
                 return Some(FileEntry {
                     path: entry.path.clone(),
                     ..FileEntry::default()
@@ -189,7 +196,9 @@ fn report_kept(path: &str, position: Position, report: &mut Report) {
 }
 
 /// Returns `content` followed by `added`, unless it contains that already.
-fn append_once(content: Vec<u8>, added: &[u8]) -> Vec<u8> {
+///
+/// A match of text must end at the end of a line, or where `next`, the content of the next item, continues that line.
+fn append_once(content: Vec<u8>, added: &[u8], next: &[u8]) -> Vec<u8> {
     let is_lines = added.ends_with(b"\n") && str::from_utf8(added).is_ok();
     // Compare whole lines, so that `#10.0.0.1 db` does not pass for `10.0.0.1 db`.
     let needs_own_line = is_lines && !added.starts_with(b"\n");
@@ -200,7 +209,14 @@ fn append_once(content: Vec<u8>, added: &[u8]) -> Vec<u8> {
     }
 
     let may_start_at = |at: usize| !needs_own_line || at == 0 || extended[at - 1] == b'\n';
-    if (0..extended.len()).any(|at| may_start_at(at) && extended[at..].starts_with(added)) {
+    let needs_line_end = !is_lines && str::from_utf8(added).is_ok();
+    let may_precede = |rest: &[u8]| {
+        let is_line_end = matches!(rest, [] | [b'\n' | b'\r', ..]);
+        let is_continued = !next.is_empty() && rest.starts_with(next);
+        !needs_line_end || is_line_end || is_continued
+    };
+    let is_match = |at: usize| extended[at..].strip_prefix(added).is_some_and(may_precede);
+    if (0..extended.len()).any(|at| may_start_at(at) && is_match(at)) {
         return content;
     }
 

@@ -7,7 +7,7 @@ use oxetcd_base::yaml::report::{Position, Report};
 
 use super::addresses::{Addresses, InvalidAddress, Kind};
 use super::apply::Host;
-use super::interfaces;
+use super::interfaces::{self, InterfaceAddress};
 use super::paths::ENVIRONMENT;
 use super::plan::merge_environment;
 use super::sources::{Loaded, metadata};
@@ -19,12 +19,12 @@ const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
 /// Determines the host's IP addresses, and adds their sources to `log`. For each kind of address, the
 /// first source that provides it wins: the config drive, environment variables, `/etc/environment`,
-/// cloud metadata, and finally the network interfaces if `detect` is set.
+/// cloud metadata, and finally the `detected` addresses of the network interfaces.
 pub(super) fn choose(
     host: &Host<'_>,
     root: &Path,
     loaded: &Loaded,
-    detect: bool,
+    detected: &[InterfaceAddress],
     log: &mut String,
     report: &mut Report,
 ) -> Addresses {
@@ -64,15 +64,13 @@ pub(super) fn choose(
         );
     }
 
-    if detect {
-        let anchor = metadata::find_anchor(&instance);
-        for candidate in interfaces::rank(&interfaces::list()) {
-            if Some(candidate.address) != anchor {
-                offer(
-                    Addresses::from_list([candidate.address]),
-                    &format!("the interface {}", candidate.interface),
-                );
-            }
+    let anchor = metadata::find_anchor(&instance);
+    for candidate in interfaces::rank(detected) {
+        if Some(candidate.address) != anchor {
+            offer(
+                Addresses::from_list([candidate.address]),
+                &format!("the interface {}", candidate.interface),
+            );
         }
     }
 

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
 
 use oxetcd_system::net::exposure::is_shared;
 
@@ -25,6 +26,7 @@ pub(super) struct InterfaceAddress {
     pub address: IpAddr,
     pub has_default_route: bool,
     pub is_physical: bool,
+    pub is_tunnel: bool,
 }
 
 /// Returns the IP addresses of all interfaces, in order of preference. The list is empty if the kernel query fails.
@@ -49,6 +51,7 @@ pub(super) fn list() -> Vec<InterfaceAddress> {
             has_default_route: routed.contains(&interface),
             is_physical: PHYSICAL.iter().any(|prefix| interface.starts_with(prefix))
                 || Path::new(&format!("/sys/class/net/{interface}/device")).exists(),
+            is_tunnel: entry.flags.contains(InterfaceFlags::IFF_POINTOPOINT),
             interface,
         })
     });
@@ -63,6 +66,14 @@ pub(super) fn list() -> Vec<InterfaceAddress> {
             .unwrap_or(routed.len())
     });
     addresses
+}
+
+/// Returns whether the host has an address other than those of side tunnels, which can be up before DHCP responds.
+pub(super) fn has_network(addresses: &[InterfaceAddress]) -> bool {
+    addresses.iter().any(|entry| {
+        let is_side_tunnel = entry.is_tunnel && !entry.has_default_route;
+        !is_side_tunnel && kind(entry.address).is_some()
+    })
 }
 
 fn is_internal(interface: &str) -> bool {

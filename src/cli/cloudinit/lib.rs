@@ -40,6 +40,7 @@ mod slip_tests;
 pub mod sources;
 mod specifiers;
 pub mod substitute;
+mod user_data_copy;
 mod wait;
 
 pub use prepare::{Context, Outcome, prepare};

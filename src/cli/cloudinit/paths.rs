@@ -31,6 +31,9 @@ pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
 /// digest no longer matches, `DOCUMENT` was edited on the host.
 pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
 
+/// The copy of the user-data that was last applied at boot.
+pub(super) const USER_DATA_COPY: &str = "/var/lib/etcd-cloudinit/user-data";
+
 /// The file that lists the services for which `etcd-cloudinit` has set up announcers since boot,
 /// one per line. A later run uses the list to remove obsolete announcers.
 pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";

@@ -15,7 +15,7 @@ use super::form::{self, Form};
 use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
 use super::plan::{self, Announcements, File, Notify, Plan, Step};
-use super::{embedded, specifiers, substitute};
+use super::{embedded, host_addresses, specifiers, substitute};
 
 /// The options and host state needed to turn a document into a plan.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +53,26 @@ pub(super) struct Prepared {
     pub(super) etcd_options: EtcdOptions,
     /// The paths of the files that the document leaves to cloud-init.
     pub(super) foreign_files: Vec<String>,
+    appends_to_environment: bool,
+}
+
+impl Prepared {
+    /// Adds the exported addresses to a planned append to `/etc/environment`, which is based on the file without them.
+    pub(super) fn keep_exported(&mut self, addresses: &Addresses) {
+        let Outcome::Plan(plan) = &mut self.outcome else {
+            return;
+        };
+
+        for step in &mut plan.steps {
+            if self.appends_to_environment
+                && let Step::Write(file) = step
+                && file.path == ENVIRONMENT
+                && let Ok(text) = str::from_utf8(&file.content)
+            {
+                file.content = host_addresses::export(text, addresses).into_bytes();
+            }
+        }
+    }
 }
 
 /// Turns a document into a plan. Returns `None`, with an error in `report`, if the document is rejected.
@@ -92,6 +112,7 @@ pub(super) fn prepare_with(
                 outcome: Outcome::Nothing,
                 etcd_options: EtcdOptions::new(),
                 foreign_files: Vec::new(),
+                appends_to_environment: false,
             });
         }
         Form::Empty => Document::default(),
@@ -149,6 +170,7 @@ pub(super) fn prepare_with(
     let foreign_files = merged.document.foreign_files.into_iter();
     Some(Prepared {
         outcome: Outcome::Plan(plan),
+        appends_to_environment: extended.iter().any(|path| path == ENVIRONMENT),
         foreign_files: foreign_files.map(|path| path.value).collect(),
         etcd_options: etcd_options.unwrap_or_default(),
     })

@@ -1,7 +1,7 @@
 //! `--wait`: tells a host that is not ready yet from an invalid document, and waits for that host.
 
+use std::collections::BTreeSet;
 use std::fmt;
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use oxetcd_base::yaml::report::{Report, Severity};
@@ -70,6 +70,15 @@ impl Need {
             return find_missing_file(&prepared, host, is_option);
         }
 
+        let assume_credentials = |path: &str| {
+            read_file(path).or_else(|| path.starts_with(CREDENTIAL_STORE).then(String::new))
+        };
+        let (prepared, remaining) =
+            try_prepare(document, &assume_all(context), &assume_credentials);
+        if prepared.is_none() && has_common_error(&actual, &remaining) {
+            return None;
+        }
+
         for (need, assumed) in list_assumptions(context) {
             let (_, remaining) = try_prepare(document, &assumed, &read_file);
             let remaining = remaining.findings();
@@ -81,23 +90,15 @@ impl Need {
             }
         }
 
-        let assume_credentials = |path: &str| {
-            read_file(path).or_else(|| path.starts_with(CREDENTIAL_STORE).then(String::new))
-        };
         let (prepared, _) = try_prepare(document, context, &assume_credentials);
         find_missing_file(&prepared?, host, |path| path.starts_with(CREDENTIAL_STORE))
     }
 
     /// Returns the need behind a failed step, if a later attempt may succeed.
     pub(super) fn from_error(error: &Error) -> Option<Self> {
-        let Error::Write { path, error } = error else {
-            return None;
-        };
-        let is_full = matches!(
-            error.kind(),
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-        );
-        is_full.then(|| Self::Space(path.clone()))
+        error
+            .path_without_space()
+            .map(|path| Self::Space(path.to_owned()))
     }
 }
 
@@ -115,6 +116,27 @@ fn try_prepare(
         &mut report,
     );
     (prepared, report)
+}
+
+/// Returns whether both reports have the same error. Ignores columns, which shift when an address is substituted.
+fn has_common_error(first: &Report, second: &Report) -> bool {
+    let list_errors = |report: &Report| -> BTreeSet<_> {
+        let findings = report.findings().into_iter();
+        findings
+            .filter(|finding| finding.severity == Severity::Error)
+            .map(|finding| (finding.position.line, finding.message.clone()))
+            .collect()
+    };
+    !list_errors(first).is_disjoint(&list_errors(second))
+}
+
+/// Returns a context in which the host lacks no value.
+fn assume_all(context: &Context) -> Context {
+    let mut complete = context.clone();
+    while let Some((_, assumed)) = list_assumptions(&complete).pop() {
+        complete = assumed;
+    }
+    complete
 }
 
 /// Returns each value that the host lacks, with a context in which the host has it.
@@ -146,6 +168,19 @@ fn find_missing_file(
     Some(Need::File(path.clone()))
 }
 
+/// The messages that the attempts of one run have printed.
+#[derive(Default)]
+pub(super) struct Printed(BTreeSet<String>);
+
+impl Printed {
+    /// Prints `text` to stderr, unless an earlier attempt has printed it.
+    pub(super) fn print_once(&mut self, text: String) {
+        if self.0.insert(text.clone()) {
+            stderr::print(text);
+        }
+    }
+}
+
 /// A wait in progress.
 pub(super) struct Wait {
     need: Need,
@@ -158,6 +193,14 @@ impl Wait {
     pub(super) fn new(need: Need, host: &Host<'_>) -> Self {
         let drop_in = read_drop_in(host);
         Self { need, drop_in }
+    }
+
+    /// Returns the file that did not fit on the disk, if that is the reason for the wait.
+    pub(super) fn unwritten_path(&self) -> Option<String> {
+        match &self.need {
+            Need::Space(path) => Some(path.clone()),
+            Need::Address(_) | Need::HostName | Need::File(_) => None,
+        }
     }
 
     /// Reports the need if it has changed, and sleeps until the next attempt.

@@ -100,3 +100,17 @@ pub enum Error {
     #[error("applied except for: {}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("; "))]
     Incomplete(Vec<Error>),
 }
+
+impl Error {
+    /// Returns the path of the file, if this is a write that failed for lack of disk space.
+    pub(crate) fn path_without_space(&self) -> Option<&str> {
+        let Self::Write { path, error } = self else {
+            return None;
+        };
+        let is_full = matches!(
+            error.kind(),
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+        );
+        is_full.then_some(path)
+    }
+}

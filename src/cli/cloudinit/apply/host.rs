@@ -39,6 +39,10 @@ pub struct Host<'o> {
     /// the run.
     pub(super) errors: Vec<Error>,
     pub(super) has_changed: bool,
+    /// Whether a full disk only leaves the hooks as they are, instead of stopping the run.
+    pub(crate) may_skip_hooks: bool,
+    /// The file whose write the previous attempt has already logged.
+    pub(crate) retried_path: Option<String>,
     /// The lock that prevents concurrent runs of `etcd-cloudinit`. It is held until the `Host` is
     /// dropped.
     lock: Option<lock::RunLock>,
@@ -65,6 +69,8 @@ impl<'o> Host<'o> {
             out,
             errors: Vec::new(),
             has_changed: false,
+            may_skip_hooks: false,
+            retried_path: None,
             lock: None,
         }
     }
@@ -187,6 +193,21 @@ impl<'o> Host<'o> {
         .map(drop)
     }
 
+    /// Writes a file that only its owner can read, or removes it if there is no `content`.
+    pub(crate) fn set_private_file(&self, path: &str, content: Option<&[u8]>) -> io::Result<()> {
+        let target = root::resolve_parent(&self.root, path)?;
+        let spec = content.map(|content| disk::FileSpec {
+            content,
+            mode: 0o600,
+            owner: None,
+        });
+        match spec {
+            Some(spec) if !spec.is_current(&target) => spec.write(&target).map(drop),
+            None if disk::exists(&target) => disk::remove(&target),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Writes the files and runs the commands that `plan` lists.
     ///
     /// # Errors
@@ -211,9 +232,7 @@ impl<'o> Host<'o> {
                 .for_each(|notify| changes.record(&notify));
         }
 
-        for step in &plan.steps {
-            self.apply_step(step, &mut changes)?;
-        }
+        self.apply_steps(&plan.steps, &mut changes)?;
 
         self.query_units(plan, &mut changes);
         let remaining = remaining_commands(plan, &changes);

@@ -10,7 +10,9 @@ use super::error::Error;
 use super::host::{Host, Mode};
 use super::{disk, keys};
 use crate::check::KeyHolder;
-use crate::paths::INCOMPLETE;
+use crate::paths::{
+    DOCUMENT, DOCUMENT_RECORD, FILE_RECORD, HOOK_DIRECTORY, HOOK_RECORD, INCOMPLETE,
+};
 use crate::plan::{Changes, Command, File, Notify, Step};
 
 impl Host<'_> {
@@ -57,12 +59,40 @@ impl Host<'_> {
         }
     }
 
+    /// Applies `steps` in order, up to the first failure that the run cannot tolerate.
+    pub(super) fn apply_steps(
+        &mut self,
+        steps: &[Step],
+        changes: &mut Changes,
+    ) -> Result<(), Error> {
+        let mut is_full = false;
+        for step in steps {
+            // After one failure, skip the other steps of hooks too, so that no record gets ahead of its files.
+            let is_optional = self.may_skip_hooks && is_for_hooks(step);
+            if is_optional && is_full {
+                continue;
+            }
+
+            match self.apply_step(step, changes) {
+                Err(error) if is_optional && error.path_without_space().is_some() => {
+                    stderr::line(format_args!(
+                        "etcd-cloudinit: warning: the hooks are not updated; free disk space, and run: systemctl restart etcd-cloudinit"
+                    ));
+                    self.errors.push(error);
+                    is_full = true;
+                }
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
     /// Applies one step, and adds the units that it affects to `changes`.
     ///
     /// # Errors
     ///
     /// The step's command or file operation failed.
-    pub(super) fn apply_step(&mut self, step: &Step, changes: &mut Changes) -> Result<(), Error> {
+    fn apply_step(&mut self, step: &Step, changes: &mut Changes) -> Result<(), Error> {
         match step {
             Step::Hostname(name) => {
                 let is_set = self
@@ -161,10 +191,12 @@ impl Host<'_> {
         }
 
         let length = counted(file.content.len(), "byte", "bytes");
-        self.announce(&format!(
-            "write {} ({length}, {:04o})",
-            file.path, file.mode
-        ))?;
+        if self.retried_path.as_ref() != Some(&file.path) {
+            self.announce(&format!(
+                "write {} ({length}, {:04o})",
+                file.path, file.mode
+            ))?;
+        }
         if self.mode != Mode::Dry {
             let target = self.new_target(&file.path)?;
             let written = spec.write(&target).map_err(|error| Error::Write {
@@ -305,4 +337,13 @@ impl Host<'_> {
         changes.record(&Notify::UnitFile(String::from(unit)));
         Ok(())
     }
+}
+
+/// Returns whether `step` changes a hook file, or one of the records and copies that change with it.
+fn is_for_hooks(step: &Step) -> bool {
+    let (Step::Write(File { path, .. }) | Step::Remove { path, .. }) = step else {
+        return false;
+    };
+    path.starts_with(HOOK_DIRECTORY)
+        || [HOOK_RECORD, FILE_RECORD, DOCUMENT, DOCUMENT_RECORD].contains(&path.as_str())
 }

@@ -115,7 +115,7 @@ pub(super) fn list_names() -> Vec<&'static str> {
         .collect()
 }
 
-/// Keeps the v2 API on if a drop-in or a file of the document may give the daemon URL options. With those, the daemon
+/// Keeps the v2 API on if a drop-in of etcd in the document may give the daemon URL options. With those, the daemon
 /// behaves as etcd 3, whose v2 API is off by default.
 pub(super) fn keep_v2_api(root: &Node, variables: &mut Variables) {
     const SIGNS: [&str; 4] = [
@@ -124,14 +124,39 @@ pub(super) fn keep_v2_api(root: &Node, variables: &mut Variables) {
         "_PEER_URLS",
         "EnvironmentFile=",
     ];
-    let may_set_urls = SIGNS.iter().any(|sign| has_text(root, sign));
-    if variables.is_set && may_set_urls && !has_text(root, "ETCD_ENABLE_V2") {
+    let overrides = list_overrides(root);
+    let is_in_overrides = |text: &str| overrides.iter().any(|item| has_text(item, text));
+    let may_set_urls = SIGNS.into_iter().any(is_in_overrides);
+    let is_chosen = variables.values.contains_key("ETCD_ENABLE_V2")
+        || has_text(root, "ETCD_ENABLE_V2")
+        || is_in_overrides("-enable-v2");
+
+    if variables.is_set && may_set_urls && !is_chosen {
         variables.set(
             "ETCD_ENABLE_V2",
             Some(String::from("true")),
             Position::default(),
         );
     }
+}
+
+/// Returns the items of `coreos.units` and `write_files` that configure etcd's own service.
+fn list_overrides(root: &Node) -> Vec<&Node> {
+    const FILES: [&str; 3] = ["/etcd.service.d/", "/etcd2.service.d/", "/etc/default/etcd"];
+    let is_for_etcd = |item: &&Node| {
+        let text = |key| item.get(key).and_then(Node::scalar).unwrap_or_default();
+        matches!(text("name"), "etcd.service" | "etcd2.service")
+            || FILES.iter().any(|part| text("path").contains(part))
+    };
+
+    let units = root.get("coreos").and_then(|coreos| coreos.get("units"));
+    let files = root.get("write_files").or(root.get("write-files"));
+    units
+        .into_iter()
+        .chain(files)
+        .flat_map(Node::children)
+        .filter(is_for_etcd)
+        .collect()
 }
 
 fn is_proxy(values: &Values) -> bool {

@@ -39,7 +39,8 @@ impl Ignored {
     }
 }
 
-/// Returns whether a key resembles one of `names`, and is not read as that section of `coreos`.
+/// Returns whether a key resembles one of `names`, and is not read as that section of `coreos`. If `coreos`
+/// itself has the wrong type, all its sections count as ignored.
 fn has_ignored_section(root: &Node, names: &[&str], has_right_type: fn(&Node) -> bool) -> bool {
     let is_meant = |name: &str| nearest(&name.to_lowercase(), names.iter().copied()).is_some();
 
@@ -49,6 +50,9 @@ fn has_ignored_section(root: &Node, names: &[&str], has_right_type: fn(&Node) ->
         }
         if top.name != "coreos" {
             continue;
+        }
+        if !top.value.is_map() && top.value.value != Value::Null {
+            return true;
         }
 
         for section in top.value.nested_entries() {

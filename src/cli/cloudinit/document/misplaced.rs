@@ -1,5 +1,5 @@
 //! Finds security settings that are misplaced in a cloud-config, and so have no effect. Reports
-//! them as errors, because the host would start unprotected.
+//! them as errors, because the host would start unprotected. Does the same for the options that name the cluster.
 
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::node::{Entry, Node, Value};
@@ -7,6 +7,10 @@ use oxetcd_base::yaml::report::{Report, quoted};
 use oxetcd_system::config::sources::protection::{self, is_security_key};
 
 use super::Document;
+use super::secured_files::has_text;
+
+/// The options by which a host finds its cluster.
+const CLUSTER_KEYS: [&str; 4] = ["discovery", "initial_cluster", "peers", "peers_file"];
 
 /// Reports security settings that would be silently ignored: they appear somewhere in the YAML tree
 /// `root`, but were not parsed into `document`.
@@ -62,6 +66,50 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
 
     for section in &sections {
         search.search_section(section);
+    }
+}
+
+/// Reports each misplaced option that names the cluster, unless another such option is in effect.
+pub(super) fn check_cluster_options(root: &Node, document: &Document, report: &mut Report) {
+    let is_in_effect = |key: &str| {
+        let variable = format!("ETCD_{}", key.to_ascii_uppercase());
+        let option = document.etcd.values.get(&variable);
+        // A drop-in or a file of the document may set the variable too.
+        option.is_some_and(|option| !option.value.is_empty())
+            || has_text(root, &format!("{variable}="))
+    };
+    let Some(coreos) = root.get("coreos") else {
+        return;
+    };
+    if CLUSTER_KEYS.into_iter().any(is_in_effect) {
+        return;
+    }
+
+    let is_etcd = |entry: &Entry<'_>| matches!(entry.name.as_str(), "etcd" | "etcd2");
+    let mut unread = Vec::new();
+    for section in root.quiet_entries().into_iter().filter(is_etcd) {
+        unread.extend(section.value.nested_entries());
+    }
+    for section in coreos.nested_entries() {
+        let is_read = coreos.is_map() && section.value.is_map();
+        if is_etcd(&section) && !is_read {
+            unread.extend(section.value.nested_entries());
+        }
+        for indented in section.value.nested_entries().into_iter().filter(is_etcd) {
+            unread.extend(indented.value.nested_entries());
+        }
+        unread.push(section);
+    }
+
+    for entry in unread {
+        let is_empty = entry.value.value == Value::Null || entry.value.scalar() == Some("");
+        if CLUSTER_KEYS.contains(&entry.name.as_str()) && !is_empty {
+            let message = format!(
+                "{} has no effect here, so this host would found a cluster of its own; it belongs directly below coreos.etcd (check the indentation)",
+                quoted(entry.written)
+            );
+            report.error(entry.position, message);
+        }
     }
 }
 

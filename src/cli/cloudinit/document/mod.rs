@@ -231,6 +231,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
     credentials::check(&document, report);
     if sections.has_coreos("etcd") {
         misplaced::check(node, &document, report);
+        misplaced::check_cluster_options(node, &document, report);
         if !sections.has_top("write_files") {
             document.foreign_files = secured_files::list_paths(node);
         }

@@ -97,6 +97,13 @@ pub(super) fn check(
     }
 }
 
+/// Returns whether the data directory that `options` name holds the data of a member.
+pub(crate) fn has_member(root: &Path, options: &EtcdOptions) -> bool {
+    let path = root.join(data_directory(options).trim_start_matches('/'));
+    let location = locate_data(&path, None);
+    location.own.join("member").exists() || has_snapshot(&location.own)
+}
+
 fn read_member(root: &Path, directory: &str) -> Result<Option<StoredMember>, Conflict> {
     let unreadable = |cause: String| Conflict::Unreadable {
         directory: directory.to_owned(),

@@ -20,6 +20,8 @@ use super::paths::DOCUMENT;
 use super::plan::Plan;
 use super::prepare::EtcdOptions;
 
+pub(super) use data::has_member;
+
 /// The units that must start at each boot.
 const BOOT_UNITS: [&str; 2] = ["etcd-cloudinit.service", PACKAGED_UNIT];
 

@@ -136,7 +136,7 @@ fn allow_data_directory(directory: &str) -> String {
     let mounts = list_mount_units(directory).join(" ");
     format!(
         "ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n\
-         [Unit]\nAfter={mounts}\n"
+         [Unit]\nAfter={mounts}\nPartOf={mounts}\n"
     )
 }
 
@@ -200,7 +200,7 @@ mod tests {
             allow_data_directory("/srv/100% etcd"),
             "ExecStartPre=+/bin/sh -c 'test -e \"$$1\" || install -d -m 0700 -o etcd -g etcd \"$$1\"' - \"/srv/100%% etcd\"\n\
              ReadWritePaths=\"-/srv/100%% etcd\"\n\
-             [Unit]\nAfter=srv.mount srv-100\\x25\\x20etcd.mount\n"
+             [Unit]\nAfter=srv.mount srv-100\\x25\\x20etcd.mount\nPartOf=srv.mount srv-100\\x25\\x20etcd.mount\n"
         );
         for inside in ["/var/lib/etcd", "/var/lib/etcd/n1", "n1.etcd"] {
             assert_eq!(allow_data_directory(inside), "");

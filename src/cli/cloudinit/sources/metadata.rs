@@ -163,6 +163,7 @@ pub(super) fn from_network_data(data: &Value) -> Addresses {
                     .parse()
                     .ok()?,
                 has_default_route: items(&network["routes"]).any(is_default),
+                is_tunnel: false,
                 is_physical: true,
             })
         })

@@ -54,6 +54,18 @@ def hide_private_names(claim: str) -> str:
     return re.sub(r'\(private\)::\w+', '(private)', claim)
 
 
+def to_promised(facts: Facts) -> Facts:
+    """Return `facts` without the members and the names of the types that have no public path.
+
+    Such types are `pub` only for the other crates of the workspace, and must stay free to change.
+    """
+    return {
+        subject: {hide_private_names(claim) for claim in claims}
+        for subject, claims in facts.items()
+        if '(private)' not in subject
+    }
+
+
 def find_new_names(releases: list[Facts], crate: dict) -> list[str]:
     """Return the public paths of `crate` that no release has. Methods and fields have no such path."""
     released = {subject.split(' ', 1)[1] for facts in releases for subject in facts}
@@ -79,7 +91,9 @@ def find_additions(releases: list[Facts], crate: dict) -> Facts:
     for facts in releases:
         for subject, claims in facts.items():
             released[subject] |= claims
-    added = {subject: claims - released[subject] for subject, claims in Surface(crate, releases[-1]).facts.items()}
+
+    today = to_promised(Surface(crate, releases[-1]).facts)
+    added = {subject: claims - released[subject] for subject, claims in today.items()}
     return {subject: claims for subject, claims in added.items() if claims}
 
 

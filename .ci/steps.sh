@@ -117,7 +117,7 @@ step_unit() { counted cargo test --quiet --lib --test tidy --test scenarios; }
 define test gate tests 'curl openssl' 'cargo test'
 step_test() { counted cargo test --quiet --no-fail-fast; }
 
-define test-all full 'root tests' 'strace iproute2 systemd curl openssl' 'cargo test at full size and with the ignored tests, except the simulations'
+define test-all full 'root tests' 'strace iproute2 systemd curl openssl e2fsprogs xfsprogs' 'cargo test at full size and with the ignored tests, except the simulations'
 step_test_all() {
   counted env OXETCD_SEEDS=1000 cargo test --quiet --no-fail-fast -- --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
 }
@@ -130,7 +130,7 @@ step_docs() {
 }
 
 define boot gate 'root debug' "$package_tools" 'the package on booted hosts: a cloud-config, a hook, and a good and a bad apply'
-step_boot() { run_booted "$debug" shop:deploy,hosts readme cloud_init package; }
+step_boot() { run_booted "$debug" shop:deploy,hosts hooks:bursts boot: readme cloud_init package; }
 
 define sites gate 'root debug' "$fleet_tools" "the files of the step \`fleet\` that tests/gate-files.txt lists"
 step_sites() {
@@ -188,7 +188,7 @@ step_lintian() {
   counted rpm -K --nosignature "$work"/published/oxetcd-*.rpm
 }
 
-define packages full 'root release' "$package_tools chromium libnss3-tools prometheus apt-utils gpg gpg-agent rsync dnf createrepo-c" \
+define packages full 'root release' "$package_tools chromium libnss3-tools prometheus apt-utils gpg gpg-agent e2fsprogs rsync dnf createrepo-c" \
   'the packages on booted hosts: all cases that have no step of their own'
 step_packages() {
   local cases
@@ -211,7 +211,7 @@ define systemd-247 full 'root release' "$package_tools" 'a site on the oldest su
 step_systemd_247() { run_booted "$release" older_systemd; }
 
 define debian-13 full 'root release' "$package_tools" 'the package, credentials and units on Debian 13'
-step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package protection credentials quick_start; }
+step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package protection credentials quick_start boot; }
 
 define arm64 full 'root release' "$package_tools gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" 'a cross-built arm64 member under emulation'
 step_arm64() { counted tests/system/arm64 --programs "$release"; }

@@ -29,6 +29,7 @@ has_tool() {
     squashfs-tools) command -v mksquashfs ;;
     systemd) command -v systemd-socket-activate ;;
     systemd-container) command -v systemd-nspawn ;;
+    xfsprogs) command -v mkfs.xfs ;;
     *) command -v "$1" ;;
   esac >/dev/null 2>&1
 }

@@ -104,6 +104,14 @@ impl UnitFile {
     }
 }
 
+/// Returns the units of `reload` or `restart`, whether a hook or a site's service names them.
+pub fn list_named_units(hook: &Hook) -> &[String] {
+    match &hook.turn.unit_action {
+        Some(action) => &action.units,
+        None => hook.site_units(),
+    }
+}
+
 /// Returns whether systemd notices a change of `path` only at a `daemon-reload`.
 pub fn needs_daemon_reload(path: &Path) -> bool {
     is_below(path, &UNIT_DIRECTORIES)

@@ -8,7 +8,7 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use oxetcd_system::host::atomic_file::MODE_BITS;
-use oxetcd_system::host::target::{LINKS_MAX, Missing, open_target};
+use oxetcd_system::host::target::{LINKS_MAX, Missing, open_target, read_link_at};
 
 use super::host::{Host, SYSTEM_FILE_BYTES_MAX};
 use super::root;
@@ -41,7 +41,7 @@ impl Host<'_> {
             }
 
             path.pop();
-            path.push(target.read_trusted_link()?);
+            path.push(read_link_at(&target)?);
         }
         Err(io::Error::other("too many symbolic links"))
     }

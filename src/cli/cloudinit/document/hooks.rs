@@ -7,6 +7,7 @@
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report, quoted};
+use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS,
 };
@@ -69,7 +70,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
         report.warning(position, format!("hook {shown}: {warning}"));
     }
     // Report advice as notes, because a warning would change the exit status of `--validate`.
-    for advice in checked.iter().flat_map(|hook| hook.list_advice()) {
+    for advice in checked.iter().flat_map(list_advice) {
         report.note(position, format!("hook {shown}: {}", advice.text));
     }
 

@@ -15,6 +15,7 @@ use oxetcd_client::Request;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::order::OrderGraph;
 use oxetcd_hookfile::render::ClaimError;
+use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::watched::subject::Subject;
@@ -117,7 +118,7 @@ pub(crate) fn check(
 fn warn_of_settings(name: &str, hook: &Hook) -> Result<(), Exit> {
     run(async || {
         let mut warnings = hook.list_warnings();
-        warnings.extend(hook.list_advice().into_iter().map(|advice| advice.text));
+        warnings.extend(list_advice(hook).into_iter().map(|advice| advice.text));
         warnings.extend(warn_of_units(hook).await);
 
         for warning in warnings {

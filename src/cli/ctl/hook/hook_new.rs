@@ -144,7 +144,10 @@ mod tests {
         let hook = oxetcd_hookfile::schema::file::parse(&TEXT.replace("NAME", "proxy"))
             .expect("it is valid");
         assert!(hook.is_by_state());
-        assert_eq!(hook.units(), ["proxy.service"]);
+        assert_eq!(
+            oxetcd_hookfile::units::list_named_units(&hook),
+            ["proxy.service"]
+        );
         assert!(hook.files.is_strict);
         assert!(hook.rolls_back && hook.verify.is_some());
         assert_eq!(hook.at_once, Some(1));

@@ -13,6 +13,7 @@ use oxetcd_base::yaml::read::read_first;
 use oxetcd_fleet::history::KeyDiff;
 use oxetcd_fleet::hook_keys::{GroupHost, HookGroup, hide_details, to_hook_name};
 use oxetcd_hookfile::leftovers::find_announced_service;
+use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::key_hook::parse_key_hook;
 use oxetcd_hookfile::schema::path_item::find_item_node;
@@ -187,7 +188,7 @@ impl<'a> Checker<'a> {
         };
 
         let warnings = definition.hook.list_setting_warnings().into_iter();
-        let advice = definition.hook.list_advice().into_iter();
+        let advice = list_advice(&definition.hook).into_iter();
         let rated = warnings
             .map(|warning| (severity, warning))
             .chain(advice.map(|warning| (Severity::Existing, warning)));

@@ -23,15 +23,14 @@ pub struct Target {
     directory: File,
 }
 
-impl Target {
-    /// Reads the symbolic link at this path.
-    ///
-    /// # Errors
-    ///
-    /// There is no link, or a user other than root can change it.
-    pub fn read_trusted_link(&self) -> io::Result<PathBuf> {
-        read_trusted_link(&self.directory, self.path.file_name().unwrap_or_default())
-    }
+/// Reads the symbolic link at `target`.
+///
+/// # Errors
+///
+/// There is no link, or a user other than root can change it.
+pub fn read_link_at(target: &Target) -> io::Result<PathBuf> {
+    let name = target.path.file_name().unwrap_or_default();
+    read_trusted_link(&target.directory, name)
 }
 
 impl Deref for Target {

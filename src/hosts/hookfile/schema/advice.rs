@@ -4,63 +4,61 @@ use super::file::Hook;
 use super::warnings::SettingWarning;
 use crate::policy::Policy;
 
-impl Hook {
-    /// Returns the warnings about fragile commands. Many working hooks have such commands, so these
-    /// warnings never fail a check, even with `--strict`.
-    pub fn list_advice(&self) -> Vec<SettingWarning> {
-        let mut advice = Vec::new();
-        if !self.is_by_state() && restarts_unit(&self.words) {
-            advice.push(SettingWarning {
+/// Returns the warnings about fragile commands. Many working hooks have such commands, so these
+/// warnings never fail a check, even with `--strict`.
+pub fn list_advice(hook: &Hook) -> Vec<SettingWarning> {
+    let mut advice = Vec::new();
+    if !hook.is_by_state() && restarts_unit(&hook.words) {
+        advice.push(SettingWarning {
                 template: None,
                 setting: "command",
                 text: String::from(
                     "`command` restarts a unit for every single change, so a few quick changes reach systemd's start limit \
-                     and leave the unit down; use `restart: UNIT` instead, with `files` for what the unit reads",
+                 and leave the unit down; use `restart: UNIT` instead, with `files` for what the unit reads",
                 ),
             });
-        }
-
-        if !Policy::of(self).has_strict_scripts {
-            advice.extend(self.warn_of_ignored_failures());
-        }
-        advice
     }
 
-    fn warn_of_ignored_failures(&self) -> Vec<SettingWarning> {
-        let mut warnings = Vec::new();
-        let mut add = |template, setting, name: String| {
-            let text = format!(
-                "{name} has several lines, but only a failure of the last one counts; begin it with `set -e`, or with \
-                 `set +e` if that is intended"
-            );
-            warnings.push(SettingWarning {
-                template,
-                setting,
-                text,
-            });
-        };
-
-        for (setting, words) in [
-            ("command", Some(&self.words)),
-            ("check", self.files.check.as_ref()),
-            ("verify", self.verify.as_ref()),
-            ("prepare", self.prepare.as_ref()),
-            ("retire-command", self.retire_command.as_ref()),
-        ] {
-            if words.is_some_and(|words| ignores_failures(words)) {
-                add(None, setting, format!("`{setting}`"));
-            }
-        }
-
-        let template_checks = self.templates.iter().map(|item| item.check.as_ref());
-        let checks = template_checks.chain(self.paths.iter().map(|item| item.check.as_ref()));
-        for (index, check) in checks.enumerate() {
-            if check.is_some_and(|check| ignores_failures(&check.command("FILE"))) {
-                add(Some(index), "check", String::from("the `check` of a file"));
-            }
-        }
-        warnings
+    if !Policy::of(hook).has_strict_scripts {
+        advice.extend(warn_of_ignored_failures(hook));
     }
+    advice
+}
+
+fn warn_of_ignored_failures(hook: &Hook) -> Vec<SettingWarning> {
+    let mut warnings = Vec::new();
+    let mut add = |template, setting, name: String| {
+        let text = format!(
+            "{name} has several lines, but only a failure of the last one counts; begin it with `set -e`, or with \
+             `set +e` if that is intended"
+        );
+        warnings.push(SettingWarning {
+            template,
+            setting,
+            text,
+        });
+    };
+
+    for (setting, words) in [
+        ("command", Some(&hook.words)),
+        ("check", hook.files.check.as_ref()),
+        ("verify", hook.verify.as_ref()),
+        ("prepare", hook.prepare.as_ref()),
+        ("retire-command", hook.retire_command.as_ref()),
+    ] {
+        if words.is_some_and(|words| ignores_failures(words)) {
+            add(None, setting, format!("`{setting}`"));
+        }
+    }
+
+    let template_checks = hook.templates.iter().map(|item| item.check.as_ref());
+    let checks = template_checks.chain(hook.paths.iter().map(|item| item.check.as_ref()));
+    for (index, check) in checks.enumerate() {
+        if check.is_some_and(|check| ignores_failures(&check.command("FILE"))) {
+            add(Some(index), "check", String::from("the `check` of a file"));
+        }
+    }
+    warnings
 }
 
 /// Returns whether a command restarts a fixed unit, with `systemctl` or `service`.

@@ -41,8 +41,6 @@ pub struct Hook {
     pub recursive: bool,
     /// The command and its arguments. May be empty if the hook has templates.
     pub words: Vec<String>,
-    /// The setting `reload` or `restart`. With it, `words` holds the closest single command.
-    pub unit_action: Option<UnitAction>,
     pub user: Option<String>,
     pub environment: Vec<(String, String)>,
     pub timeout: Option<Duration>,
@@ -108,7 +106,7 @@ pub struct KeySource {
 impl Hook {
     /// Returns whether this is a state hook, which acts on the current keys instead of on each change.
     pub fn is_by_state(&self) -> bool {
-        self.once || self.has_files() || self.unit_action.is_some()
+        self.once || self.has_files() || self.turn.unit_action.is_some()
     }
 
     /// Returns whether the hook has `templates` or `files`. With `prune`, `files` may be empty.
@@ -163,14 +161,6 @@ impl Hook {
         match &self.site {
             Some(site) => &site.units,
             None => &[],
-        }
-    }
-
-    /// Returns the units of `reload` or `restart`, whether a hook or a site's service names them.
-    pub fn units(&self) -> &[String] {
-        match &self.unit_action {
-            Some(action) => &action.units,
-            None => self.site_units(),
         }
     }
 
@@ -505,7 +495,6 @@ impl Fields<'_> {
             more_keys: keys.collect(),
             recursive,
             words: words.unwrap_or_default(),
-            unit_action,
             user: self.optional("user", field::user),
             environment: self
                 .optional("environment", field::environment)
@@ -536,7 +525,7 @@ impl Fields<'_> {
             once,
             wait: self.optional("wait", field::wait).unwrap_or_default(),
             warnings: find_warnings(self.mapping),
-            turn: self.read_turn(),
+            turn: self.read_turn(unit_action),
             files: self.read_file_settings(&subjects),
             site: None,
             source: None,
@@ -635,8 +624,9 @@ impl Fields<'_> {
         }
     }
 
-    fn read_turn(&mut self) -> TurnSettings {
+    fn read_turn(&mut self, unit_action: Option<UnitAction>) -> TurnSettings {
         TurnSettings {
+            unit_action,
             services: self.optional("services", turn::services),
             withdraws: self.switch("withdraw", true),
             verify_timeout: self.optional("verify-timeout", field::seconds),

@@ -30,7 +30,6 @@ impl Hook {
             more_keys,
             recursive,
             words,
-            unit_action,
             user,
             environment,
             timeout,
@@ -94,7 +93,6 @@ impl Hook {
             .field_unless("retire_command", retire_command, &None)
             .field_unless("after", after, &Vec::new())
             .field_unless("min_healthy", min_healthy, &None)
-            .field_unless("unit_action", unit_action, &None)
             .finish()
     }
 }
@@ -210,6 +208,7 @@ impl Encode for MinHealthy {
 impl Encode for TurnSettings {
     fn encode(&self) -> String {
         let Self {
+            unit_action,
             services,
             withdraws,
             verify_timeout,
@@ -223,6 +222,7 @@ impl Encode for TurnSettings {
             .field("verify_timeout", verify_timeout)
             .field("may_follow", may_follow)
             .field("show_output", show_output)
+            .field_unless("unit_action", unit_action, &None)
             .finish()
     }
 }

@@ -1,6 +1,6 @@
 //! Loads, parses and validates YAML hook definitions, from local files or from cluster keys.
 
-mod advice;
+pub mod advice;
 pub mod directory;
 pub mod field;
 pub mod file;

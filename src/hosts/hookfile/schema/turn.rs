@@ -8,6 +8,7 @@ use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_template::quote::is_name;
 
 use super::field::{Expected, as_integer, as_name, as_str, expected, require};
+use super::unit_action::UnitAction;
 
 /// The maximum number of names in `services`, and the maximum length of each name. The cluster enforces the same limits.
 const SERVICES_MAX: usize = 64;
@@ -18,6 +19,8 @@ const AFTER_MAX: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TurnSettings {
+    /// The setting `reload` or `restart`. With it, the hook's `words` hold the closest single command.
+    pub unit_action: Option<UnitAction>,
     /// The sorted names of the services that the hook affects. `None` means all services of the host.
     pub services: Option<Vec<String>>,
     pub withdraws: bool,
@@ -39,6 +42,7 @@ pub enum ShowOutput {
 impl Default for TurnSettings {
     fn default() -> Self {
         Self {
+            unit_action: None,
             services: None,
             withdraws: true,
             verify_timeout: None,

@@ -15,6 +15,7 @@ use oxetcd_client::Client;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::report::Notices;
+use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::directory::{HookDirectory, PrintLine};
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_rollout::host::deployer::{Stop, Succession};
@@ -366,7 +367,7 @@ impl Service {
 
         self.refused.remove(name);
         self.removals.note_defined(name, &hook);
-        let advice = hook.list_advice().into_iter().map(|advice| advice.text);
+        let advice = list_advice(&hook).into_iter().map(|advice| advice.text);
         for warning in hook.list_warnings().into_iter().chain(advice) {
             (self.print)(Some(name), &format!("warning: {warning}"));
         }

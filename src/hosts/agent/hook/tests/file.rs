@@ -1,6 +1,8 @@
 use std::time::Duration;
 
+use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::parse;
+use oxetcd_hookfile::units::list_named_units;
 
 /// The problems of a text, one line each.
 fn problems(text: &str) -> Vec<String> {
@@ -377,9 +379,9 @@ fn a_hook_that_names_units_is_a_state_hook() {
     for setting in ["reload", "restart"] {
         let hook = parse(&format!("key: [/a, /b]\n{setting}: [b, a@1.socket]")).expect(setting);
         assert!(hook.is_by_state() && hook.recursive);
-        assert_eq!(hook.units(), ["b.service", "a@1.socket"]);
+        assert_eq!(list_named_units(&hook), ["b.service", "a@1.socket"]);
         assert_eq!(
-            hook.unit_action.expect(setting).reloads,
+            hook.turn.unit_action.expect(setting).reloads,
             setting == "reload"
         );
     }
@@ -430,9 +432,8 @@ fn fragile_commands_get_advice() {
         ("reload: a\nverify: \"a\\nb\"", "verify"),
         (r#"files: [{dest: /a, copy: /a, check: "a\nb"}]"#, "check"),
     ] {
-        let advice = parse(&format!("key: /a\n{settings}"))
-            .expect(settings)
-            .list_advice();
+        let hook = parse(&format!("key: /a\n{settings}")).expect(settings);
+        let advice = list_advice(&hook);
         let found = Vec::from_iter(advice.iter().map(|warning| warning.setting));
         assert_eq!(found.join(" "), expected, "{settings}");
     }

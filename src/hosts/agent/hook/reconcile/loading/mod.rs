@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use oxetcd_fleet::report::TurnStep;
+use oxetcd_hookfile::units::list_named_units;
 use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
@@ -171,7 +172,7 @@ async fn load(
 
 fn name_step(plan: &StatePlan) -> TurnStep {
     match &plan.unit_turn {
-        Some(_) if plan.hook.units().is_empty() => TurnStep::Command,
+        Some(_) if list_named_units(&plan.hook).is_empty() => TurnStep::Command,
         Some(turn) if turn.describe_reload().is_some() => TurnStep::Reload,
         Some(_) => TurnStep::Restart,
         None => TurnStep::Command,

@@ -135,7 +135,7 @@ pub(super) async fn has_running_unit(hook: &Hook) -> bool {
 
 /// Returns a warning for each unit of a hand-written hook that would not be reloaded or restarted now.
 pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
-    let Some(action) = &hook.unit_action else {
+    let Some(action) = &hook.turn.unit_action else {
         return Vec::new();
     };
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::time::timeout;
 
 use oxetcd_hookfile::schema::site::is_announcer_path;
-use oxetcd_hookfile::units::asks_for_reload;
+use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
 
 use super::facts::{Activity, UnitFacts};
 use super::plan::{UnitChange, UnitTurn, Verb};
@@ -22,7 +22,7 @@ use crate::hook::reconcile::undo;
 impl Attempt {
     /// Returns whether the unit planner takes the place of the hook's command.
     fn plans_units(&self) -> bool {
-        self.plan.policy().manages_units || self.plan.hook.unit_action.is_some()
+        self.plan.policy().manages_units || self.plan.hook.turn.unit_action.is_some()
     }
 
     /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
@@ -89,7 +89,7 @@ impl Attempt {
 
     fn to_unit_change(&self) -> UnitChange {
         let hook = &self.plan.hook;
-        let may_reload = match &hook.unit_action {
+        let may_reload = match &hook.turn.unit_action {
             Some(action) => action.reloads,
             None => !hook.turn.withdraws || self.record.site.needs_only_reload,
         };
@@ -101,7 +101,7 @@ impl Attempt {
 
         let manages_units = self.plan.policy().manages_units;
         UnitChange {
-            listed: hook.units().to_vec(),
+            listed: list_named_units(hook).to_vec(),
             shipped: hook.list_dests().map(PathBuf::from).collect(),
             changed: self.record.site.changed_paths.clone(),
             reloads: may_reload && !self.plan.owes_restart(),
@@ -126,10 +126,7 @@ impl Attempt {
         let units = UnitFacts::query(&names).await.unwrap_or_default();
         for unit in units {
             // The planner restarts a failed unit without a record only if that unit is listed.
-            let is_listed = self
-                .plan
-                .hook
-                .units()
+            let is_listed = list_named_units(&self.plan.hook)
                 .iter()
                 .any(|name| unit.names.contains(name));
             if !unit.is_turned_off && (is_listed || unit.is_running()) {

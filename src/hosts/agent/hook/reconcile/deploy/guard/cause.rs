@@ -9,6 +9,7 @@ use oxetcd_fleet::report::{
 };
 use oxetcd_fleet::rollout::{ListedHalt, View, matches_service_name};
 use oxetcd_hookfile::schema::turn::ShowOutput;
+use oxetcd_hookfile::units::list_named_units;
 
 use super::Guard;
 use crate::hook::reconcile::deploy::apply::ApplyError;
@@ -168,7 +169,7 @@ impl Guard {
     async fn read_journal(&self) -> String {
         let hook = &self.attempt.plan.hook;
         let mut units = Vec::new();
-        for unit in hook.units() {
+        for unit in list_named_units(hook) {
             if UnitState::query(unit)
                 .await
                 .is_some_and(|state| state.has_failed())
@@ -178,7 +179,7 @@ impl Guard {
         }
         // A unit that still runs, or that systemd is restarting, may have logged the cause.
         if units.is_empty() {
-            units.extend(hook.units().iter().map(String::as_str));
+            units.extend(list_named_units(hook).iter().map(String::as_str));
         }
 
         let names = match &hook.turn.services {

@@ -92,7 +92,9 @@ def find_additions(releases: list[Facts], crate: dict) -> Facts:
         for subject, claims in facts.items():
             released[subject] |= claims
 
-    today = to_promised(Surface(crate, releases[-1]).facts)
+    # The API only grows, so the newest release has the most facts.
+    newest = max(releases, key=len)
+    today = to_promised(Surface(crate, newest).facts)
     added = {subject: claims - released[subject] for subject, claims in today.items()}
     return {subject: claims for subject, claims in added.items() if claims}
 

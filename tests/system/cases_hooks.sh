@@ -106,8 +106,10 @@ scenario_hooks_bursts() {
 
 scenario_hooks_stopped() {
   hooks_start_unit plain 'cat /etc/plain.conf'
+  hooks_run 'systemctl enable --quiet plain'
   hooks_add_copy plain 'reload: plain'
   hooks_wait_for plain 'reload 1'
+  # This stop usually comes while the hook still checks that the unit survives.
   hooks_check_stop plain 2
   says "$(hooks_run 'etcdctl hook check plain 2>&1')" 'plain.service is stopped'
 
@@ -169,6 +171,7 @@ scenario_hooks_silent_deaths() {
 
   hooks_start_unit quits 'cat /etc/quits.conf' ExecStartPre= ExecStart= \
     "ExecStart=/bin/sh -c 'sh /root/quits.sh start || exit 0; exec sleep infinity'"
+  hooks_run 'systemctl enable --quiet quits'
   hooks_add_copy quits 'restart: quits' 'verify: "true"'
   within 60 hooks_has_status quits 'up to date'
   hooks_set /quits/value bad

@@ -47,6 +47,8 @@ pub(super) struct UnitFacts {
     pub(super) is_missing: bool,
     /// Whether the unit was stopped or never started, as opposed to having crashed.
     pub(super) is_turned_off: bool,
+    /// Whether a request is known to have stopped the unit. systemd forgets that for a disabled unit.
+    pub(super) was_stop_requested: bool,
     /// The result of `systemctl is-enabled`.
     pub(super) file_state: String,
     pub(super) fragment: PathBuf,
@@ -122,6 +124,7 @@ impl UnitFacts {
             activity,
             is_missing,
             is_turned_off: !is_missing && is_turned_off(properties),
+            was_stop_requested: was_stop_requested(properties),
             file_state: text("UnitFileState").to_owned(),
             fragment: PathBuf::from(text("FragmentPath")),
             source: PathBuf::from(text("SourcePath")),
@@ -160,20 +163,24 @@ impl UnitFacts {
 }
 
 fn is_turned_off(properties: UnitProperties<'_>) -> bool {
-    let time = |name| properties.text(name).parse::<u64>().unwrap_or(0);
-
     match (properties.text("ActiveState"), properties.text("Result")) {
         ("inactive", _) | ("deactivating", "success") => true,
         // A requested stop also ends in `failed` if the program is slow, or exits with 143 as Java does.
-        // Unlike in a crash, the unit then leaves the active state before its process ends.
         ("failed" | "deactivating", "exit-code" | "signal" | "timeout") => {
-            let started_at = time("InactiveExitTimestampMonotonic");
-            let stop_began_at = time("ActiveExitTimestampMonotonic");
-            let exited_at = time("ExecMainExitTimestampMonotonic");
-            started_at < stop_began_at && stop_began_at < exited_at
+            was_stop_requested(properties)
         }
         _ => false,
     }
+}
+
+/// Returns whether the unit left the active state before its process ended, which it does not in a crash.
+fn was_stop_requested(properties: UnitProperties<'_>) -> bool {
+    let time = |name| properties.text(name).parse::<u64>().unwrap_or(0);
+
+    let started_at = time("InactiveExitTimestampMonotonic");
+    let stop_began_at = time("ActiveExitTimestampMonotonic");
+    let exited_at = time("ExecMainExitTimestampMonotonic");
+    started_at < stop_began_at && stop_began_at < exited_at
 }
 
 /// Parses a time span such as `1min 30s`. Returns `None` for `infinity`, and zero for empty text.

@@ -100,7 +100,7 @@ async fn confirm_survival(calls: &[Call], units: &[UnitFacts]) -> Outcome {
 
         // Some daemons reject their configuration with exit status 0.
         let must_stay_up = !unit.is_oneshot && unit.triggered_by.is_empty();
-        let has_quit = must_stay_up && state.is_stopped();
+        let has_quit = must_stay_up && state.is_stopped() && !was_stopped_by_request(name).await;
         if state.has_failed() || state.has_restarted || has_quit {
             return Outcome::NotLoaded(format!(
                 "{name} has failed right after its start or reload; see journalctl -u {name}"
@@ -108,6 +108,11 @@ async fn confirm_survival(calls: &[Call], units: &[UnitFacts]) -> Outcome {
         }
     }
     Outcome::Exited(0)
+}
+
+async fn was_stopped_by_request(unit: &str) -> bool {
+    let found = UnitFacts::query(&[unit]).await.unwrap_or_default();
+    found.iter().any(|unit| unit.was_stop_requested)
 }
 
 /// Returns whether the first turn of `hook` may restart or reload a unit that is running.

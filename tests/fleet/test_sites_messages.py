@@ -154,7 +154,9 @@ def test_a_host_that_returns_during_an_apply_has_changed(site):
 def test_a_host_that_returns_and_cannot_catch_up_fails_the_apply(site):
     (site.hosts["w2"].root / "run/broken").touch()
     assert "motd (site production): failed on w2: check: exit 1" in apply_while_w2_returns(site, status=FAILED)
-    assert site.hosts["w2"].read("/srv/motd") == "one\n"
+
+    # Each retry puts the new file in place while its check runs.
+    wait_for(lambda: site.hosts["w2"].read("/srv/motd") == "one\n", "w2 has restored its file")
 
 
 def test_a_dead_host_is_left_out_after_a_members_restart_and_when_it_is_forgotten(site):

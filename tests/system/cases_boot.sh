@@ -131,8 +131,8 @@ scenario_boot_hooks() {
   within 30 host_run h1 'journalctl -t config-audit _UID=65534 -o cat | grep -x "set /config/shop/color"'
 }
 
-# boot_with_token SIZE: print the document on stdin with a new discovery URL.
-boot_with_token() {
+# boot_add_token SIZE: print the document on stdin with a new discovery URL.
+boot_add_token() {
   sed "s,discovery: .*,discovery: $(host_run h1 curl -sf "http://$(host_address h1):8087/new?size=$1" </dev/null),"
 }
 
@@ -142,11 +142,11 @@ scenario_boot_examples() {
   host_run h1 "echo ETCD_DISCOVERY_ADDR=$(host_address h1):8087 >/etc/default/etcd-discovery; systemctl start etcd-discovery"
 
   boot_join "$(cat cloud-config/one-machine.yaml)" h1
-  boot_join "$(boot_with_token 3 <cloud-config/three-by-discovery.yaml)" h1 h2 h3
-  boot_join "$(sed s/etcd-a/h1/ cloud-config/beside-cloud-init.yaml | boot_with_token 1)" h1
+  boot_join "$(boot_add_token 3 <cloud-config/three-by-discovery.yaml)" h1 h2 h3
+  boot_join "$(sed s/etcd-a/h1/ cloud-config/beside-cloud-init.yaml | boot_add_token 1)" h1
 
   host_run h1 "rm -rf /root/tls; etcdctl tls init /root/tls --hosts h1=$(host_address h1)" >/dev/null
-  document=$(sed /-----/d cloud-config/tls.yaml | boot_with_token 1)
+  document=$(sed /-----/d cloud-config/tls.yaml | boot_add_token 1)
   for file in ca:AUTHORITY cert:MEMBER key:ITS.KEY; do
     document=$(sed -e "/${file#*:}/{r "<(sed 's/^/      /' "$(host_disk h1)/root/tls/h1/etcd.${file%:*}") -e 'd}' <<<"$document")
   done

@@ -16,6 +16,9 @@ TESTS = Path(__file__).resolve().parents[1]
 RECORDINGS = TESTS / "data/systemd"
 PLANNER = TESTS.parent / "src/hosts/agent/hook/reconcile/units/facts.rs"
 
+# These differ in every run, so no recording can hold them. `tests/system/run hooks:stopped` tests their use on real systemd.
+TIMESTAMPS = {"InactiveExitTimestampMonotonic", "ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"}
+
 
 def read_properties() -> str:
     return (RECORDINGS / "properties").read_text().strip()
@@ -23,7 +26,7 @@ def read_properties() -> str:
 
 def test_the_recordings_have_the_properties_that_the_planner_reads() -> None:
     [asked] = re.findall(r'"--property=([^"]*)"', PLANNER.read_text())
-    assert set(re.findall(r"\w+", asked)) <= set(read_properties().split(","))
+    assert set(re.findall(r"\w+", asked)) - TIMESTAMPS <= set(read_properties().split(","))
 
 
 @pytest.mark.parametrize("mock", [SYSTEMD, SUPERVISOR], ids=lambda path: path.name)

@@ -140,8 +140,9 @@ async fn load(
         return Outcome::Stopped;
     };
 
+    let watched = Vec::from_iter(reloads.iter().map(ReloadWatch::to_service_name));
     let outcome = match turn {
-        Some(turn) => Box::pin(activate(&turn.change, timeout, &input, &stage)).await,
+        Some(turn) => Box::pin(activate(&turn.change, &watched, timeout, &input, &stage)).await,
         None => run_if_any(spec, input, stage.clone()).await,
     };
     if !outcome.is_success() {

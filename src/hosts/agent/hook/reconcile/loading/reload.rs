@@ -82,6 +82,12 @@ impl ReloadWatch {
         })
     }
 
+    /// Returns the full name of the watched unit.
+    pub(super) fn to_service_name(&self) -> String {
+        let stem = self.unit.strip_suffix(".service").unwrap_or(&self.unit);
+        format!("{stem}.service")
+    }
+
     /// Waits until the balancer has loaded or rejected its configuration. Returns at once if
     /// `command` has not reloaded it.
     pub(super) async fn confirm(

@@ -36,8 +36,10 @@ const SURVIVAL_TIME: Duration = Duration::from_secs(1);
 /// Starts, restarts or reloads the units. systemd must have read their new files.
 ///
 /// Each call of `systemctl` may take `timeout`, and also the time that its units allow themselves.
+/// `watched` names the balancers whose reload the caller confirms by their workers, which needs no delay.
 pub(super) async fn activate(
     change: &UnitChange,
+    watched: &[String],
     timeout: Option<Duration>,
     input: &Input,
     stage: &watch::Receiver<Stage>,
@@ -76,23 +78,25 @@ pub(super) async fn activate(
     }
 
     if change.confirms_survival {
-        return Box::pin(confirm_survival(&calls, &units)).await;
+        return Box::pin(confirm_survival(&calls, &units, watched)).await;
     }
     Outcome::Exited(0)
 }
 
 /// Fails if a listed unit dies right after `calls`. `systemctl` succeeds before the program has read its
 /// configuration if the unit has `Type=simple`, or if its reload only sends a signal.
-async fn confirm_survival(calls: &[Call], units: &[UnitFacts]) -> Outcome {
-    let was_called = |unit: &&UnitFacts| {
-        unit.is_listed && calls.iter().any(|call| call.units.contains(&unit.name))
+async fn confirm_survival(calls: &[Call], units: &[UnitFacts], watched: &[String]) -> Outcome {
+    let is_unconfirmed = |unit: &&UnitFacts| {
+        let is_watched = unit.can_reload && watched.contains(&unit.name);
+        let mut unit_calls = calls.iter().filter(|call| call.units.contains(&unit.name));
+        unit.is_listed && unit_calls.any(|call| call.verb != Verb::Reload || !is_watched)
     };
-    let called = Vec::from_iter(units.iter().filter(was_called));
-    if !called.is_empty() {
+    let unconfirmed = Vec::from_iter(units.iter().filter(is_unconfirmed));
+    if !unconfirmed.is_empty() {
         tokio::time::sleep(SURVIVAL_TIME).await;
     }
 
-    for unit in called {
+    for unit in unconfirmed {
         let name = &unit.name;
         let Some(state) = UnitState::query(name).await else {
             return Outcome::Lost(format!("systemctl does not show the state of {name}"));

@@ -209,6 +209,7 @@ impl Attempt {
         let input = self.begin_input();
         let outcome = Box::pin(activate(
             &change,
+            &[],
             self.plan.spec.timeout,
             &input,
             &self.stage,

@@ -158,13 +158,12 @@ impl TwoCopies {
 /// Replaces the content of an existing file durably, but not atomically.
 fn overwrite<D: Disk>(disk: &D, name: &str, text: &str) -> io::Result<()> {
     let mut file = disk.open(name)?;
-
-    // Refuse a shorter text, which would leave the old end behind. An ordinary start only raises a counter.
-    if file.length()? > text.len() as u64 {
-        return Err(io::ErrorKind::StorageFull.into());
-    }
-
     file.write_at(0, text.as_bytes())?;
+
+    let length = text.len() as u64;
+    if file.length()? > length {
+        file.shorten(length)?;
+    }
     file.sync()
 }
 

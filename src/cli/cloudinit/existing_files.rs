@@ -7,7 +7,7 @@ use super::check::{self, Checked};
 use super::document::{Document, FileEntry, IfExists};
 use super::paths::clean;
 
-/// What a host has at a path.
+/// The current state of a path on the host.
 pub(crate) enum Existing {
     Missing,
     File(ExistingFile),

@@ -30,7 +30,7 @@ pub(crate) struct FilePolicy {
     pub(crate) is_deferred: bool,
 }
 
-/// What an item does to an existing file.
+/// The write mode of a `write_files` item whose file already exists.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum IfExists {
     #[default]

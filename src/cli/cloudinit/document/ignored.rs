@@ -6,7 +6,7 @@ use oxetcd_base::yaml::node::{Node, Value};
 use super::DropIn;
 use crate::later_documents;
 
-/// What the document may describe in a part that the parser has ignored.
+/// The settings that an ignored part of the document may contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ignored {
     pub(crate) hooks: bool,

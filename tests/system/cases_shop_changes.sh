@@ -57,13 +57,13 @@ scenario_shop_certificate() {
   before=$(shop_print_starts nginx h4)
   shop_start_load
   shop_set edge secrets '[tls_cert, tls_key]'
-  shop_guide first-site/certificate
+  shop_guide balancers/certificate
   shop_edit nginx '/listen 80/a listen 443 ssl; ssl_certificate shop.crt; ssl_certificate_key shop.key;'
   shop_commit
 
   for _ in added rotated; do
     shop_make_certificate
-    shop_guide first-site/secrets
+    shop_guide balancers/secrets
     within 10 host_run h6 curl -f --cacert /root/tls_cert https://h4/
   done
 
@@ -143,13 +143,13 @@ scenario_shop_balancers() {
 # The members lose their data, and the laptop all but the fleet's secret and the services' secrets.
 scenario_shop_rebuild() {
   local host before
-  [ "$(shop_count_commands first-site/rebuild)" -le 5 ] || fail "the rebuild needs more than five commands"
+  [ "$(shop_count_commands backup/rebuild)" -le 5 ] || fail "the rebuild needs more than five commands"
   before=$(shop_print_starts shop h2 h3; shop_print_starts nginx h4)
   shop_start_load
 
   for host in h1 h2 h3; do host_run "$host" 'systemctl stop etcd && find /var/lib/etcd -mindepth 1 -delete'; done
   shop_run 'cd; mv .config/etcdctl/sites/production/fleet.secret .; rm -rf .config/etcdctl shop.git; mv shop shop.git'
-  guide h6 first-site/rebuild git@example.com:ops=/root >/dev/null
+  guide h6 backup/rebuild git@example.com:ops=/root >/dev/null
 
   print_failure 0 shop_run 'etcdctl plan .' >/dev/null
   for host in h2 h3; do within 60 host_run h4 etcdctl get "/services/production.shop/$host"; done

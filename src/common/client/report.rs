@@ -12,6 +12,7 @@ use tokio::time::{timeout, timeout_at};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::tick::next_tick;
+use oxetcd_fleet::contact::{CONTACT_PATH, ContactSurvey};
 use oxetcd_fleet::report::{
     Items, LEGACY_ITEMS_BYTES_MAX, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS,
     to_json,
@@ -31,6 +32,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The seconds without a push after which the daemon takes this process to have ended.
 const TTL: u16 = 10;
+
+/// The timeout of a survey, in which the daemon may wait for its own probes and then for a witness.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The longest delay of an exit by the last push.
 const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -210,6 +214,21 @@ pub async fn read_own_report_with_hooks(client: &Client) -> io::Result<Report> {
     read_report(client, OWN_REPORT_PATH).await
 }
 
+/// Makes the daemon test new connections between this host and the cluster.
+pub async fn survey_contact(client: &Client) -> io::Result<ContactSurvey> {
+    let socket = client.local_daemon().find_report_socket(client).await;
+    let socket = socket.ok_or_else(unknown_socket)?;
+    let json = send_within(
+        SURVEY_TIMEOUT,
+        &socket,
+        Method::GET,
+        CONTACT_PATH,
+        Vec::new(),
+    )
+    .await?;
+    Ok(serde_json::from_slice(&json)?)
+}
+
 async fn read_report(client: &Client, path: &str) -> io::Result<Report> {
     let socket = client.local_daemon().find_report_socket(client).await;
     let socket = socket.ok_or_else(unknown_socket)?;
@@ -223,15 +242,25 @@ fn unknown_socket() -> io::Error {
     ))
 }
 
-/// Sends one request. It follows no redirect, which a standby of an earlier release would send.
 async fn send(socket: &Address, method: Method, path: &str, body: Vec<u8>) -> io::Result<Bytes> {
+    send_within(INTERVAL, socket, method, path, body).await
+}
+
+/// Sends one request. It follows no redirect, which a standby of an earlier release would send.
+async fn send_within(
+    limit: Duration,
+    socket: &Address,
+    method: Method,
+    path: &str,
+    body: Vec<u8>,
+) -> io::Result<Bytes> {
     let mut request = hyper::Request::new(Full::from(body));
     *request.method_mut() = method;
     *request.uri_mut() = hyper::Uri::try_from(path).map_err(io::Error::other)?;
 
     let exchanging = async { exchange(&mut connect(socket).await?, request).await };
     let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));
-    let (status, body) = timeout(INTERVAL, exchanging)
+    let (status, body) = timeout(limit, exchanging)
         .await
         .unwrap_or_else(|_| Err(io::Error::other("waiting for the answer timed out")))
         .map_err(|error| io::Error::new(io::ErrorKind::NotConnected, failed(&error.to_string())))?;

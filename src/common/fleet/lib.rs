@@ -3,6 +3,7 @@
 //!
 //! - `rollout`: the messages and records of rollouts, drains and reboots.
 //! - `report`: the status reports of hosts.
+//! - `contact`: the results of new connections between a host and its cluster.
 //! - `services`: the view of the services.
 //! - `history`: past changes of keys, and atomic writes of several keys.
 //! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
@@ -11,6 +12,7 @@
 //! - `masking`: hides a site's secrets in the output of commands.
 //! - `renewal`: batched TTL renewals.
 
+pub mod contact;
 pub mod copies;
 pub mod history;
 pub mod hook_keys;

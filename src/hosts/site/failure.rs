@@ -411,6 +411,7 @@ fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
         | TurnStep::Files
         | TurnStep::Tmpfiles
         | TurnStep::Sysctl
+        | TurnStep::Contact
         | TurnStep::Other => &[],
     }
 }

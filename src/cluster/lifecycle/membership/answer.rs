@@ -17,6 +17,7 @@ use oxetcd_system::host::log_limit::{LogLimit, network};
 use super::admin::Administration;
 use super::admission_policy::{AdmissionPolicy, is_loopback};
 use super::api;
+use super::contact::{self, WITNESS};
 use super::coordination::COORDINATE;
 use super::join::Membership;
 use super::presence::{PRESENCE, Presence, PresenceHandler};
@@ -258,6 +259,9 @@ impl Answers {
         }
         if let [READ_REPORTS, json @ ..] = &request.body[..] {
             return self.administration.reports.respond(json).await;
+        }
+        if request.body[..] == [WITNESS] {
+            return contact::respond(&self.administration, request.caller.id).await;
         }
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {

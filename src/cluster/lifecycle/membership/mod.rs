@@ -12,6 +12,7 @@
 //! - `keyring`: the secrets of a member with managed TLS. `replacement`: how members compare them, and pass on a new one.
 //! - `coordination`: requests about rollouts, drains and reboots, on the way to the leader.
 //! - `coordinator_access`: the leader's handler of those requests, and its reply.
+//! - `contact`: new connections to the members' ports, by which a turn finds a lockout.
 //! - `queue`: why each host waits for its turn.
 //! - `reports`: the reports of hosts, and their exchange between members.
 //! - [`status`]: the status of one member, and how another member requests it.
@@ -22,6 +23,7 @@ pub mod admission_policy;
 pub mod answer;
 pub mod api;
 pub mod client;
+pub mod contact;
 mod coordination;
 pub mod coordinator_access;
 pub mod enrolment;

@@ -1,20 +1,26 @@
-//! `/v2/local/`: the status of the processes of this host. Members, standbys and workers serve it themselves.
+//! `/v2/local/`: the status of the processes of this host, and its contact with the cluster. Members,
+//! standbys and workers serve it themselves.
 
 use hyper::body::Incoming;
 use hyper::{Method, Request};
 
+use oxetcd_fleet::contact::CONTACT_PATH;
 use oxetcd_fleet::report::own::Reporter;
 use oxetcd_fleet::report::{OWN_REPORT_PATH, STATUS_PATH, WITHOUT_HOOKS, to_json};
 
-use super::Source;
 use super::auth::caller::{is_from_here, is_via_proxy};
 use super::http1::body;
+use super::ops::contact;
+use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::v2::fleet::LIMITS;
+use super::{Endpoint, Source};
 
 /// Handles a request of root, or of the user of this daemon, who could replace the daemon anyway.
 pub(super) async fn handle(
     reporter: &Reporter,
+    endpoint: &Endpoint,
+    worker: Option<&ProxyApi>,
     source: &Source,
     request: &mut Request<Incoming>,
 ) -> Reply {
@@ -32,7 +38,8 @@ pub(super) async fn handle(
             reply::json(to_json(&reporter.report_without_hooks()))
         }
         (OWN_REPORT_PATH, &Method::GET) => reply::json(to_json(&reporter.report())),
-        (OWN_REPORT_PATH, _) => reply::not_allowed("GET, OPTIONS"),
+        (CONTACT_PATH, &Method::GET) => Box::pin(contact::respond(endpoint, worker)).await,
+        (OWN_REPORT_PATH | CONTACT_PATH, _) => reply::not_allowed("GET, OPTIONS"),
         (STATUS_PATH, &Method::PUT) => push(reporter, request).await,
         (STATUS_PATH, _) => reply::not_allowed("PUT, OPTIONS"),
         _ => reply::not_found(),

@@ -119,6 +119,7 @@ pub struct ApiState {
     last_event: v2::nodes::LastEvent,
     last_quorum: ops::host_poll::LastQuorum,
     survey: ops::status::Survey,
+    witnesses: ops::witnesses::WorkerWitnesses,
     renewals: renewals::RenewalBatcher<v2::renewals::RenewingCaller>,
 }
 
@@ -164,6 +165,7 @@ impl ApiState {
             last_event: v2::nodes::LastEvent::default(),
             last_quorum: ops::host_poll::LastQuorum::default(),
             survey: ops::status::Survey::default(),
+            witnesses: ops::witnesses::WorkerWitnesses::default(),
             renewals: renewals::RenewalBatcher::default(),
         })
     }

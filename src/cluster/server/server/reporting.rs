@@ -128,6 +128,8 @@ pub(super) struct WorkerReports {
     polled: watch::Sender<Option<(Address, Option<HeaderValue>)>>,
     /// The size limit of the last polled member for the items of a report.
     bytes_max: AtomicUsize,
+    /// The member that has last asked this worker to be its witness, and the number of that round.
+    pub(super) witness_request: watch::Sender<Option<(Address, u64)>>,
 }
 
 impl WorkerReports {
@@ -137,6 +139,7 @@ impl WorkerReports {
             reporter,
             polled,
             bytes_max: AtomicUsize::new(ITEMS_BYTES_MAX),
+            witness_request: watch::Sender::new(None),
         })
     }
 
@@ -214,7 +217,7 @@ impl WorkerReports {
     }
 }
 
-async fn fetch(
+pub(super) async fn fetch(
     upstream: &Upstream,
     member: &Address,
     request: Request<Full<Bytes>>,

@@ -38,6 +38,8 @@ pub enum TurnStep {
     Health,
     Hold,
     Return,
+    /// The wait for new connections between the host and the cluster.
+    Contact,
     /// A step that this release does not know.
     #[default]
     #[serde(other)]
@@ -125,6 +127,7 @@ impl TurnStep {
             Self::Health => "health",
             Self::Hold => "hold",
             Self::Return => "return",
+            Self::Contact => "contact",
             Self::Other => "another step",
         }
     }

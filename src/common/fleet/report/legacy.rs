@@ -71,6 +71,7 @@ fn read_step(step: &str, reason: &str) -> TurnStep {
         "verify" => TurnStep::Health,
         "hold" => TurnStep::Hold,
         "return" => TurnStep::Return,
+        "contact" => TurnStep::Contact,
         _ => TurnStep::Other,
     }
 }

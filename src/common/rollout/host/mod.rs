@@ -1,5 +1,6 @@
 //! The state machines with which a hook takes part in a rollout. This module does no I/O.
 
+pub mod contact;
 pub mod deployer;
 pub mod evidence;
 mod machine;

@@ -18,6 +18,7 @@ mod pinned;
 pub mod pool;
 mod proxy;
 mod race;
+mod reach;
 mod restricted;
 pub mod roles;
 mod stream;
@@ -32,6 +33,7 @@ pub use connect::{ConnectError, ConnectOptions, Duplex, connect, connect_tcp, op
 pub use guarded::Guarded;
 pub use proxy::ProxyRule;
 pub use race::staggered_race;
+pub use reach::check_reach;
 pub use stream::Stream;
 pub use thread::RuntimeThread;
 pub use validity::Expiry;

@@ -119,7 +119,15 @@ impl Connection {
         } else if let Some(reporter) = &self.options.reporter
             && request.uri().path().starts_with(LOCAL_PREFIX)
         {
-            Box::pin(local::handle(reporter, &self.source, request)).await
+            let worker = self.options.proxy.as_deref();
+            Box::pin(local::handle(
+                reporter,
+                endpoint,
+                worker,
+                &self.source,
+                request,
+            ))
+            .await
         } else {
             endpoint.answer(&self.source, request).await
         };

@@ -84,7 +84,7 @@ fn digest_members(service: &Service) -> u64 {
         ca.0.hash(&mut hasher);
     }
     for member in service.applied().store.members() {
-        member.client_url.hash(&mut hasher);
+        (member.id, &member.client_url, &member.peer_url).hash(&mut hasher);
     }
     hasher.finish()
 }

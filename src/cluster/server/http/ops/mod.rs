@@ -1,6 +1,7 @@
 //! Health checks, metrics and the console.
 
 pub(super) mod console;
+pub(super) mod contact;
 pub(super) mod health;
 pub(super) mod host_poll;
 pub(super) mod metrics;
@@ -10,3 +11,4 @@ pub(super) mod relay;
 pub(super) mod requests;
 pub(super) mod server_metrics;
 pub(super) mod status;
+pub(super) mod witnesses;

@@ -14,6 +14,7 @@ use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_lifecycle::membership::contact::RegisteredPort;
 use oxetcd_system::net::tls::Connector;
 
 use super::attachments::Attachments;
@@ -64,6 +65,8 @@ pub(crate) struct Upstream {
     pub(crate) route: watch::Sender<Route>,
     /// The last confirmation; none if the member in use gives none.
     pub(crate) quorum: watch::Sender<Option<Quorum>>,
+    /// Both ports of all members, as the member in use has last listed them.
+    pub(crate) member_ports: watch::Sender<Vec<RegisteredPort>>,
     pub(crate) dialer: Arc<Dialer>,
     /// Held for reading by each request that a change of the member could fail, and for writing during a planned change.
     pub(crate) requests: Arc<RwLock<()>>,
@@ -80,6 +83,7 @@ impl Upstream {
         Self {
             route: watch::Sender::new(route),
             quorum: watch::Sender::new(None),
+            member_ports: watch::Sender::default(),
             dialer: Dialer::new(tls, time_limit, Arc::clone(&disturbed)),
             requests: Arc::default(),
             disturbed,

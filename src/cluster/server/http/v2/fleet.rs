@@ -179,9 +179,16 @@ fn record_heartbeat<B>(
     };
     let reports = &api.administration.reports;
     let instance = read_instance(request.headers());
-    let result = match prove(&heartbeat.name)
-        .and_then(|proof| reports.confirm(&heartbeat, instance, proof))
-    {
+    let confirmed =
+        prove(&heartbeat.name).and_then(|proof| reports.confirm(&heartbeat, instance, proof));
+
+    // A standby sends its heartbeat with `PUT`, and is no witness.
+    if confirmed.is_ok() && request.method().is_safe() {
+        api.witnesses
+            .exchange(request.headers(), reply.headers_mut());
+    }
+
+    let result = match confirmed {
         Ok(true) => Some(HeaderValue::from_static(KNOWN)),
         Ok(false) => Some(HeaderValue::from_static(WANTED)),
         Err(refusal) => HeaderValue::try_from(refusal.to_string()).ok(),

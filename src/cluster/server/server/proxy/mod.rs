@@ -6,6 +6,7 @@ mod placement;
 mod poll;
 mod search;
 mod tracker;
+mod witness;
 
 use std::sync::Arc;
 
@@ -130,6 +131,7 @@ impl Proxy {
         warn_of_public_ports(&config, None);
 
         let mut tasks = JoinSet::from_iter([tracker.run()]);
+        tasks.spawn(witness::run(reports.clone(), api.upstream.clone()));
         tasks.spawn(reports.run(api.upstream.clone()));
         if let Some(enrolment) = enrolment {
             tasks.spawn(enrolment.run(api.upstream.clone()));

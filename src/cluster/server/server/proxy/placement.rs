@@ -118,6 +118,7 @@ mod tests {
     /// Returns a poll of the first of three members.
     fn poll() -> Polled {
         Polled {
+            ports: Vec::new(),
             address: member(1),
             cluster: String::new(),
             listed: vec![member(1), member(2), member(3)],

@@ -10,7 +10,9 @@ use hyper::header::{AsHeaderName, HeaderValue};
 use serde_json::Value;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_fleet::contact::{MemberPort, WITNESS_HEADER};
 use oxetcd_lifecycle::membership::api::{decode_member_list, member_list_path};
+use oxetcd_lifecycle::membership::contact::RegisteredPort;
 use oxetcd_system::net::liveness::{Freshness, MEMBERS_HEADER, MINIMAL_RESPONSE, QUORUM_HEADER};
 
 use crate::http::proxy::{Connection, Quorum, Route, Upstream, make_get};
@@ -31,6 +33,7 @@ pub(super) struct Polled {
     pub(super) cluster: String,
     /// The client addresses of all members.
     pub(super) listed: Vec<Address>,
+    pub(super) ports: Vec<RegisteredPort>,
     /// A digest of all members' URLs and CAs, so that the worker refetches the member list only
     /// when it has changed. `None` if the polled member is older than 0.4.0.
     pub(super) members_digest: Option<u64>,
@@ -79,23 +82,32 @@ impl Poller<'_> {
         let quorum = read_quorum(&response);
         let members_digest = read_number(&response, MEMBERS_HEADER);
 
-        let listed = match self.last {
+        let ports = match self.last {
             Some(last) if members_digest.is_some() && last.members_digest == members_digest => {
-                last.listed.clone()
+                last.ports.clone()
             }
             Some(_) | None => match fetch_members(&mut connection).await? {
-                Some(listed) => listed,
+                Some(ports) => ports,
                 None => return fetch_referral(&mut connection).await,
             },
         };
         if let Some(reports) = reports {
             reports.record(address, &response);
+            if let Some(round) = read_number(&response, WITNESS_HEADER) {
+                reports
+                    .witness_request
+                    .send_replace(Some((address.clone(), round)));
+            }
         }
 
+        let client_ports = ports
+            .iter()
+            .filter(|registered| registered.port == MemberPort::Client);
         let polled = Polled {
             address: address.clone(),
             cluster: connection.cluster().to_owned(),
-            listed,
+            listed: client_ports.map(|port| port.address.clone()).collect(),
+            ports,
             members_digest,
             has_leader: response.status().is_success(),
             quorum,
@@ -137,9 +149,9 @@ impl Poller<'_> {
     }
 }
 
-/// Fetches the members' client addresses. Returns `None` on an HTTP error status, for example if
+/// Fetches the members' addresses. Returns `None` on an HTTP error status, for example if
 /// `connection` leads to a peer port instead of a client port.
-async fn fetch_members(connection: &mut Connection) -> io::Result<Option<Vec<Address>>> {
+async fn fetch_members(connection: &mut Connection) -> io::Result<Option<Vec<RegisteredPort>>> {
     let response = connection.get("/v2/members").await?;
     if !response.status().is_success() {
         return Ok(None);
@@ -147,9 +159,22 @@ async fn fetch_members(connection: &mut Connection) -> io::Result<Option<Vec<Add
 
     let list: Value = serde_json::from_slice(response.body())
         .map_err(|error| io::Error::other(format!("no member list: {error}")))?;
-    let members = list["members"].as_array().into_iter().flatten();
-    let addresses = members.flat_map(|member| parse_urls(&member["clientURLs"]));
-    Ok(Some(addresses.collect()))
+
+    let mut ports = Vec::new();
+    for member in list["members"].as_array().into_iter().flatten() {
+        for (port, field) in [
+            (MemberPort::Client, "clientURLs"),
+            (MemberPort::Peer, "peerURLs"),
+        ] {
+            let addresses = parse_urls(&member[field]).into_iter();
+            ports.extend(addresses.map(|address| RegisteredPort {
+                member: member["id"].as_str().unwrap_or_default().to_owned(),
+                port,
+                address,
+            }));
+        }
+    }
+    Ok(Some(ports))
 }
 
 async fn fetch_referral(connection: &mut Connection) -> io::Result<Found> {

@@ -187,6 +187,7 @@ mod tests {
 
     fn to_member(number: u8) -> Polled {
         Polled {
+            ports: Vec::new(),
             address: to_address(number),
             cluster: "new".to_owned(),
             listed: Vec::new(),

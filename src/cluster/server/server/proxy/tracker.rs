@@ -274,6 +274,9 @@ impl Tracker {
         let route = self.placement.make_route(&member);
         self.record(&route);
         self.publish(route, departure);
+        self.upstream
+            .member_ports
+            .send_replace(member.ports.clone());
 
         // Cache the member's confirmation that the cluster has a quorum. The worker answers
         // liveness checks from local programs with this confirmation until it expires.

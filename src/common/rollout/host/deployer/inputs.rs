@@ -7,6 +7,7 @@ use oxetcd_fleet::rollout::UntriedSteps;
 
 use super::Stop;
 use crate::host::Options;
+use crate::host::contact::ContactPath;
 use crate::host::evidence::{Definition, Durations};
 
 /// The settings of one version of a hook.
@@ -97,6 +98,10 @@ pub struct Findings {
     /// Whether the command has succeeded, even if a later part of the turn has failed.
     pub is_after_command: bool,
     pub durations: Option<Durations>,
+    /// The path whose loss has ended a change.
+    pub lost_contact: Option<ContactPath>,
+    /// Whether that path was open right after the command of a rollback.
+    pub has_regained_contact: bool,
 }
 
 /// The reason why a trial has ended early.

@@ -7,9 +7,11 @@
 //! - `repair` restores files without a turn.
 //! - `first_run` decides whether a new hook has a service to protect.
 //! - `edited_verify` tests an edited `verify` against the running service.
+//! - `cutoff` decides whether a change is to blame for a loss of contact with the cluster.
 //! - `reports` derives what the cluster is told.
 //! - `succession` ends a version of the hook.
 
+mod cutoff;
 mod edited_verify;
 mod first_run;
 mod inputs;
@@ -25,6 +27,7 @@ use std::time::{Duration, Instant};
 
 use oxetcd_fleet::rollout::{HookFacts, QueueStatus, Request, Response, RolloutStep, View};
 
+use self::cutoff::Cutoff;
 use self::edited_verify::EditedVerify;
 pub use self::edited_verify::VerifyResult;
 use self::first_run::FirstRun;
@@ -57,6 +60,8 @@ pub enum Task {
     TestVerify,
     /// Find out whether the service is running, then call [`Deployer::probed`].
     ProbeService,
+    /// Test new connections with the cluster after a pause, then call [`Deployer::surveyed`].
+    SurveyContact,
     /// Compare the files on disk with the last good files, then call [`Deployer::compared`].
     CompareFiles,
     /// Restore the last good files, then call [`Deployer::restored`].
@@ -85,6 +90,7 @@ pub struct Deployer {
     first_run: FirstRun,
     edited_verify: Option<EditedVerify>,
     repair: Repair,
+    cutoff: Option<Cutoff>,
     history: TrialHistory,
 }
 
@@ -107,6 +113,7 @@ impl Deployer {
             is_file_outdated: false,
             first_run: FirstRun::default(),
             repair: Repair::new(facts),
+            cutoff: None,
             history: TrialHistory::default(),
         }
     }
@@ -149,6 +156,7 @@ impl Deployer {
 
     /// Returns the caller's next task.
     pub fn next(&mut self, facts: &HostFacts, now: Instant) -> Task {
+        self.end_cutoff_at_stop(facts);
         if facts.has_outage || self.is_held {
             self.machine.undo_interrupted();
         }
@@ -262,6 +270,7 @@ impl Deployer {
 
             Action::Apply => self.begin_trial(TrialKind::Change),
             Action::RollBack => self.begin_trial(TrialKind::Rollback),
+            Action::Wait(_) if self.cutoff.is_some() => Task::SurveyContact,
             Action::Wait(until) => {
                 let recheck = self.has_interrupted_version().then(|| now + STRANDED_PAUSE);
                 Task::Wait([until, wake, recheck].into_iter().flatten().min())

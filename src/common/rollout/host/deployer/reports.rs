@@ -27,6 +27,9 @@ impl Deployer {
     pub fn status(&self) -> Status {
         match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
+            (Status::RolledBack(reason), _) if self.cutoff.is_some() => Status::Failed(format!(
+                "{reason}, even after the rollback; repair the network or the firewall, and the host tries again"
+            )),
             (status, _) => status,
         }
     }
@@ -124,6 +127,9 @@ impl Deployer {
     }
 
     fn find_failure(&self) -> Option<HookFailure> {
+        if self.cutoff.is_some() {
+            return None;
+        }
         if self.machine.is_current() {
             let (view, _) = self.rendering.as_ref()?;
             return Some(HookFailure {

@@ -1,10 +1,12 @@
 //! The decisions that the simulation of rollouts does not reach, or cannot judge.
 
+use oxetcd_fleet::contact::{ContactSurvey, MemberPort, PortProbe, PortState};
 use oxetcd_fleet::rollout::{Obstacle, TurnTerms, UntriedSteps, Verdict};
 
 use super::inputs::Findings;
 use super::*;
 use crate::host::Options;
+use crate::host::contact::ContactPath;
 use crate::host::evidence::Definition;
 
 /// A host whose hook has `verify`, `rollout` and rollback.
@@ -89,6 +91,42 @@ impl Host {
     /// Accepts the next request, and runs the trial that follows it, up to the step that fails.
     fn run(&mut self, findings: Findings, failing: Option<Step>) -> (Box<Trial>, Vec<Step>) {
         self.answer(Verdict::Accepted, false);
+        self.run_unasked(findings, failing)
+    }
+
+    /// Runs a change that cuts the host off, and the rollback, which no request may precede.
+    fn lose_contact(&mut self, has_regained_contact: bool) {
+        let findings = Findings {
+            lost_contact: Some(ContactPath::Outbound(MemberPort::Peer)),
+            has_regained_contact,
+            is_after_command: true,
+            ..Findings::default()
+        };
+        self.facts.has_intact_files = true;
+        self.run(findings, Some(Step::Activate));
+
+        let (rollback, _) = self.run_unasked(findings, None);
+        assert_eq!(rollback.kind, TrialKind::Rollback);
+    }
+
+    fn survey(&mut self, state: PortState) {
+        assert!(matches!(self.next(), Task::SurveyContact));
+        let probe = PortProbe {
+            member: String::from("a"),
+            port: MemberPort::Peer,
+            state,
+        };
+        self.deployer.surveyed(Some(&ContactSurvey {
+            outbound: vec![probe],
+            ..ContactSurvey::default()
+        }));
+    }
+
+    fn run_unasked(
+        &mut self,
+        findings: Findings,
+        failing: Option<Step>,
+    ) -> (Box<Trial>, Vec<Step>) {
         let Task::Run(mut trial) = self.next() else {
             panic!("no trial");
         };
@@ -230,6 +268,40 @@ fn a_host_is_not_up_to_date_until_its_edited_verify_passes() {
         host.deployer.evidence().verified.as_deref(),
         Some("present")
     );
+}
+
+#[test]
+fn even_a_first_run_is_rolled_back_and_blamed_if_that_restores_contact() {
+    let mut host = Host::start("present", false);
+    host.deployer
+        .observe(View::default(), Comparison::default());
+    host.lose_contact(true);
+
+    let step = host.answer(Verdict::Accepted, false);
+    assert!(matches!(step, RolloutStep::Failed { .. }));
+}
+
+#[test]
+fn a_loss_of_contact_that_outlasts_the_rollback_is_excused_once() {
+    let mut host = Host::start("present", false);
+    for _ in 0..2 {
+        host.lose_contact(false);
+        host.survey(PortState::Unreachable);
+        host.survey(PortState::Open);
+    }
+
+    let step = host.answer(Verdict::Accepted, false);
+    assert!(matches!(step, RolloutStep::Failed { .. }));
+}
+
+#[test]
+fn a_hook_that_stops_while_it_is_cut_off_saves_no_failure() {
+    let mut host = Host::start("present", false);
+    host.lose_contact(false);
+    host.facts.stop = Some(Stop::Interrupt);
+
+    let task = host.deployer.next(&host.facts, host.now);
+    assert!(matches!(task, Task::Save(Progress::Settled)));
 }
 
 #[test]

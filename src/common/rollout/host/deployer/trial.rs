@@ -5,11 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::rollout::{Request, Response, TurnTerms, UntriedSteps, Verdict};
+use oxetcd_fleet::rollout::{Request, Response, TurnTerms, UntriedSteps, Verdict, View};
 
 use super::inputs::Findings;
 use super::{Deployer, Fault, FaultKind, HostFacts, Task};
 use crate::host::Outcome;
+use crate::host::contact::ContactPath;
 use crate::host::turn::Turn;
 
 /// The hold of the canary and of a repair, unless the hook sets `healthy-for` or `canary-healthy-for`.
@@ -38,7 +39,8 @@ pub enum TrialKind {
 /// One thing that the caller does in a trial. It records the named results in [`Trial::findings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Record which of the affected services are announced, because they must return.
+    /// Record which of the affected services are announced, because they must return. Also record
+    /// which connections with the cluster work.
     NoteServices,
     /// Run `verify` once with the old files. Sets `passes`.
     ProbeBefore,
@@ -60,7 +62,8 @@ pub enum Step {
     Withdraw,
     /// Put the new files in place.
     Replace,
-    /// Drive the turn to its end. Sets `is_after_command` and `durations`.
+    /// Drive the turn to its end. Sets `is_after_command`, `durations`, `lost_contact` and
+    /// `has_regained_contact`.
     Activate,
     /// Record the new files as the last good files.
     Commit,
@@ -112,6 +115,8 @@ pub struct Terms {
     pub skips_verify: bool,
     /// Whether to restore the files that last succeeded on all hosts, if this host has kept them.
     pub prefers_proven: bool,
+    /// The path whose loss is the reason for this rollback.
+    pub lost_contact: Option<ContactPath>,
     /// The time for which `verify` must keep passing.
     pub hold: Duration,
 }
@@ -138,6 +143,8 @@ pub(super) struct TrialHistory {
     has_run_rollback: bool,
     /// Whether the last rollback failed with the files that had succeeded on all hosts.
     has_tried_proven: bool,
+    /// The last keys whose turn has lost contact with the cluster without being blamed.
+    pub(super) excused: Option<View>,
 }
 
 impl TrialKind {
@@ -280,12 +287,16 @@ impl Deployer {
                     self.machine.forgo_rollback();
                 }
                 self.machine.applied(outcome.clone(), now);
+                if let Some(path) = trial.findings.lost_contact {
+                    self.begin_cutoff(path);
+                }
                 return Some(outcome);
             }
             TrialKind::Rollback => {
                 self.machine
                     .rolled_back(result.map_err(|fault| fault.reason), now);
                 self.repair.is_unchecked = true;
+                self.judge_cutoff(trial);
             }
             TrialKind::Recreate | TrialKind::Restart => {}
         }
@@ -313,6 +324,7 @@ impl Deployer {
             // Files that succeeded only on this host could still be faulty, and those that succeeded
             // on all hosts could be obsolete. So the attempts alternate between them.
             terms.prefers_proven = !self.history.has_tried_proven;
+            terms.lost_contact = self.cutoff.as_ref().map(|cutoff| cutoff.path);
         } else {
             terms.confirmation = self.machine.to_confirmation();
             terms.restart = self.find_owed_restart();

@@ -7,6 +7,7 @@
 //!   it touch a file.
 //! - The host records on disk that the change has ended before it releases the turn.
 
+mod doubt;
 mod protocol;
 mod queries;
 
@@ -145,6 +146,8 @@ pub struct Machine {
     inability: Option<String>,
     /// Whether that reason is a fault of this host, and not a wait for others.
     has_own_fault: bool,
+    /// Whether the last failure is withheld, because the change may not have caused it.
+    is_failure_in_doubt: bool,
     facts: HookFacts,
     /// The last `QueueStatus::probe` that this hook has acknowledged. `etcdctl rollout wait` raises
     /// that number to make hosts reread their hook files and keys.
@@ -241,6 +244,7 @@ impl Machine {
             is_deferred: false,
             inability: None,
             has_own_fault: false,
+            is_failure_in_doubt: false,
             facts: HookFacts::default(),
             confirmed: 0,
             queue_status: None,
@@ -430,7 +434,7 @@ impl Machine {
             return Some(Action::RollBack);
         }
 
-        if has_report || !is_saved {
+        if has_report || !is_saved || self.is_failure_in_doubt {
             return None;
         }
 

@@ -117,6 +117,9 @@ impl Machine {
         wake: &mut Option<Instant>,
     ) -> Option<RolloutStep> {
         self.options.at_once?;
+        if self.is_failure_in_doubt {
+            return None;
+        }
 
         let failure = |view: &View, phase, reason: &str, is_new| RolloutStep::Failed {
             view: view.clone(),

@@ -9,6 +9,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, Default)]
 pub struct TurnPlan {
     pub is_rollback: bool,
+    /// Whether this rollback follows a loss of contact, so that it must not wait for the cluster.
+    pub is_cut_off: bool,
     /// Whether the command has already succeeded with these files, so that the turn begins with `verify`.
     pub is_resumed: bool,
     pub has_verify: bool,

@@ -51,6 +51,10 @@ const TURN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// cluster or the local daemon do not count towards it.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The maximum time that a host which is cut off waits for its withdrawal before a rollback. Its open
+/// connections may still work.
+const CUT_OFF_WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// The grace period after an outage of the cluster or the local daemon. A turn's timeout stays
 /// paused during this period, so that announcers and the hooks that watch their keys can catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
@@ -235,6 +239,10 @@ impl Turn {
             TurnPhase::Command => self.task == Task::Succeeded,
             TurnPhase::Verifying | TurnPhase::Returning => true,
         }
+    }
+
+    pub fn has_failed_command(&self) -> bool {
+        self.phase == TurnPhase::Command && self.task == Task::Failed
     }
 
     /// Returns what is delaying the turn, if anything. Either the daemon or cluster is down, or
@@ -490,7 +498,11 @@ impl Turn {
             return self.start(TurnAction::Confirm);
         }
 
-        let is_rollback_overdue = self.plan.is_rollback && self.clock.waited >= EXTENSION_MAX;
+        let is_rollback_overdue = if self.plan.is_cut_off {
+            self.clock.spent + self.clock.waited >= CUT_OFF_WITHDRAWAL_TIMEOUT
+        } else {
+            self.plan.is_rollback && self.clock.waited >= EXTENSION_MAX
+        };
         if !is_rollback_overdue
             && self
                 .withdrawn()
@@ -503,6 +515,10 @@ impl Turn {
             return self.start(TurnAction::Report(TurnStage::Starting));
         }
 
+        // Do not await the return of the services, because an announcement needs the cluster.
+        if self.plan.is_cut_off {
+            self.services.clear();
+        }
         self.enter(TurnPhase::Replacing);
         TurnAction::Replace
     }

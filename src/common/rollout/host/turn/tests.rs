@@ -123,6 +123,20 @@ impl Host {
 }
 
 #[test]
+fn the_rollback_of_a_host_that_is_cut_off_needs_no_cluster() {
+    let mut host = Host::new(TurnPlan {
+        is_rollback: true,
+        is_cut_off: true,
+        hold: Duration::ZERO,
+        ..named()
+    });
+    host.observed.is_cluster_down = true;
+    host.service().announcement = Announcement::Disconnected;
+
+    assert_eq!(host.run(10), Some(TurnEnd::Passed));
+}
+
+#[test]
 fn a_named_service_is_out_from_before_the_command_until_verify_passes() {
     let mut host = Host::new(named());
     host.verify = Some(false);

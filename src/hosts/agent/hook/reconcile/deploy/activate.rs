@@ -17,6 +17,7 @@ use oxetcd_rollout::host::turn::{
 };
 
 use super::apply::{ApplyError, Attempt};
+use super::contact::ContactWatch;
 use super::observer::Observer;
 use super::process::TurnProcess;
 use crate::announce::withhold::{Selection, is_supported_by};
@@ -50,6 +51,8 @@ const NOTABLE_DELAY: Duration = Duration::from_secs(2);
 #[derive(Clone, Default)]
 pub(crate) struct TrialTerms {
     pub(crate) is_rollback: bool,
+    /// Whether this rollback follows a loss of contact with the cluster.
+    pub(crate) is_cut_off: bool,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
     /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
@@ -77,6 +80,7 @@ pub(crate) struct Activation {
     pub(crate) turn: Turn,
     terms: TrialTerms,
     observer: Observer,
+    pub(super) contact: ContactWatch,
     crashes: CrashWatch,
     /// Whether the hold has begun. It begins again after a failure during a cluster outage.
     has_begun_hold: bool,
@@ -222,6 +226,7 @@ impl Attempt {
             turn: Turn::new(plan, Instant::now()),
             terms: terms.clone(),
             observer,
+            contact: ContactWatch::Off,
             crashes: CrashWatch::new(self.plan.hook.site_units()),
             has_begun_hold: false,
             process: TurnProcess::idle(),
@@ -327,6 +332,7 @@ impl Attempt {
 
         TurnPlan {
             is_rollback: terms.is_rollback,
+            is_cut_off: terms.is_cut_off,
             is_resumed,
             has_verify: self.plan.verify.is_some() && !terms.skips_verify,
             command_timeout,
@@ -403,6 +409,15 @@ impl Attempt {
     /// when the caller must replace the files (`TurnAction::Replace`).
     async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         loop {
+            if let Err(error) = activation
+                .contact
+                .poll(&activation.turn, &self.client)
+                .await
+            {
+                activation.process.terminate().await;
+                return Err(error);
+            }
+
             Box::pin(self.run_site_steps(activation)).await?;
             let action = activation.decide(self).await;
             self.log_delay(activation);
@@ -421,7 +436,8 @@ impl Attempt {
                         self.recovery.postponed_by =
                             activation.observer.find_failing_follower().await;
                     }
-                    return self.conclude(end, activation);
+                    self.conclude(end, activation)?;
+                    return Box::pin(activation.contact.confirm(self)).await;
                 }
                 TurnAction::Confirm => {
                     let response = self.confirm(&mut activation.terms, None).await;

@@ -15,6 +15,7 @@ use oxetcd_fleet::rollout::state::FollowerName;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::wanted::{Content, Rendered};
+use oxetcd_rollout::host::contact::ContactPath;
 use oxetcd_rollout::host::turn::Loss;
 use oxetcd_system::host::systemd::UnitFault;
 
@@ -200,6 +201,8 @@ pub(crate) enum ApplyError {
     Relapse(u64, Outcome),
     #[error("{0}")]
     Return(Loss),
+    #[error("{} any more; the firewall must admit new connections to both ports of the members, and their replies", .0.describe_loss())]
+    Contact(ContactPath),
     /// The hook's command was not started, for a reason unrelated to the change. For example, the
     /// service's announcement could not be withdrawn.
     #[error("postponed: {0}")]
@@ -238,6 +241,7 @@ impl ApplyError {
             Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
             Self::Return(Loss::NotArrived(_)) => String::from("a service is not announced"),
             Self::Return(loss @ Loss::Refused(_)) => loss.to_string(),
+            Self::Contact(path) => format!("contact: {}", path.describe_loss()),
             Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
             Self::Check(_, outcome) | Self::HookCheck(outcome) => {
@@ -267,6 +271,7 @@ impl ApplyError {
             Self::Foreign { .. } | Self::Unit(_) => ("check", false),
             Self::Relapse(..) => ("hold", true),
             Self::Return(_) => ("return", false),
+            Self::Contact(_) => ("contact", false),
             Self::Postponed(_) => ("withdraw", false),
         };
 
@@ -335,6 +340,7 @@ impl ApplyError {
             | Self::MissingOwner(_)
             | Self::NewOwner
             | Self::Return(_)
+            | Self::Contact(_)
             | Self::Postponed(_)
             | Self::Superseded
             | Self::Interrupted

@@ -53,6 +53,7 @@ impl ApplyError {
                 FailureCause::new(CauseKind::ServiceDied, TurnStep::Return)
             }
             Self::Return(_) => plain(TurnStep::Return),
+            Self::Contact(_) => plain(TurnStep::Contact),
         }
     }
 }

@@ -10,6 +10,7 @@
 //! - `process` manages the child processes for `activate`.
 //! - `observer` monitors the affected services.
 //! - `arrivals` monitors the named services that were not announced before.
+//! - `contact` monitors new connections between the host and the cluster.
 //! - `withheld` keeps the services from being announced until they are verified.
 //! - `deferred` syncs files to disk while the command runs.
 
@@ -17,6 +18,7 @@ pub(crate) mod activate;
 pub(crate) mod apply;
 mod arrivals;
 pub(crate) mod cause;
+mod contact;
 mod deferred;
 mod failure;
 pub(crate) mod file_checks;

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use oxetcd_rollout::host::contact::ContactPath;
+
 /// The endpoints of instances, by service and then by host. No service has an empty list.
 pub(crate) type BackendLists = BTreeMap<String, BTreeMap<String, String>>;
 
@@ -41,6 +43,9 @@ pub(crate) struct SiteRecord {
     /// The paths that have changed since the units last passed with their files.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) changed_paths: BTreeSet<PathBuf>,
+    /// The connections with the cluster that worked before the pending change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) contact: Vec<ContactPath>,
     /// The units that ran before the pending change, and that nothing else would start again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) running_units: BTreeSet<String>,
@@ -99,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"running_units":["a.socket"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"contact":[{"inbound":"client"},{"outbound":"peer"}],"running_units":["a.socket"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

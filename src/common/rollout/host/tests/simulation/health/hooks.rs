@@ -389,6 +389,7 @@ impl World {
                     self.count("repair of files");
                 }
                 Task::TestVerify => panic!("no event edits verify"),
+                Task::SurveyContact => panic!("no simulated turn checks contact"),
             }
         }
     }

@@ -126,6 +126,7 @@ impl World {
 
         TurnPlan {
             is_rollback: trial.kind.is_return(),
+            is_cut_off: false,
             is_resumed: trial.terms.is_resumed,
             hold: trial.terms.hold,
             verifies_once: false,

@@ -13,6 +13,7 @@ use super::Guard;
 use crate::crashes::is_any_recovering;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
+use crate::hook::reconcile::deploy::contact::{ContactWatch, note_baseline};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::status;
 use crate::hook::step_log::TrialStyle;
@@ -90,7 +91,10 @@ impl Guard {
 
         let attempt = &mut self.attempt;
         match step {
-            Step::NoteServices => self.note_services(trial.terms.must_withdraw).await?,
+            Step::NoteServices => {
+                Box::pin(note_baseline(attempt)).await;
+                self.note_services(trial.terms.must_withdraw).await?;
+            }
             Step::ProbeBefore => {
                 // A unit in a crash loop passes most probes, so they cannot refute the leader's doubt.
                 let units = attempt.plan.hook.site_units();
@@ -340,7 +344,12 @@ impl Guard {
             Box::pin(self.attempt.reverse_switches(index)).await?;
         }
 
+        activation.contact = ContactWatch::new(trial, &self.attempt);
         let result = self.attempt.activate(activation).await;
+        if let Err(ApplyError::Contact(path)) = &result {
+            trial.findings.lost_contact = Some(*path);
+        }
+        trial.findings.has_regained_contact = matches!(activation.contact, ContactWatch::Regained);
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;
         if result.is_err() {
@@ -397,6 +406,7 @@ impl Guard {
 
         TrialTerms {
             is_rollback: trial.kind.is_return(),
+            is_cut_off: terms.lost_contact.is_some(),
             hold: terms.hold,
             is_exclusive: terms.is_exclusive,
             renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),

@@ -1,0 +1,91 @@
+//! Decides whether a change is to blame for the loss of contact that has ended its turn.
+//!
+//! The host rolls back, and reports a failure only if that restores contact. Otherwise it tries again
+//! once contact is back. It keeps its turn meanwhile, because the change may have closed a port in a
+//! way that no rollback reverses.
+
+use oxetcd_fleet::contact::ContactSurvey;
+use oxetcd_fleet::rollout::View;
+
+use super::{Deployer, HostFacts, Trial};
+use crate::host::contact::{ContactPath, PathState};
+
+/// A loss of contact whose cause is not known yet.
+#[derive(Debug)]
+pub(super) struct Cutoff {
+    pub(super) path: ContactPath,
+    /// The version of the keys that the turn was applying.
+    view: View,
+    /// Whether a rollback has run its command without restoring contact.
+    has_outlasted_rollback: bool,
+}
+
+impl Deployer {
+    /// Records the result of [`Task::SurveyContact`](super::Task::SurveyContact), which is `None` if
+    /// the local daemon has not responded. Returns whether the wait for contact has ended.
+    pub fn surveyed(&mut self, survey: Option<&ContactSurvey>) -> bool {
+        let Some(cutoff) = self.cutoff.take() else {
+            return true;
+        };
+
+        // Do not wait for a sole member's workers, because they may be gone for good.
+        let is_over = survey.is_some_and(|survey| match cutoff.path.rate(survey) {
+            PathState::Open => true,
+            PathState::Unknown => survey.outbound.is_empty(),
+            PathState::Closed => false,
+        });
+        let latest = self.rendering.as_ref().map(|(view, _)| view);
+        let has_other_keys = latest.is_some_and(|view| !view.is_like(&cutoff.view));
+        if !is_over && !has_other_keys {
+            self.cutoff = Some(cutoff);
+            return false;
+        }
+
+        // Excuse a change only once, so that a network that recovers slowly causes no endless retries.
+        let excused = self.history.excused.as_ref();
+        if excused.is_some_and(|view| view.is_like(&cutoff.view)) {
+            self.machine.uphold_failure();
+        } else {
+            self.machine.dismiss_failure();
+            self.history.excused = Some(cutoff.view);
+        }
+        true
+    }
+
+    /// Opens the question of blame, after a change has failed with the loss of `path`.
+    pub(super) fn begin_cutoff(&mut self, path: ContactPath) {
+        if self.settings.definition.rolls_back
+            && let Some((view, _)) = &self.rendering
+        {
+            self.machine.doubt_failure();
+            self.cutoff = Some(Cutoff {
+                path,
+                view: view.clone(),
+                has_outlasted_rollback: false,
+            });
+        }
+    }
+
+    /// Blames the change if `rollback` has restored contact, even if it has failed in another respect.
+    pub(super) fn judge_cutoff(&mut self, rollback: &Trial) {
+        let Some(cutoff) = &mut self.cutoff else {
+            return;
+        };
+
+        if rollback.findings.has_regained_contact && !cutoff.has_outlasted_rollback {
+            self.cutoff = None;
+            self.machine.uphold_failure();
+        } else {
+            cutoff.has_outlasted_rollback |= rollback.findings.is_after_command;
+        }
+    }
+
+    /// Keeps a stopping hook from leaving a doubtful failure on disk, which its next start would report.
+    pub(super) fn end_cutoff_at_stop(&mut self, facts: &HostFacts) {
+        let has_rolled_back = self.cutoff.is_some() && !facts.is_command_pending;
+        if facts.stop.is_some() && has_rolled_back {
+            self.cutoff = None;
+            self.machine.dismiss_failure();
+        }
+    }
+}

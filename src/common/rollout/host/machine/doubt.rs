@@ -1,0 +1,28 @@
+//! Withholds a failure from the cluster while it is not known whether the change has caused it.
+
+use super::{Machine, Progress};
+
+impl Machine {
+    /// Makes the host roll back the change that has just failed, and send no request until the
+    /// failure is upheld or dismissed.
+    pub(crate) fn doubt_failure(&mut self) {
+        if let Progress::Failed { attempt, .. } = &mut self.progress {
+            // Roll back even a first run or a repair, because the cluster's undo may never arrive.
+            attempt.can_roll_back = true;
+            self.is_failure_in_doubt = true;
+        }
+    }
+
+    pub(crate) fn uphold_failure(&mut self) {
+        self.is_failure_in_doubt = false;
+    }
+
+    /// Forgets the failure, so that the host asks to apply the keys again.
+    pub(crate) fn dismiss_failure(&mut self) {
+        self.is_failure_in_doubt = false;
+        self.progress = match self.progress.unfinished() {
+            Some(attempt) => Progress::Changing(attempt.clone()),
+            None => Progress::Settled,
+        };
+    }
+}

@@ -1,0 +1,154 @@
+//! Asks the local daemon for surveys of new connections during a turn. The rules that judge them are
+//! in `oxetcd_rollout::host::contact`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use oxetcd_client::Client;
+use oxetcd_client::report::survey_contact;
+use oxetcd_fleet::report::TurnStep;
+use oxetcd_rollout::host::contact::{ContactCheck, ContactPath, ContactVerdict};
+use oxetcd_rollout::host::deployer::{Deployer, Trial, TrialKind};
+use oxetcd_rollout::host::turn::Turn;
+
+use super::apply::{ApplyError, Attempt};
+use crate::hook::shutdown::Stage;
+
+/// The pause between two surveys.
+const SURVEY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The question that a turn has to answer about the host's contact with the cluster.
+pub(super) enum ContactWatch {
+    Off,
+    /// A change must keep open the paths that worked before it.
+    Change {
+        check: watch::Sender<ContactCheck>,
+        /// The task that surveys from the end of the command on.
+        surveys: JoinSet<()>,
+    },
+    /// A rollback may reopen this path.
+    Rollback(ContactPath),
+    /// The rollback has reopened its path.
+    Regained,
+}
+
+impl ContactWatch {
+    pub(super) fn new(trial: &Trial, attempt: &Attempt) -> Self {
+        if let Some(path) = trial.terms.lost_contact {
+            return Self::Rollback(path);
+        }
+        let baseline = &attempt.record.site.contact;
+        if trial.kind != TrialKind::Change || baseline.is_empty() {
+            return Self::Off;
+        }
+
+        let check = ContactCheck::new(baseline, attempt.plan.verify_timeout());
+        Self::Change {
+            check: watch::Sender::new(check),
+            surveys: JoinSet::new(),
+        }
+    }
+
+    /// Follows `turn`, and fails once contact is lost. Call this before each decision of the turn.
+    pub(super) async fn poll(
+        &mut self,
+        turn: &Turn,
+        client: &Arc<Client>,
+    ) -> Result<(), ApplyError> {
+        match self {
+            Self::Change { check, surveys } if turn.has_run_command() => {
+                if surveys.is_empty() {
+                    surveys.spawn_local(keep_surveying(Arc::clone(client), check.clone()));
+                }
+                if let ContactVerdict::Lost(path) = check.borrow().judge(Instant::now()) {
+                    return Err(ApplyError::Contact(path));
+                }
+            }
+            // Decide before the health check, which could last until an unrelated outage has ended.
+            Self::Rollback(path) if turn.has_run_command() || turn.has_failed_command() => {
+                let is_open = Box::pin(wait_for_recovery(client, *path)).await;
+                *self = if is_open { Self::Regained } else { Self::Off };
+            }
+            Self::Off | Self::Change { .. } | Self::Rollback(_) | Self::Regained => {}
+        }
+        Ok(())
+    }
+
+    /// Waits for the verdict on a turn that has passed otherwise. It makes a new survey, because a
+    /// unit may load its rules some time after its start.
+    pub(super) async fn confirm(&mut self, attempt: &mut Attempt) -> Result<(), ApplyError> {
+        let Self::Change { check, surveys } = self else {
+            return Ok(());
+        };
+        surveys.abort_all();
+
+        let client = Arc::clone(&attempt.client);
+        loop {
+            attempt.follow_during(survey(&client, check)).await;
+            match check.borrow().judge(Instant::now()) {
+                ContactVerdict::Intact => return Ok(()),
+                ContactVerdict::Lost(path) => return Err(ApplyError::Contact(path)),
+                ContactVerdict::Pending => attempt.output.begin_step(TurnStep::Contact),
+            }
+
+            if *attempt.stage.borrow() >= Stage::Stopping {
+                return Err(ApplyError::Interrupted);
+            }
+            attempt.follow_during(sleep(SURVEY_PAUSE)).await;
+        }
+    }
+}
+
+/// Records the paths that work before a change of a site's service. There are none if the local
+/// daemon is down, or older than 0.7.0.
+pub(super) async fn note_baseline(attempt: &mut Attempt) {
+    // Keep the baseline of an unfinished change, because that change may have closed a path.
+    let has_baseline = attempt.record.is_command_pending && !attempt.record.site.contact.is_empty();
+    if attempt.plan.hook.site.is_none() || has_baseline {
+        return;
+    }
+
+    let survey = survey_contact(&attempt.client).await.unwrap_or_default();
+    attempt.record.site.contact = ContactPath::list_open(&survey);
+}
+
+/// Tells `deployer` whether the contact that a rollback has not restored is back.
+pub(super) async fn survey_after_rollback(deployer: &mut Deployer, attempt: &mut Attempt) {
+    sleep(SURVEY_PAUSE).await;
+    let survey = survey_contact(&attempt.client).await.ok();
+    if deployer.surveyed(survey.as_ref()) {
+        // Give the next try a new baseline, even if the rollback has failed.
+        attempt.record.site.contact.clear();
+    }
+}
+
+async fn keep_surveying(client: Arc<Client>, check: watch::Sender<ContactCheck>) {
+    loop {
+        survey(&client, &check).await;
+        sleep(SURVEY_PAUSE).await;
+    }
+}
+
+async fn survey(client: &Client, check: &watch::Sender<ContactCheck>) {
+    let began_at = Instant::now();
+    if let Ok(survey) = Box::pin(survey_contact(client)).await {
+        check.send_modify(|check| check.observe(&survey, began_at));
+    }
+}
+
+/// Returns whether `path` opens soon enough for a rollback to be the cause.
+async fn wait_for_recovery(client: &Client, path: ContactPath) -> bool {
+    let deadline = Instant::now() + path.recovery_limit();
+    while Instant::now() < deadline {
+        let survey = survey_contact(client).await;
+        if survey.is_ok_and(|survey| path.is_open(&survey)) {
+            return true;
+        }
+        sleep(SURVEY_PAUSE).await;
+    }
+    false
+}

@@ -68,6 +68,9 @@ pub struct HookFacts {
     /// Whether the hook has a `prepare` that has not passed on the host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub must_prepare: bool,
+    /// Whether the pending change of a site's service interrupts none of its units.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_reloads: bool,
     /// The value of `HookProgress::is_edited` at this step. Releases before 0.5.0 do not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub is_edited: Option<bool>,

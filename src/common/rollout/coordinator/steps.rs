@@ -282,6 +282,7 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
                 is_unfinished: facts.is_broken
                     || *condition == Condition::Unfinished && !facts.has_never_passed,
                 is_retry: *is_retry,
+                only_reloads: facts.only_reloads,
             };
             enqueue(state, step, request, *condition);
         }

@@ -45,6 +45,24 @@ fn a_dead_peer_stops_turns_and_reboots_until_one_change_is_overridden() {
 }
 
 #[test]
+fn only_an_undo_that_reloads_may_change_the_last_instance() {
+    for (values, only_reloads, verdict) in [
+        ("1", true, "ok"),
+        ("1", false, B_IS_SILENT),
+        ("2", true, B_IS_SILENT),
+        ("3", true, B_IS_SILENT),
+    ] {
+        let mut site = backends("a b");
+        site.update("a", 2);
+        site.update("b", 2);
+        site.switch_off("b");
+
+        site.facts.only_reloads = only_reloads;
+        assert_eq!(site.ask("a", (3, values)), verdict, "{values}");
+    }
+}
+
+#[test]
 fn the_unexpired_key_of_a_forgotten_host_is_no_healthy_instance() {
     for key in ["services/web/c", "services/web/C.example.com"] {
         let mut site = backends("a b");

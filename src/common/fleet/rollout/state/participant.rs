@@ -266,6 +266,9 @@ pub struct TurnRequest {
     /// Whether the host is retrying values that already failed on it. A host does so if it has
     /// nothing to roll back to.
     pub is_retry: bool,
+    /// Whether the turn would interrupt no unit. Only a site's host says so, from release 0.7.0 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_reloads: bool,
 }
 
 /// A host's base priority in the rollout queue. The final order also depends on the health of the

@@ -166,6 +166,26 @@ impl<'a> Disruption<'a> {
         request.is_some_and(|request| request.is_unfinished)
     }
 
+    /// Returns whether the hook asks to return to values that the fleet has run, without a restart.
+    pub(super) fn is_undo_by_reload(&self) -> bool {
+        let Some(Hook {
+            rollout,
+            participant,
+            ..
+        }) = self.hook
+        else {
+            return false;
+        };
+
+        let request = participant.request.as_ref();
+        let only_reloads = request.is_some_and(|request| request.only_reloads)
+            && participant.owed_restart().is_none();
+        let is_undo = participant.wanted().is_some_and(|wanted| {
+            rollout.is_known_good(wanted) && !participant.has_passed_with(wanted)
+        });
+        only_reloads && is_undo
+    }
+
     pub(super) fn is_return(&self) -> bool {
         matches!(self.kind, DisruptionKind::Returning(_))
     }

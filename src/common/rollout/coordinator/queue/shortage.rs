@@ -85,6 +85,9 @@ impl<'a> Safety<'a> {
                 });
             }
             shortage = Some(found);
+        } else if planned.is_undo_by_reload() {
+            // The instance keeps running, and the undone change may be what keeps the others down.
+            return None;
         }
 
         // Name the instance that is likely to recover first. A service's only instance awaits none.

@@ -150,6 +150,21 @@ impl UnitChange {
         calls
     }
 
+    /// Lists the active units that the planned calls stop or restart.
+    pub(super) fn list_interrupted<'u>(&self, units: &'u [UnitFacts]) -> Vec<&'u UnitFacts> {
+        let calls = self.plan(units);
+        let is_interrupted = |unit: &&UnitFacts| {
+            let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
+            unit.activity == Activity::Active
+                && calls.any(|call| match call.verb {
+                    Verb::Stop | Verb::Restart => true,
+                    Verb::Reload => unit.is_a("service") && !unit.can_reload,
+                    Verb::Enable | Verb::Start => false,
+                })
+        };
+        units.iter().filter(is_interrupted).collect()
+    }
+
     /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.
     pub(super) fn leaves_stopped(&self, unit: &UnitFacts) -> bool {
         self.keeps_stopped && unit.is_turned_off && !self.ran_before.contains(&unit.name)

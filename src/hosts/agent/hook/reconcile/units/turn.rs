@@ -7,13 +7,16 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 
+use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
+use oxetcd_hookfile::wanted::Rendered;
 
 use super::facts::{Activity, UnitFacts};
-use super::plan::{UnitChange, UnitTurn, Verb};
+use super::plan::{UnitChange, UnitTurn};
 use super::{activate, describe_stopped, find_units};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
@@ -33,8 +36,7 @@ impl Attempt {
         }
         paths.retain(|path| !is_announcer_path(path));
 
-        let passed = self.record.hook.as_ref().and_then(|hook| hook.parse().ok());
-        let asks = |path: &PathBuf| asks_for_reload(passed.as_ref(), &self.plan.hook, path);
+        let needs_only_reload = is_plain_edit && self.is_reload_enough(&paths);
         let is_first = !self.record.is_command_pending;
         let site = &mut self.record.site;
         if is_first {
@@ -42,8 +44,46 @@ impl Attempt {
             site.needs_only_reload = !paths.is_empty();
         }
 
-        site.needs_only_reload &= is_plain_edit && paths.iter().all(asks);
+        site.needs_only_reload &= needs_only_reload;
         site.changed_paths.extend(paths);
+    }
+
+    /// Predicts whether a turn of a site's service with `files` would interrupt no unit.
+    pub(crate) async fn would_only_reload(&self, files: &[Rendered]) -> bool {
+        if !self.plan.policy().manages_units || !has_systemd() || self.plan.owes_restart() {
+            return false;
+        }
+
+        // Begin with the recorded paths, because the turn removes those that are no longer rendered.
+        let mut paths = BTreeSet::from_iter(self.record.files.keys().cloned());
+        for file in files {
+            if is_in_place(file) {
+                paths.remove(&file.dest);
+            } else {
+                paths.insert(file.dest.clone());
+            }
+        }
+        paths.retain(|path| !is_announcer_path(path));
+
+        let is_plain_edit = !self.record.is_command_pending
+            && self.plan.find_untried_steps(&self.record) != UntriedSteps::Command;
+        let needs_only_reload = is_plain_edit && !paths.is_empty() && self.is_reload_enough(&paths);
+        if self.plan.hook.turn.withdraws && !needs_only_reload {
+            return false;
+        }
+
+        let mut change = self.to_unit_change();
+        change.reloads = true;
+        change.changed.extend(paths);
+        let units = find_units(&change).await;
+        units.is_some_and(|units| change.list_interrupted(&units).is_empty())
+    }
+
+    fn is_reload_enough(&self, paths: &BTreeSet<PathBuf>) -> bool {
+        let passed = self.record.hook.as_ref().and_then(|hook| hook.parse().ok());
+        paths
+            .iter()
+            .all(|path| asks_for_reload(passed.as_ref(), &self.plan.hook, path))
     }
 
     /// Switches to the plan for one turn. `index` is that of the keys that the
@@ -157,17 +197,7 @@ impl Attempt {
             change.reloads = false;
         }
 
-        let calls = change.plan(units);
-        let is_interrupted = |unit: &&UnitFacts| {
-            let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
-            unit.activity == Activity::Active
-                && calls.any(|call| match call.verb {
-                    Verb::Stop | Verb::Restart => true,
-                    Verb::Reload => unit.is_a("service") && !unit.can_reload,
-                    Verb::Enable | Verb::Start => false,
-                })
-        };
-        let interrupted = Vec::from_iter(units.iter().filter(is_interrupted));
+        let interrupted = change.list_interrupted(units);
 
         // An unlisted unit that ran before must also run with its changed file.
         let mut plan = StatePlan::clone(&self.plan);

@@ -319,8 +319,11 @@ impl Guard {
             Comparison::default()
         };
 
+        self.turn.only_reloads = false;
         if comparison.is_current || has_passed {
             self.cause.passed = Some(view.clone());
+        } else if let Ok(files) = &prepared.files {
+            self.turn.only_reloads = Box::pin(self.attempt.would_only_reload(files)).await;
         }
         if comparison.is_current
             && let Err(error) = self.attempt.adopt(prepared).await

@@ -70,6 +70,8 @@ pub(super) struct TurnContext {
     pub(super) lacks_last_good: bool,
     /// Whether the last trial of a site's hook ran only checks, which proves no change for others.
     pub(super) has_only_checked: bool,
+    /// Whether a turn with the latest files would interrupt no unit.
+    pub(super) only_reloads: bool,
 }
 
 impl TurnContext {
@@ -116,6 +118,7 @@ impl Guard {
             pace: site.map(SiteSettings::to_pace),
             has_command: Some(!self.attempt.plan.spec.words.is_empty()),
             must_prepare: self.attempt.plan.must_prepare(&self.attempt.record),
+            only_reloads: self.turn.only_reloads,
             has_never_passed: self.attempt.record.has_never_passed(),
             affected: self.attempt.plan.list_affected_services(),
             ..HookFacts::default()

@@ -75,6 +75,7 @@ pub(super) async fn locate(
             .list_changes_on(&result.host)
             .into_iter()
             .flat_map(|change| &change.effect.files)
+            .filter(|file| !file.is_template_diff)
             .filter_map(|file| file.path.to_str().zip(file.diff.as_deref()))
             .collect();
 

@@ -232,6 +232,7 @@ fn change_to_json(change: &ServiceChange) -> Value {
             "action": name_action(file.action, "remove"),
             "details": file.details,
             "diff": file.diff,
+            "isTemplateDiff": file.is_template_diff,
             "unknown": file.unknown,
         })
     });

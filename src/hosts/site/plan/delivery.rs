@@ -206,8 +206,8 @@ impl Delivery<'_> {
         let is_literal = |line: &str| source.lines().any(|literal| literal.trim() == line);
 
         // Discount what is also lost with placeholders, because no secret has caused that.
-        let shown = self.find_path(file).shown.as_ref();
-        let public = String::from_utf8_lossy(shown.map(Content::as_bytes).unwrap_or_default());
+        let content = self.find_path(file).public.as_ref();
+        let public = String::from_utf8_lossy(content.map(Content::as_bytes).unwrap_or_default());
         let mut public_lines = content::list_lossy_lines(&public);
         public_lines.retain(|line| !is_literal(line));
 
@@ -244,7 +244,7 @@ impl Delivery<'_> {
             }
             let public = self
                 .find_path(file)
-                .shown
+                .public
                 .as_ref()
                 .map_or(&**source, Content::as_bytes);
             count(file.text) > count(&String::from_utf8_lossy(public))

@@ -2,9 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-use similar::TextDiff;
 
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::is_announcer_path;
@@ -12,14 +9,12 @@ use oxetcd_hookfile::steps::predict_steps;
 use oxetcd_hookfile::units::UnitFile;
 use oxetcd_hookfile::wanted::Content;
 
+use super::diff::{format_diff, to_text};
 use super::model::{
     Action, CommandKind, Effect, FileChange, IF_PATHS_CHANGE, PlannedCommand, to_command,
 };
 use super::rendering::{HostRendering, PathState};
 use super::units::{Edit, shorten};
-
-/// The time after which a longer diff is accepted, because the shortest takes quadratic time.
-const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
 const UNKNOWN_SECRET: &str = "it uses a secret that is missing or unreadable";
 const UNKNOWN_ATTRIBUTE: &str = "unless the path already has this mode and owner";
@@ -135,11 +130,10 @@ impl Comparer {
             return Some(change);
         }
 
-        let shown_before = match before {
-            Some(before) => before.shown.as_ref(),
-            None => Some(&Content::Absent),
-        };
-        if let (Some(old), Some(new)) = (shown_before, &after.shown) {
+        // Leave the diff of a file with a secret to `secret_files`.
+        let has_secret = after.has_secret || before.is_some_and(|before| before.has_secret);
+        let old_content = before.map_or(Some(&Content::Absent), |before| before.public.as_ref());
+        if !has_secret && let (Some(old), Some(new)) = (old_content, &after.public) {
             change.diff = self.diff(path, old, new);
         }
         if after.has_secret && change.unknown.is_none() {
@@ -306,7 +300,7 @@ fn compare_existing(path: &Path, old: &PathState, new: &PathState) -> Option<Fil
 
 /// Describes a path whose content a diff cannot show.
 fn describe_kind(path: &PathState) -> Option<String> {
-    match path.shown.as_ref()? {
+    match path.public.as_ref()? {
         Content::Directory => Some("directory".to_owned()),
         Content::Link(target) => Some(format!("link to {}", target.display())),
         Content::File(bytes) if to_text(bytes).is_none() => {
@@ -375,33 +369,13 @@ pub(super) fn to_unit_name(path: &Path) -> Option<String> {
     is_main_file.then(|| shorten(&file.unit).to_owned())
 }
 
-/// Returns a unified diff, or `None` if the contents are equal or binary.
-fn format_diff(old: &[u8], new: &[u8]) -> Option<String> {
-    let diff = TextDiff::configure()
-        .timeout(DIFF_TIMEOUT)
-        .diff_lines(to_text(old)?, to_text(new)?);
-    let text = diff.unified_diff().to_string();
-
-    // Omit the first position if the diff begins at the top of the file.
-    let (header, lines) = text.split_once('\n')?;
-    let is_at_top = ["@@ -0,", "@@ -1,", "@@ -1 "]
-        .iter()
-        .any(|start| header.starts_with(start));
-    Some(if is_at_top { lines.to_owned() } else { text })
-}
-
-fn to_text(bytes: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes)
-        .ok()
-        .filter(|text| !text.contains('\0'))
-}
-
 fn to_change(path: &Path, action: Action) -> FileChange {
     FileChange {
         path: path.to_owned(),
         action,
         details: Vec::new(),
         diff: None,
+        is_template_diff: false,
         unknown: None,
     }
 }

@@ -74,7 +74,7 @@ fn list_texts<'r>(rendering: &'r HostRendering<'_>) -> Vec<(&'r str, Cow<'r, str
     let mut texts = Vec::new();
     for (dest, path) in &rendering.paths {
         if !is_announcer_path(dest)
-            && let Some(Content::File(bytes)) = &path.shown
+            && let Some(Content::File(bytes)) = &path.public
             && let Some(text) = content::decode(bytes)
             && let Some(dest) = dest.to_str()
         {

@@ -11,7 +11,8 @@
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
 //! - `delivery` checks that secrets reach their programs unaltered, and stay private.
 //! - `survey` renders services whether or not they change.
-//! - `effect` compares two renderings.
+//! - `effect` compares two renderings, and `diff` formats the difference of a file.
+//! - `secret_files` compares the files that use a secret, if necessary by their `template_inputs`.
 //! - `order` and `after` find the waits, and the balancers that follow.
 //! - `batches` describes the hosts that change side by side.
 //! - `addresses` compares the addresses of the site file with the cluster.
@@ -23,6 +24,7 @@ mod after;
 mod batches;
 mod binding;
 mod delivery;
+mod diff;
 mod effect;
 mod inspection;
 mod model;
@@ -32,12 +34,16 @@ mod order;
 mod planner;
 mod releases;
 mod rendering;
+mod secret_files;
 mod secrets;
 mod survey;
 mod takeover;
+mod template_inputs;
 mod units;
 mod version;
 
+#[cfg(test)]
+mod secrecy_tests;
 #[cfg(test)]
 mod tests;
 

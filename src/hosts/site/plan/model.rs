@@ -66,8 +66,10 @@ pub struct FileChange {
     pub action: Action,
     /// The facts that the diff does not show, such as `mode 0644 -> 0600`.
     pub details: Vec<String>,
-    /// The changed lines with their context. Secrets appear as placeholders.
+    /// The changed lines with their context. Secrets appear as masks.
     pub diff: Option<String>,
+    /// Whether `diff` compares the template and its variables, and not the lines that the host gets.
+    pub is_template_diff: bool,
     pub unknown: Option<&'static str>,
 }
 

@@ -97,6 +97,7 @@ fn render_services(
 
             // A file that was asked for cannot be written, whatever has caused its failure.
             faults.add(target, &rendering.doubts);
+            faults.add(target, &list_uncertain_files(&renderer, &rendering));
             let written = list_written(rendering);
             if let Some(message) = describe_stand_ins(&backends, &written, selected) {
                 let fault = Fault::new(&service.hook_key(), message);
@@ -114,6 +115,26 @@ fn render_services(
     }
     findings.extend(faults.locate(compiled));
     Ok(paths)
+}
+
+/// Warns of each file in which a missing secret could affect more than its own placeholder.
+fn list_uncertain_files(renderer: &Renderer<'_>, rendering: &HostRendering<'_>) -> Vec<Fault> {
+    let mut warnings = Vec::new();
+    for (dest, path) in &rendering.paths {
+        let lacks_secret = path.known_inputs.is_some();
+        if lacks_secret
+            && let Some(template) = rendering.find_template(dest)
+            && !rendering
+                .doubts
+                .iter()
+                .any(|doubt| doubt.key == template.name)
+            && let Err(mut fault) = renderer.render_masked(rendering, template)
+        {
+            fault.message += ", so the host may get other lines than this file has; supply the secrets with --secrets";
+            warnings.push(fault.with_check(Check::Placeholder));
+        }
+    }
+    warnings
 }
 
 /// Returns the paths with the modes that they get on a new host.

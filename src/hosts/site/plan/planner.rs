@@ -16,6 +16,7 @@ use super::inspection::inspect;
 use super::model::{Action, CommandKind, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::secret_files::{self, HostVersion};
 use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
@@ -283,6 +284,19 @@ impl Planner<'_> {
             if old_target.is_some() && before.is_none() {
                 effect.action = Action::Change;
                 effect.unknown = Some(BROKEN);
+            }
+
+            let stored = old_renderer.as_ref().zip(before.as_ref());
+            let stored = stored.map(|(renderer, rendering)| HostVersion {
+                renderer,
+                rendering,
+            });
+            let wanted = HostVersion {
+                renderer: &renderer,
+                rendering: &after,
+            };
+            for file in &mut effect.files {
+                secret_files::describe(file, stored, wanted);
             }
 
             self.check_reloads(new, host, &mut effect);

@@ -1,10 +1,10 @@
 //! Renders one version of a service for its hosts.
 //!
-//! A service with secrets is rendered twice. The real secrets decide whether a file changes, and only
-//! the rendering with placeholders is shown. Checks can render single files again, with a [`Probe`].
+//! A service with secrets is rendered twice. The real secrets decide whether a file changes, and the checks
+//! read the rendering with placeholders. Single files can be rendered again: with masks for a diff, or with a [`Probe`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use oxetcd_base::access::site_layout as layout;
@@ -19,11 +19,12 @@ use oxetcd_hookfile::site::to_site_input;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::engine::Options;
 use oxetcd_template::host::HostFacts;
-use oxetcd_template::sandbox::{Batch, Job, JobTemplate};
+use oxetcd_template::sandbox::{Batch, Job, JobTemplate, Task};
 use oxetcd_template::site::{Backend, SiteInput, SiteVars, Uses, VarValue, scan};
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
+use super::template_inputs::TemplateInputs;
 use super::version::{Fault, Keys, ServiceVersion};
 use crate::content::{Marks, TagSyntax};
 use crate::{Check, Compiled, Diagnostic, undefined};
@@ -77,7 +78,8 @@ pub(super) struct PathState {
     pub(super) default_mode: Option<u32>,
     pub(super) owner: Option<String>,
     /// The content with placeholders for all secrets, or `None` if the template fails with those.
-    pub(super) shown: Option<Content>,
+    /// A placeholder can take another branch than its secret, so no diff may show this for a file with a secret.
+    pub(super) public: Option<Content>,
     pub(super) has_secret: bool,
     /// The digest of the file's known inputs, if it also needs a secret whose value is unknown.
     pub(super) known_inputs: Option<String>,
@@ -152,7 +154,7 @@ impl<'a> Renderer<'a> {
         let wanted = list_wanted(hook, &self.tree, texts, &[])
             .map_err(|error| to_faults(&error.to_string()))?;
         let mut paths = to_states(hook, wanted);
-        self.mask_secrets(&job, target, &mut paths);
+        self.insert_placeholders(&job, target, &mut paths);
 
         let paths = paths
             .into_iter()
@@ -199,17 +201,61 @@ impl<'a> Renderer<'a> {
         dests.iter().map(|dest| texts.remove(*dest)?.ok()).collect()
     }
 
+    /// Renders a template with a mask for each value that comes from a secret. Fails if a secret could affect the rest.
+    pub(super) fn render_masked(
+        &self,
+        rendering: &HostRendering<'_>,
+        template: &JobTemplate,
+    ) -> Result<String, Fault> {
+        let mut job = rendering.job.clone();
+        job.templates = vec![template.clone()];
+        job.task = Task::RenderMasked;
+
+        let tree = self
+            .secrecy
+            .as_ref()
+            .map_or(&self.tree, |secrecy| &secrecy.tree);
+        self.run(&job, tree, &mut Vec::new()).into_iter().collect()
+    }
+
+    pub(super) fn list_inputs(
+        &self,
+        template: &JobTemplate,
+        target: &str,
+        hidden: &BTreeSet<String>,
+    ) -> TemplateInputs {
+        let JobTemplate { name, text, .. } = template;
+        if let Some((secrecy, uses)) = self.secrecy.as_ref().zip(self.find_uses(name)) {
+            return TemplateInputs::new(text, uses, &secrecy.vars, target, hidden);
+        }
+
+        // A service without secrets has not been scanned yet. Its rendering has reported any error.
+        let vars = read_vars(self.service).unwrap_or_default();
+        let uses = scan(name, text, &vars).unwrap_or_default();
+        TemplateInputs::new(text, &uses, &vars, target, hidden)
+    }
+
+    pub(super) fn list_secrets(&self) -> BTreeSet<String> {
+        let names = self
+            .secrecy
+            .iter()
+            .flat_map(|secrecy| &secrecy.vars.secrets);
+        names.cloned().collect()
+    }
+
+    /// Returns the inputs of the template in `key`, if the service has secrets.
+    pub(super) fn find_uses(&self, key: &str) -> Option<&Uses> {
+        self.secrecy.as_ref()?.uses.get(key)
+    }
+
     pub(super) fn marks(&self) -> Option<&Marks> {
         self.secrecy.as_ref().map(|secrecy| &secrecy.marks)
     }
 
     /// Returns whether the template in `key` may use the secret `name`.
     pub(super) fn has_use(&self, key: &str, name: &str) -> bool {
-        let uses = self
-            .secrecy
-            .as_ref()
-            .and_then(|secrecy| secrecy.uses.get(key));
-        uses.is_some_and(|uses| uses.secrets.contains(name))
+        self.find_uses(key)
+            .is_some_and(|uses| uses.secrets.contains(name))
     }
 
     /// Examines what computes the output of `tag`, which is in the `template` in `key`. Returns `None` if no secret does.
@@ -296,27 +342,27 @@ impl<'a> Renderer<'a> {
         fault.with_check(Check::DoubtfulTemplate)
     }
 
-    /// Replaces the shown content of the templates, which are the first of `paths`.
-    fn mask_secrets(&self, job: &Job, target: &str, paths: &mut [PathState]) {
+    /// Replaces the public content of the templates, which are the first of `paths`.
+    fn insert_placeholders(&self, job: &Job, target: &str, paths: &mut [PathState]) {
         let Some(secrecy) = &self.secrecy else {
             return;
         };
         let masked = self.run(job, &secrecy.tree, &mut Vec::new());
 
         for ((path, template), text) in paths.iter_mut().zip(&job.templates).zip(masked) {
-            path.shown = text.ok().map(|text| Content::File(text.into()));
+            path.public = text.ok().map(|text| Content::File(text.into()));
             let Some(uses) = secrecy.uses.get(&template.name) else {
                 continue;
             };
 
             path.has_secret = !uses.secrets.is_empty();
             if self.lacks_secret(&template.name) {
-                let variables = describe_variables(&secrecy.vars, target, uses);
+                let inputs = self.list_inputs(template, target, &secrecy.vars.secrets);
                 let secrets = uses
                     .secrets
                     .iter()
                     .flat_map(|name| [name.as_bytes(), self.find_secret(name).unwrap_or_default()]);
-                let public = [template.text.as_bytes(), variables.as_bytes()];
+                let public = inputs.list_texts().map(str::as_bytes);
                 path.known_inputs = Some(digest(public.into_iter().chain(secrets)));
             }
         }
@@ -324,31 +370,34 @@ impl<'a> Renderer<'a> {
 
     /// Returns whether the template in `key` uses a secret whose value is unknown.
     fn lacks_secret(&self, key: &str) -> bool {
-        let uses = self
-            .secrecy
-            .as_ref()
-            .and_then(|secrecy| secrecy.uses.get(key));
-        uses.is_some_and(|uses| {
+        self.find_uses(key).is_some_and(|uses| {
             uses.secrets
                 .iter()
                 .any(|name| self.find_secret(name).is_none())
         })
     }
 
-    fn find_secret(&self, name: &str) -> Option<&[u8]> {
+    pub(super) fn find_secret(&self, name: &str) -> Option<&[u8]> {
         let key = layout::secret_key(&self.service.site, &self.service.name, name);
         self.service.keys.get(&key).map(|value| &**value)
+    }
+}
+
+impl HostRendering<'_> {
+    pub(super) fn target(&self) -> &str {
+        self.job.site.as_ref().map_or("", |site| &site.target)
+    }
+
+    pub(super) fn find_template(&self, dest: &Path) -> Option<&JobTemplate> {
+        let mut templates = self.job.templates.iter();
+        templates.find(|template| Path::new(&template.dest) == dest)
     }
 }
 
 impl Secrecy {
     /// Prepares the rendering with placeholders, and adds one to `keys` for each unknown secret.
     fn new(service: &ServiceVersion, hook: &Hook, keys: &mut Keys) -> Result<Self, Fault> {
-        let vars_key = layout::vars_key(&service.site, &service.name);
-        let json = keys.get(&vars_key).cloned().unwrap_or_default();
-        let vars = SiteVars::from_json(&json)
-            .map_err(|error| Fault::new(&vars_key, &error.to_string()))?;
-
+        let vars = read_vars(service)?;
         let prefix = layout::secrets_prefix(&service.site, &service.name);
         let mut masked = keys.clone();
         masked.retain(|key, _| !key.starts_with(&prefix));
@@ -518,7 +567,7 @@ fn to_states(hook: &Hook, wanted: Vec<Rendered>) -> Vec<PathState> {
 
     let paths = wanted.into_iter().zip(templates.chain(others));
     let states = paths.map(|(rendered, owner)| PathState {
-        shown: Some(rendered.content.clone()),
+        public: Some(rendered.content.clone()),
         default_mode: hook.find_default_mode(&rendered.dest),
         rendered,
         owner: owner.clone(),
@@ -528,18 +577,8 @@ fn to_states(hook: &Hook, wanted: Vec<Rendered>) -> Vec<PathState> {
     states.collect()
 }
 
-/// Returns a text that differs whenever a variable differs that a template can reach on `target`.
-fn describe_variables(vars: &SiteVars, target: &str, uses: &Uses) -> String {
-    let has_indirect_reads = ["groups", "group_names", "hostvars"]
-        .iter()
-        .any(|word| uses.words.contains(*word));
-    if has_indirect_reads {
-        return format!("{target} {vars:?}");
-    }
-
-    let values = uses
-        .words
-        .iter()
-        .map(|word| (word, vars.find(target, word)));
-    format!("{:?}", Vec::from_iter(values))
+fn read_vars(service: &ServiceVersion) -> Result<SiteVars, Fault> {
+    let key = layout::vars_key(&service.site, &service.name);
+    let json = service.keys.get(&key).cloned().unwrap_or_default();
+    SiteVars::from_json(&json).map_err(|error| Fault::new(&key, &error.to_string()))
 }

@@ -15,19 +15,19 @@ groups:
   edge: {hosts: [w3], services: [edge]}
 ";
 
-const SHOP: &str = "services/shop/service.yaml";
-const PAGE: &str = "services/shop/files/srv/page.j2";
+pub(super) const SHOP: &str = "services/shop/service.yaml";
+pub(super) const PAGE: &str = "services/shop/files/srv/page.j2";
 
-struct Fleet {
-    sources: Sources,
-    stored: StoredSite,
-    status: SiteStatus,
-    secrets: SuppliedSecrets,
+pub(super) struct Fleet {
+    pub(super) sources: Sources,
+    pub(super) stored: StoredSite,
+    pub(super) status: SiteStatus,
+    pub(super) secrets: SuppliedSecrets,
 }
 
 impl Fleet {
     /// Returns a fleet in which the site is in force.
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut fleet = Self {
             sources: Sources {
                 site_file: "site.yaml".to_owned(),
@@ -77,7 +77,7 @@ impl Fleet {
         self.status.hosts.entry(name.to_owned()).or_default()
     }
 
-    fn write(&mut self, path: &str, text: &str) {
+    pub(super) fn write(&mut self, path: &str, text: &str) {
         let file = SourceFile {
             bytes: text.into(),
             is_executable: false,
@@ -89,13 +89,18 @@ impl Fleet {
         self.write("site.yaml", &SITE.replace(old, new));
     }
 
+    pub(super) fn deny_secrets(&mut self) {
+        self.stored.reads_secrets = false;
+        self.stored.keys.retain(|key, _| !key.contains("/secrets/"));
+    }
+
     fn supply(&mut self, password: &str) {
         self.secrets
             .values
             .insert("password".to_owned(), VarValue::Text(password.to_owned()));
     }
 
-    fn try_plan(&self) -> Result<(Plan, WantedKeys), Vec<Diagnostic>> {
+    pub(super) fn try_plan(&self) -> Result<(Plan, WantedKeys), Vec<Diagnostic>> {
         plan(&PlanInput {
             compiled: &compile(&self.sources)?,
             stored: &self.stored,
@@ -105,11 +110,11 @@ impl Fleet {
         })
     }
 
-    fn plan(&self) -> Plan {
+    pub(super) fn plan(&self) -> Plan {
         self.try_plan().expect("a valid site").0
     }
 
-    fn find_error(&self) -> String {
+    pub(super) fn find_error(&self) -> String {
         let findings = self.try_plan().expect_err("an invalid site");
         let error = findings.iter().find(|finding| finding.is_error());
         error.expect("an error").to_string()
@@ -206,11 +211,7 @@ fn a_plan_never_contains_a_secret() {
 #[test]
 fn an_unreadable_secret_obscures_only_a_file_whose_inputs_change() {
     let mut fleet = Fleet::new();
-    fleet.stored.reads_secrets = false;
-    fleet
-        .stored
-        .keys
-        .retain(|key, _| !key.contains("/secrets/"));
+    fleet.deny_secrets();
 
     fleet.edit_site("v1", "v2");
     assert_eq!(fleet.summarize(), ["w1,w2: /srv/page restart"]);

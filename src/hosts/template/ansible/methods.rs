@@ -17,11 +17,9 @@ pub(super) fn call(call: &mut Call) -> Result<Value, Error> {
     }
 
     match (call.name, call.arguments) {
-        (
-            "append" | "clear" | "extend" | "insert" | "pop" | "remove" | "reverse" | "setdefault"
-            | "sort" | "update",
-            _,
-        ) if is_collection(call.input) => mutable::change(call),
+        (name, _) if mutable::is_mutating(name) && is_collection(call.input) => {
+            mutable::change(call)
+        }
         ("copy", []) if is_mapping(call.input) => Ok(Value::from_pairs(list_pairs(call.input)?)),
         ("copy", []) => Ok(call.items()?.into()),
         ("index", [wanted]) if is_list(call.input) => {

@@ -241,9 +241,26 @@ pub(super) fn find_identity(value: &Value) -> Option<usize> {
 
 /// Returns whether a value is a mapping that keeps its insertion order. Other map-like objects,
 /// such as the entries that `ls()` returns, do not count.
-pub(super) fn has_written_order(value: &Value) -> bool {
+pub(crate) fn has_written_order(value: &Value) -> bool {
     value.downcast_object_ref::<Pairs>().is_some()
         || value.downcast_object_ref::<Mapping>().is_some()
+}
+
+/// Returns whether `method` changes the list or the mapping on which it is called.
+pub(crate) fn is_mutating(method: &str) -> bool {
+    matches!(
+        method,
+        "append"
+            | "clear"
+            | "extend"
+            | "insert"
+            | "pop"
+            | "remove"
+            | "reverse"
+            | "setdefault"
+            | "sort"
+            | "update"
+    )
 }
 
 /// Calls a mutating method, such as `append` or `update`, on a list or mapping.

@@ -182,7 +182,7 @@ pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value
     if is_macro(&callee) { captured } else { result }
 }
 
-pub(super) fn is_macro(callee: &Value) -> bool {
+pub(crate) fn is_macro(callee: &Value) -> bool {
     // Detect a macro by its `arguments` list, because MiniJinja exposes macros only as mappings.
     is_mapping(callee)
         && callee

@@ -208,7 +208,7 @@ pub(super) fn to_text(value: &Value) -> Result<String, Error> {
 }
 
 /// Formats `value` as Python's `repr()` does.
-pub(super) fn to_literal(value: &Value) -> Result<String, Error> {
+pub(crate) fn to_literal(value: &Value) -> Result<String, Error> {
     let mut out = String::new();
     write_literal(&mut out, value, 0)?;
     Ok(out)

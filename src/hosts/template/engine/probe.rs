@@ -373,7 +373,7 @@ pub(super) fn is_function(value: &Value) -> bool {
 }
 
 /// Returns the name of a filter or a test without a prefix such as `ansible.builtin.`.
-fn to_short_name(name: &str) -> &str {
+pub(super) fn to_short_name(name: &str) -> &str {
     let name = name.strip_prefix(CHECKED).unwrap_or(name);
     name.strip_prefix("ansible.builtin.").unwrap_or(name)
 }

@@ -130,6 +130,7 @@ impl<'s> Program<'s> {
         let rewriter = Rewriter {
             mode,
             checks_conditions: true,
+            prelude: None,
             names: &self.names,
             vars: input.vars,
             tree: input.tree,

@@ -25,12 +25,15 @@ const PROBE_SLOT: u8 = 0;
 /// The number of slots in MiniJinja's lookup cache for filters and tests.
 const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
-const NO_SLOT: u8 = u8::MAX;
+pub(super) const NO_SLOT: u8 = u8::MAX;
 
 /// Common filters and tests that are not wrapped in a runtime check (a probe), to save time. They
 /// need no type check, and no tracking of which key their result came from.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
+
+/// A source of instructions to insert before the one at a position. Their jumps refer to the original positions.
+pub(super) type Prelude = for<'s> fn(Code<'_, 's>, u32) -> Vec<Instruction<'s>>;
 
 /// The bytecode rewriter, with the context that determines which runtime checks (probes) a template needs.
 pub(super) struct Rewriter<'a, 's> {
@@ -38,6 +41,7 @@ pub(super) struct Rewriter<'a, 's> {
     /// Whether conditions get a probe. A site has no text from keys, and MiniJinja's strict mode
     /// refuses its undefined values.
     pub(super) checks_conditions: bool,
+    pub(super) prelude: Option<Prelude>,
     pub(super) names: &'a Names<'s>,
     pub(super) vars: &'a Vars,
     pub(super) tree: &'a Tree,
@@ -63,6 +67,9 @@ impl<'s> Rewriter<'_, 's> {
             }
             if let Some(uncaptured) = code.find_uncaptured_names(pc) {
                 self.complete_closure(&mut patch, &uncaptured);
+            }
+            if let Some(prelude) = self.prelude {
+                patch.instructions.extend(prelude(code, pc));
             }
             patch.replace(code, pc, instruction);
             if self.checks_conditions

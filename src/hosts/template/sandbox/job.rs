@@ -47,6 +47,8 @@ pub enum Task {
     /// Evaluate a site's settings. The template's text is JSON with the targets and the values, and
     /// the output is JSON too.
     Evaluate,
+    /// Render a site's template with masks in place of its secrets.
+    RenderMasked,
 }
 
 /// A template's source text, with the settings that the child process needs to render it.
@@ -123,7 +125,7 @@ impl Job {
                     engine::check_syntax(name, text)?;
                     without_text(Vec::new())
                 }
-                Task::Scan | Task::Evaluate => {
+                Task::Scan | Task::Evaluate | Task::RenderMasked => {
                     return Err(RenderError::new(format!("{name}: it belongs to no site")));
                 }
             };
@@ -140,6 +142,7 @@ impl Job {
         let JobTemplate { name, text, .. } = template;
         let json = match self.task {
             Task::Render => return site::render(site, name, text, &template.dest),
+            Task::RenderMasked => return site::render_masked(site, name, text, &template.dest),
             Task::Check | Task::CheckSyntax | Task::Scan => {
                 serde_json::to_string(&site::scan(site, name, text)?)
             }

@@ -15,7 +15,7 @@ use crate::engine::environment::{self, HELPERS, READERS};
 use crate::engine::error::COPY_REMEDY;
 use crate::engine::probe::Mode;
 use crate::engine::program::{Program, Source};
-use crate::engine::rewrite::Rewriter;
+use crate::engine::rewrite::{Prelude, Rewriter};
 use crate::engine::{Options, RenderError, Variables, Vars, findings};
 use crate::source::list_tags;
 use crate::watched::tree::Tree;
@@ -182,10 +182,12 @@ pub(super) fn run<'s>(
     program: &Program<'s>,
     engine: &Environment<'s>,
     context: Value,
+    prelude: Option<Prelude>,
 ) -> Result<Value, Failure> {
     let rewriter = Rewriter {
         mode: MODE,
         checks_conditions: false,
+        prelude,
         names: &program.names,
         vars: &Vars::default(),
         tree: &no_keys(),

@@ -4,9 +4,12 @@
 //! - `language` compiles and runs one template.
 //! - `scope` evaluates variables when a template reads them.
 //! - `scan` finds what a template may read.
+//! - `masked_run` runs a template without its secrets, for which `masks` has the stand-ins.
 
 mod inputs;
 mod language;
+mod masked_run;
+mod masks;
 mod scan;
 mod scope;
 
@@ -53,6 +56,26 @@ pub(crate) fn render(
         order_verdicts: OrderVerdicts::new(),
         host_names: findings.host_names,
         skipped_keys: findings.skipped_keys,
+    })
+}
+
+/// Renders the file `dest` with a mask for each value that comes from a secret. It reads no secret.
+///
+/// # Errors
+///
+/// The template fails, or the text outside the masks could depend on a secret.
+pub(crate) fn render_masked(
+    site: &Arc<Site>,
+    name: &str,
+    text: &str,
+    dest: &str,
+) -> Result<Output, RenderError> {
+    let session = Session::new(site, &site.target, Purpose::MaskedFile);
+    let (text, _) = session.render(name, text, dest)?;
+
+    Ok(Output {
+        text: masks::to_readable(&text).map_err(|failure| failure.to_error(name))?,
+        ..Output::default()
     })
 }
 

@@ -13,8 +13,10 @@ use oxetcd_base::util::user_file::excerpt;
 
 use super::inputs::Site;
 use super::language::{self, BACKENDS, Failure, Kind};
+use super::{masked_run, masks};
 use crate::engine::IN_VARIABLE;
 use crate::engine::code::Names;
+use crate::engine::rewrite::Prelude;
 use crate::engine::{RenderError, backend, findings};
 use crate::host::has_host_read;
 use crate::site::{VarValue, is_reserved};
@@ -32,6 +34,8 @@ const PATH_WARNING: &str = ": `template_path` is the template's file name in the
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     File,
+    /// A file for a plan, with a mask in place of each secret.
+    MaskedFile,
     Setting,
     HostVars,
 }
@@ -147,6 +151,10 @@ impl Scope {
         }
 
         let vars = &self.site.vars;
+        if self.purpose == Purpose::MaskedFile && vars.secrets.contains(name) {
+            return Some(Ok(masks::mask_secret(name)));
+        }
+
         let definition = if vars.secrets.contains(name) {
             match self.find_secret(name) {
                 Ok(secret) => Some(secret),
@@ -158,7 +166,8 @@ impl Scope {
             vars.find(&self.target, name)
         };
 
-        if definition.is_none() && name == TEMPLATE_PATH && self.purpose == Purpose::File {
+        let is_file = matches!(self.purpose, Purpose::File | Purpose::MaskedFile);
+        if definition.is_none() && name == TEMPLATE_PATH && is_file {
             return Some(Ok(Value::from(lock(&self.memory).template_name.clone()?)));
         }
 
@@ -213,7 +222,7 @@ impl Scope {
 
     fn require_file(&self, input: &str) -> Result<(), Failure> {
         let reader = match self.purpose {
-            Purpose::File => return Ok(()),
+            Purpose::File | Purpose::MaskedFile => return Ok(()),
             Purpose::Setting => "a setting",
             Purpose::HostVars => "`hostvars`",
         };
@@ -365,11 +374,17 @@ impl Scope {
             });
         }
 
+        let mut prelude: Option<Prelude> = None;
+        if self.purpose == Purpose::MaskedFile {
+            masked_run::add(&mut engine);
+            prelude = Some(masked_run::intercept);
+        }
+
         let context = Value::from_object(Context {
             scope: self.clone(),
             copies: Mutex::default(),
         });
-        language::run(&program, &engine, context).map_err(|mut failure| {
+        language::run(&program, &engine, context, prelude).map_err(|mut failure| {
             if failure.is_undefined {
                 failure.reason = self.explain_undefined(&failure.reason);
             }

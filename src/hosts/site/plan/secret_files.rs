@@ -1,0 +1,153 @@
+//! Describes the change of a file that uses a secret.
+//!
+//! The diff is computed without the secrets, so it is the same for every role. It has the rendered lines with masks,
+//! unless a secret could decide which lines the host gets. Then it has the template and its variables.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::diff::{format_changed_lines, format_diff};
+use super::model::{Action, FileChange};
+use super::rendering::{HostRendering, Renderer};
+use super::template_inputs::TemplateInputs;
+use super::version::Fault;
+
+/// The stored or the new version of a service on one host.
+#[derive(Clone, Copy)]
+pub(super) struct HostVersion<'a> {
+    pub(super) renderer: &'a Renderer<'a>,
+    pub(super) rendering: &'a HostRendering<'a>,
+}
+
+/// Adds the diff and its remarks to `file`, if one of its versions uses a secret.
+pub(super) fn describe(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
+    let path = file.path.as_path();
+    let has_secret = new.has_secret(path) || old.is_some_and(|old| old.has_secret(path));
+    if !has_secret || file.action == Action::Remove {
+        return;
+    }
+
+    if let Some(old) = old {
+        for name in new.list_changed_secrets(old, path) {
+            file.details.push(format!("the secret {name} changes"));
+        }
+    }
+
+    let secrets = new.renderer.list_secrets();
+    let before = old.map_or(Ok(Vec::new()), |old| old.mask(path));
+    let reason = match (before, new.mask(path)) {
+        _ if old.is_some_and(|old| old.reads_as_variable(path, &secrets)) => {
+            "a variable becomes a secret".to_owned()
+        }
+        (Ok(before), Ok(after)) => {
+            file.diff = format_diff(&before, &after);
+            return;
+        }
+        (_, Err(fault)) => fault.message,
+        (Err(fault), _) => format!("{} in the stored version", fault.message),
+    };
+
+    let before = old
+        .map(|old| old.list_inputs(path, &secrets))
+        .unwrap_or_default();
+    file.diff = compare_inputs(&before, &new.list_inputs(path, &secrets));
+    file.is_template_diff = file.diff.is_some();
+    file.details.push(if file.is_template_diff {
+        format!("the diff shows the template, because {reason}")
+    } else {
+        format!("no lines are shown, because {reason}")
+    });
+}
+
+impl<'a> HostVersion<'a> {
+    fn has_secret(self, path: &Path) -> bool {
+        self.rendering
+            .paths
+            .get(path)
+            .is_some_and(|state| state.has_secret)
+    }
+
+    /// Lists the secrets of a file that are known to have another value in `old`.
+    fn list_changed_secrets(self, old: HostVersion<'_>, path: &Path) -> Vec<&'a String> {
+        let template = self.rendering.find_template(path);
+        let Some(uses) = template.and_then(|template| self.renderer.find_uses(&template.name))
+        else {
+            return Vec::new();
+        };
+
+        let has_changed = |name: &&String| {
+            let values = old
+                .renderer
+                .find_secret(name)
+                .zip(self.renderer.find_secret(name));
+            values.is_some_and(|(before, after)| before != after)
+        };
+        uses.secrets.iter().filter(has_changed).collect()
+    }
+
+    /// Returns the content with masks, or the reason why it cannot be shown.
+    fn mask(self, path: &Path) -> Result<Vec<u8>, Fault> {
+        match self.rendering.find_template(path) {
+            Some(template) if self.has_secret(path) => {
+                let masked = self.renderer.render_masked(self.rendering, template);
+                masked.map(String::into_bytes)
+            }
+            Some(_) | None => Ok(self.read_public(path).to_vec()),
+        }
+    }
+
+    /// Returns whether this version of a file reads one of `secrets` as an ordinary variable, which has no mask.
+    fn reads_as_variable(self, path: &Path, secrets: &BTreeSet<String>) -> bool {
+        let own = self.renderer.list_secrets();
+        !secrets.is_subset(&own) && self.list_inputs(path, secrets) != self.list_inputs(path, &own)
+    }
+
+    /// Lists the inputs of a file, without this version's secrets and without `secrets`.
+    fn list_inputs(self, path: &Path, secrets: &BTreeSet<String>) -> TemplateInputs {
+        let hidden = &self.renderer.list_secrets() | secrets;
+        match self.rendering.find_template(path) {
+            Some(template) => self
+                .renderer
+                .list_inputs(template, self.rendering.target(), &hidden),
+            None => TemplateInputs {
+                template: String::from_utf8_lossy(self.read_public(path)).into_owned(),
+                ..TemplateInputs::default()
+            },
+        }
+    }
+
+    /// Returns the content of a path that uses no secret.
+    fn read_public(self, path: &Path) -> &'a [u8] {
+        let content = self
+            .rendering
+            .paths
+            .get(path)
+            .and_then(|state| state.public.as_ref());
+        content.map_or(&[], |content| content.as_bytes())
+    }
+}
+
+/// Returns a diff with a heading for each kind of input that differs.
+fn compare_inputs(old: &TemplateInputs, new: &TemplateInputs) -> Option<String> {
+    // Compare the inventory only if both versions read it, because the diff would otherwise list all of it.
+    let inventories = old.inventory.as_ref().zip(new.inventory.as_ref());
+    let sections = [
+        (
+            "template",
+            format_diff(old.template.as_bytes(), new.template.as_bytes()),
+        ),
+        (
+            "variables",
+            format_changed_lines(&old.variables, &new.variables),
+        ),
+        (
+            "inventory",
+            inventories.and_then(|(old, new)| format_changed_lines(old, new)),
+        ),
+    ];
+
+    sections
+        .into_iter()
+        .filter_map(|(heading, diff)| Some(format!("@@ {heading} @@\n{}", diff?)))
+        .reduce(|text, section| text + &section)
+}

@@ -1,0 +1,42 @@
+"""A plan beside secrets shows each edit, and only lines that the host gets. Needs root."""
+
+import pytest
+from fixture.sites import NOT_EMPTY, SiteFleet
+
+FILES = {
+    "/srv/config.j2": "charset={{ charset }}\npassword={{ db_passwords[db_user] }}\n",
+    "/srv/users.sql.j2": "{% if db_user in db_passwords %}\nCREATE USER {{ db_user }};\n{% else %}\nDROP USER {{ db_user }};\n{% endif %}\n",
+}
+SECRETS = {"db_passwords": {"wp_a": "hunter1", "wp_b": "hunter2", "hunter": "hunter3"}}
+
+
+@pytest.fixture
+def site(programs, processes):
+    site = SiteFleet(programs, processes)
+    site.start_site(["w1"])
+    site.write_groups({"db": {"hosts": ["w1"], "services": ["db"]}})
+    site.write_service("db", FILES, secrets=["db_passwords"])
+    site.write("group_vars/db.yml", {"db_user": "wp_a", "charset": "latin1"})
+    site.apply(secrets=SECRETS)
+    return site
+
+
+def test_every_role_sees_the_edits_beside_a_secret_mapping(site):
+    site.write("group_vars/db.yml", {"db_user": "wp_b", "charset": "utf8"})
+    reviewer = site.add_client("reviewer", "production.plan")
+    files = site.plan()["changes"][0]["files"]
+
+    plans = [user.ctl("plan", ".", secrets=secrets, status=NOT_EMPTY) for user in (site, reviewer) for secrets in (None, SECRETS)]
+    for printed in [*plans, site.ctl("apply", ".")]:
+        assert "DROP USER" not in printed
+        assert "    +charset=utf8\n    +password=<secret db_passwords['wp_b']>\n" in printed
+        assert "the diff shows the template, because a condition depends on a secret" in printed
+        assert '    -db_user: "wp_a"\n    +db_user: "wp_b"\n' in printed
+
+    assert [file["isTemplateDiff"] for file in files] == [False, True]
+    assert site.hosts["w1"].read("/srv/config") == "charset=utf8\npassword=hunter2\n"
+    assert site.hosts["w1"].read("/srv/users.sql") == "CREATE USER wp_b;\n"
+
+    rotated = {"db_passwords": {"wp_b": "hunter4"}}
+    assert "the secret db_passwords changes" in site.ctl("plan", ".", secrets=rotated, status=NOT_EMPTY)
+    assert "hunter" not in "".join(site.transcript)

@@ -6,7 +6,7 @@ import pty
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import pytest
 from fixture.balanced import to_gate
@@ -59,32 +59,61 @@ def read_as(client, path, **headers):
     return json.loads(body)
 
 
+class Terminal:
+    """An etcdctl whose standard error is a terminal."""
+
+    def __init__(self, site, *arguments):
+        self.screen, self.device = pty.openpty()
+        os.set_blocking(self.screen, False)
+        self.shown = bytearray()
+
+        environment = {"PATH": os.environ["PATH"], "HOME": str(site.home), "TERM": "xterm"}
+        streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL, "stderr": self.device}
+        self.job = subprocess.Popen([site.etcdctl, *arguments], cwd=site.path, env=environment, **streams)
+
+    def has_shown(self, pattern):
+        with suppress(BlockingIOError):
+            self.shown.extend(os.read(self.screen, 1 << 16))
+        return re.search(pattern, self.shown)
+
+    def finish(self):
+        """Wait for the command's success, and return all that it has written."""
+        wait_for(lambda: self.has_shown(rb"") and self.job.poll() is not None, "the command ends")
+        self.has_shown(rb"")
+        os.close(self.screen)
+        os.close(self.device)
+        assert self.job.returncode == 0, self.shown
+        return self.shown
+
+
 def test_a_terminal_shows_the_step_its_clock_and_its_last_line(site):
     prepare = r"printf 'first\n\033]0;title\007\033[31mfetching\033[0m 1.2\n'; " + to_gate("step")
     site.write_service("web", {"/srv/web.conf": "two\n"}, restart="web", prepare=prepare)
 
-    screen, terminal = pty.openpty()
-    os.set_blocking(screen, False)
-    shown = bytearray()
-
-    def has_shown(pattern):
-        try:
-            shown.extend(os.read(screen, 1 << 16))
-        except BlockingIOError:
-            pass
-        return re.search(pattern, shown)
-
-    environment = {"PATH": os.environ["PATH"], "HOME": str(site.home), "TERM": "xterm"}
     with closed_gate(site):
-        command = [site.etcdctl, "apply", ".", "--yes"]
-        job = subprocess.Popen(command, cwd=site.path, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=terminal)
-        wait_for(lambda: has_shown(rb"w1: web: prepare, [1-9]\d* s \| .*fetching 1\.2"), "the terminal shows the step")
+        terminal = Terminal(site, "apply", ".", "--yes")
+        wait_for(lambda: terminal.has_shown(rb"w1: web: prepare, [1-9]\d* s \| .*fetching 1\.2"), "the terminal shows the step")
 
-    wait_for(lambda: has_shown(rb"") and job.poll() is not None, "the apply ends")
-    os.close(screen)
-    os.close(terminal)
-    assert job.returncode == 0
+    shown = terminal.finish()
     assert b"\x1b]" not in shown and b"\x1b[31m" not in shown and b"\x07" not in shown
+
+
+def test_waits_scroll_by_only_in_a_log(site):
+    site.write_service("web", {"/srv/web.conf": "six\n"}, restart="web", **{"before-start": to_gate("step")})
+    site.write_service("db", {"/srv/db.env.j2": "{{ password | quote }}\n"}, secrets=["password"], after=["web"])
+    logged_wait = rb"\[\d/\d\] w1: waiting"
+
+    with closed_gate(site):
+        applying = Terminal(site, "apply", ".", "--yes")
+        wait_for(lambda: applying.has_shown(rb"before-start, [2-9] s"), "db has waited for web")
+        assert re.search(logged_wait, site.attempt("rollout", "wait", "db", "--timeout", "2s").stderr.encode())
+
+        watching = Terminal(site, "rollout", "wait", "db")
+        wait_for(lambda: watching.has_shown(rb"w1: waiting \("), "a terminal without steps shows the reason")
+
+    for shown in applying.finish(), watching.finish():
+        assert b"[1/1] w1: applied" in shown
+        assert not re.search(logged_wait, shown)
 
 
 def test_a_log_has_one_line_for_each_step(site):

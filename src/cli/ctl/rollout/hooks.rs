@@ -45,6 +45,10 @@ impl<'a> HookLine<'a> {
         }
     }
 
+    pub(super) fn is_waiting(&self) -> bool {
+        self.state == name_stage(HookStage::Waiting)
+    }
+
     pub(super) fn is_applied(&self) -> bool {
         self.state == name_stage(HookStage::Applied) || self.state == RETIRED
     }

@@ -14,7 +14,7 @@ use super::targets::WaitTargets;
 use crate::Output;
 use crate::session::Session;
 use crate::site_names::name_keys_of;
-use crate::terminal::live::print_above;
+use crate::terminal::live::{LiveLines, has_live_lines, print_above, show_waits};
 
 /// The time for which a host must be stuck before a warning advises an override. A host looks stuck
 /// for a moment if it asks for its turn just before the host that it waits for.
@@ -49,16 +49,26 @@ impl WaitProgress {
         for step in steps.into_iter().filter(|step| !step.is_routine_load()) {
             by_group.entry(step.group).or_default().push(step);
         }
+
+        // On a terminal, the waits are redrawn in place, so that they do not push the events off the screen.
+        let logs_waits = !has_live_lines();
+        let mut waits = Vec::new();
         for (group, steps) in &by_group {
             // Always name a site's service, because other services can come and go during the wait.
             let label = match group.to_site() {
                 Some(_) => format!("{}: ", describe(group)),
                 None => format_label(overview, group),
             };
-            for line in self.take_new_steps(steps) {
+            for line in self.take_new_steps(steps, logs_waits) {
                 print_progress(session, &format!("{label}{line}"));
             }
+            waits.extend(
+                describe_waits(steps)
+                    .iter()
+                    .map(|line| format!("{label}{line}")),
+            );
         }
+        show_waits(waits);
 
         let mut stuck = BTreeSet::new();
         for rollout in overview
@@ -105,12 +115,10 @@ impl WaitProgress {
     /// Returns a line such as `[1/3] w2: changing` for each host whose state has changed, and records the state as printed.
     /// The hosts that now wait for another reason share a line, because each turn changes the reason for all of them.
     /// All `steps` must belong to the same hook.
-    fn take_new_steps(&mut self, steps: &[HookLine<'_>]) -> Vec<String> {
+    fn take_new_steps(&mut self, steps: &[HookLine<'_>], logs_waits: bool) -> Vec<String> {
         let to_id = |step: &HookLine<'_>| (step.group.clone(), step.host.to_owned());
         let to_printed = |step: &HookLine<'_>| (step.state, step.detail.map(String::from));
-        let has_begun = |step: &&HookLine<'_>| {
-            step.state != name_stage(HookStage::Waiting) || step.detail.is_some()
-        };
+        let has_begun = |step: &&HookLine<'_>| !step.is_waiting() || step.detail.is_some();
         let (old, mut new): (Vec<_>, Vec<_>) = steps.iter().filter(has_begun).partition(|step| {
             let printed = self.printed.get(&to_id(step));
             printed.is_some_and(|(state, _)| *state == step.state)
@@ -135,7 +143,7 @@ impl WaitProgress {
             if step.is_applied() {
                 finished += 1;
             }
-            if is_shown {
+            if is_shown && (logs_waits || !step.is_waiting()) {
                 lines.push(format!("[{finished}/{total}] {}", step.describe()));
             }
 
@@ -144,23 +152,47 @@ impl WaitProgress {
                 .insert((step.group.clone(), format!("{}: {}", step.host, step.state)));
         }
 
-        let mut by_reason: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut changed = Vec::new();
         for step in old {
             let earlier = self.printed.insert(to_id(step), to_printed(step));
-            if step.state == name_stage(HookStage::Waiting) && earlier != Some(to_printed(step)) {
-                by_reason.entry(step.detail).or_default().push(step);
+            if logs_waits && earlier != Some(to_printed(step)) {
+                changed.push(step);
             }
         }
-        for waiters in by_reason.into_values() {
-            let hosts = join_names(waiters.iter().map(|step| step.host));
-            let shared = HookLine {
-                host: &hosts,
-                ..*waiters[0]
-            };
-            lines.push(format!("[{finished}/{total}] {}", shared.describe()));
+        for wait in describe_waits(changed) {
+            lines.push(format!("[{finished}/{total}] {wait}"));
         }
         lines
     }
+}
+
+/// Returns a line such as `w3, w4: waiting (w2 has the turn)` for each reason to wait among the `steps` of one hook.
+fn describe_waits<'a>(steps: impl IntoIterator<Item = &'a HookLine<'a>>) -> Vec<String> {
+    let mut by_reason: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for step in steps {
+        if step.is_waiting() && step.detail.is_some() {
+            by_reason.entry(step.detail).or_default().push(step);
+        }
+    }
+
+    let mut lines = Vec::new();
+    for waiters in by_reason.into_values() {
+        let hosts = join_names(waiters.iter().map(|step| step.host));
+        let shared = HookLine {
+            host: &hosts,
+            ..*waiters[0]
+        };
+        lines.push(shared.describe());
+    }
+    lines
+}
+
+/// Opens a terminal's live lines, unless the output is JSON.
+pub(super) fn open_live_lines(session: &Session) -> Option<LiveLines> {
+    if session.output == Output::Json {
+        return None;
+    }
+    LiveLines::open()
 }
 
 /// Prints a line to stderr. Prints nothing with JSON output, because scripts then parse all of stderr as the error.
@@ -232,13 +264,14 @@ mod tests {
         let group = Group::of_service("live", "shop");
         let mut progress = WaitProgress::default();
         let mut poll = |detail| {
-            progress.take_new_steps(&["w3", "w4"].map(|host| HookLine {
+            let steps = ["w3", "w4"].map(|host| HookLine {
                 group: &group,
                 host,
                 state: name_stage(HookStage::Waiting),
                 detail,
                 is_left_out: false,
-            }))
+            });
+            progress.take_new_steps(&steps, true)
         };
 
         assert_eq!(poll(Some("w1 is the canary")).len(), 2);

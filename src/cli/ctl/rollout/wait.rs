@@ -20,7 +20,7 @@ use super::deadline::WaitDeadline;
 use super::explain::{RESPONSE_TIMEOUT, describe, to_line};
 use super::hooks::find_rollout;
 use super::outcome::{WaitOutcome, WaitReport};
-use super::progress::{WaitProgress, list_steps};
+use super::progress::{WaitProgress, list_steps, open_live_lines};
 use super::selection::RolloutSelection;
 use super::targets::{WaitStart, WaitTargets};
 use crate::session::Session;
@@ -247,6 +247,7 @@ impl AwaitedRollouts {
         deadline: &mut WaitDeadline,
     ) -> Result<(WaitOutcome, Option<String>), Exit> {
         let start = Instant::now();
+        let _live = open_live_lines(session);
         let mut progress = WaitProgress::default();
         let mut last_undecided = start;
 

@@ -1,32 +1,70 @@
 //! Lines at the bottom of a terminal that are redrawn while a command waits.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use console::{Term, truncate_str};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 /// The lines that are on the screen, if any. They are global, because any module may print meanwhile.
-static SHOWN: Mutex<Option<ProgressBar>> = Mutex::new(None);
+static SCREEN: Mutex<Option<Screen>> = Mutex::new(None);
 
-/// The lines, on stderr. Dropping the value erases them.
-pub(crate) struct LiveLines(ProgressBar);
+/// The owner of the lines, which are on stderr. Dropping the value erases them.
+pub(crate) struct LiveLines(());
+
+/// The content of the lines, which must have no control characters.
+struct Screen {
+    bar: ProgressBar,
+    lines: Vec<String>,
+    /// The reasons why hosts wait. They are hidden while a step runs, because that step is the usual reason.
+    waits: Vec<String>,
+    has_running_step: bool,
+}
 
 impl LiveLines {
-    /// Returns `None` unless stderr is a terminal that can move its cursor.
+    /// Returns `None` unless stderr is a terminal that can move its cursor, and has no live lines yet.
     pub(crate) fn open() -> Option<Self> {
         let target = ProgressDrawTarget::stderr();
-        if target.is_hidden() {
+        let mut screen = lock_screen();
+        if target.is_hidden() || screen.is_some() {
             return None;
         }
 
         let style = ProgressStyle::with_template("{msg}").ok()?;
-        let bar = ProgressBar::with_draw_target(None, target).with_style(style);
-        *SHOWN.lock().unwrap_or_else(PoisonError::into_inner) = Some(bar.clone());
-        Some(Self(bar))
+        *screen = Some(Screen {
+            bar: ProgressBar::with_draw_target(None, target).with_style(style),
+            lines: Vec::new(),
+            waits: Vec::new(),
+            has_running_step: false,
+        });
+        Some(Self(()))
     }
 
-    /// Replaces the lines, which must have no control characters. They are cut to half of the screen.
-    pub(crate) fn show(&self, mut lines: Vec<String>) {
+    /// Replaces the lines above the waits.
+    pub(crate) fn show(&self, lines: Vec<String>, has_running_step: bool) {
+        if let Some(screen) = lock_screen().as_mut() {
+            screen.lines = lines;
+            screen.has_running_step = has_running_step;
+            screen.draw();
+        }
+    }
+}
+
+impl Drop for LiveLines {
+    fn drop(&mut self) {
+        if let Some(screen) = lock_screen().take() {
+            screen.bar.finish_and_clear();
+        }
+    }
+}
+
+impl Screen {
+    /// Draws the lines, cut to half of the screen.
+    fn draw(&self) {
+        let mut lines = self.lines.clone();
+        if !self.has_running_step {
+            lines.extend_from_slice(&self.waits);
+        }
+
         let (height, width) = Term::stderr().size();
         let lines_max = usize::from(height / 2).max(2);
         if lines.len() > lines_max {
@@ -36,22 +74,31 @@ impl LiveLines {
 
         let width = usize::from(width).saturating_sub(1).max(10);
         let cut = lines.iter().map(|line| truncate_str(line, width, "..."));
-        self.0.set_message(Vec::from_iter(cut).join("\n"));
+        self.bar.set_message(Vec::from_iter(cut).join("\n"));
     }
 }
 
-impl Drop for LiveLines {
-    fn drop(&mut self) {
-        *SHOWN.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.0.finish_and_clear();
+pub(crate) fn has_live_lines() -> bool {
+    lock_screen().is_some()
+}
+
+/// Replaces the reasons why hosts wait, if there are live lines.
+pub(crate) fn show_waits(waits: Vec<String>) {
+    if let Some(screen) = lock_screen().as_mut() {
+        screen.waits = waits;
+        screen.draw();
     }
 }
 
 /// Runs `print` with the live lines erased, so that its text stays above them.
 pub(crate) fn print_above<T>(print: impl FnOnce() -> T) -> T {
-    let shown = SHOWN.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    match shown {
+    let bar = lock_screen().as_ref().map(|screen| screen.bar.clone());
+    match bar {
         Some(bar) => bar.suspend(print),
         None => print(),
     }
+}
+
+fn lock_screen() -> MutexGuard<'static, Option<Screen>> {
+    SCREEN.lock().unwrap_or_else(PoisonError::into_inner)
 }

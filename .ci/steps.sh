@@ -41,7 +41,7 @@ release=$target/release
 
 host_tools='debootstrap iproute2 systemd-container curl openssl python3'
 package_tools="$host_tools git rpm squashfs-tools"
-fleet_tools='git python3 python3-venv curl openssl iproute2 strace acl e2fsprogs inotify-tools systemd procps haproxy chromium libnss3-tools'
+fleet_tools='git git-crypt git-lfs python3 python3-venv curl openssl iproute2 strace acl e2fsprogs inotify-tools systemd procps haproxy chromium libnss3-tools'
 
 # The step `simulation` runs these with optimization, without which they take forty and seven times as long.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)

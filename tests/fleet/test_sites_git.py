@@ -1,4 +1,4 @@
-"""What is applied is the commit, in every kind of checkout. Needs root."""
+"""What is applied is the commit, in every kind of checkout. Needs root, git-crypt and git-lfs."""
 
 import copy
 import os
@@ -312,3 +312,114 @@ def test_a_reused_shallow_clone_applies_no_older_commit_in_silence(site, tmp_pat
     assert site.hosts["w1"].read("/srv/plain") == "third\n"
     assert "may be older" in run_job("first")
     assert "may be older" not in run_job("second")
+
+
+def opt_in(site, **settings):
+    site.write("site.yaml", {"name": "production", "checks": "0.7.0", "members": site.members, "groups": GROUPS, **settings})
+
+
+def clone_again(site, tmp_path, *options):
+    git(tmp_path, *options, "clone", "--recurse-submodules", site.path.parent, "second")
+    return at(site, tmp_path / "second/ops")
+
+
+def apply_and_fork(site):
+    """Apply a new commit, check out a sibling of it, and return the applied commit."""
+    site.write(f"{FILES}/fix", "fix\n")
+    applied = commit(site.path)
+    site.apply()
+
+    git(site.path, "checkout", "-b", "fork", "HEAD~")
+    assert f"older than the applied commit {applied}" in site.ctl("plan", ".", status=NOT_EMPTY)
+    site.write(f"{FILES}/plain", "fork\n")
+    commit(site.path)
+    return applied
+
+
+def test_a_diverged_branch_gets_a_warning_that_names_the_applied_commit(site):
+    applied = apply_and_fork(site)
+    reviewer = site.add_client("reviewer", "production.plan")
+    assert f"does not contain the applied commit {applied}" in reviewer.ctl("plan", ".", "--strict", status=NOT_EMPTY)
+    assert "diverged-branch" in [finding["check"] for finding in site.plan()["findings"]]
+
+    opt_in(site, allow=["diverged-branch"])
+    assert applied not in site.ctl("plan", ".", "--strict", status=NOT_EMPTY)
+    opt_in(site)
+    assert applied in site.ctl("apply", ".", "--yes", "--strict", status=REFUSED)
+    assert site.hosts["w1"].read("/srv/fix") == "fix\n"
+
+    site.ctl("apply", ".", "--strict", "--allow-older")
+    assert site.hosts["w1"].read("/srv/fix") is None
+
+
+@pytest.mark.parametrize(("command", "warns"), [("merge --no-edit", False), ("merge --squash", True), ("rebase fork", True)])
+def test_merges_and_rebases_keep_working(site, command, warns):
+    applied = apply_and_fork(site)
+    git(site.path, *command.split(), applied)
+    commit(site.path)
+
+    assert (applied in site.ctl("apply", ".", "--strict")) == warns
+    assert [site.hosts["w1"].read(path) for path in ("/srv/fix", "/srv/plain")] == ["fix\n", "fork\n"]
+
+
+@pytest.mark.parametrize("name", [f"{FILES}/plain", f"{FILES}/conf.j2", "group_vars/web.yml", "services/web/service.yaml", "../shared/banner"])
+def test_a_locked_clone_of_git_crypt_is_refused(site, tmp_path, name):
+    git(site.path, "crypt", "init")
+    git(site.path, "crypt", "export-key", tmp_path / "key")
+    site.write("../.gitattributes", f"{os.path.basename(name)} filter=git-crypt\n")
+    git(site.path, "add", "--renormalize", name)
+    commit(site.path)
+
+    locked = clone_again(site, tmp_path)
+    refuse(locked, f"{os.path.basename(name)}:1: error", "git-crypt unlock")
+    exported = at(site, tmp_path / "exported")
+    shutil.copytree(locked.path, exported.path, ignore=shutil.ignore_patterns(".git"))
+    refuse(exported, "git-crypt unlock")
+
+    git(locked.path, "crypt", "unlock", tmp_path / "key")
+    assert "warning" not in locked.ctl("plan", ".")
+
+
+def test_a_locked_file_that_the_site_does_not_use_is_accepted(site, tmp_path):
+    git(site.path, "crypt", "init")
+    site.write(".gitattributes", "secrets.yaml filter=git-crypt\n")
+    site.write("secrets.yaml", "password: hunter2\n")
+    commit(site.path)
+    assert "warning" not in clone_again(site, tmp_path).ctl("plan", ".")
+
+
+def test_a_clone_needs_the_filter_of_git_lfs(site, tmp_path, monkeypatch):
+    # The package configures the filter for all users.
+    monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
+    isolated = {"wrapper": ["env", "GIT_CONFIG_NOSYSTEM=1"]}
+    git(site.path, "lfs", "install", "--local")
+    git(site.path, "lfs", "track", "*.bin")
+    site.write(f"{FILES}/large.bin", "content\n")
+    commit(site.path)
+
+    second = clone_again(site, tmp_path, "-c", "filter.lfs.process=", "-c", "filter.lfs.smudge=", "-c", "filter.lfs.required=false")
+    refuse(second, "large.bin:1: error", "git lfs pull", **isolated)
+
+    git(second.path, "lfs", "install", "--local")
+    git(second.path, "lfs", "pull")
+    assert "warning" not in second.ctl("apply", ".", **isolated)
+    assert site.hosts["w1"].read("/srv/large.bin") == "content\n"
+
+
+def test_another_unconfigured_filter_gets_a_warning(site):
+    theme = site.path / FILES / "theme"
+    site.write("../.gitattributes", "plain filter=vault\nshared/banner filter=vault\nnotes filter=vault\n*.j2 -filter\n")
+    commit(site.path)
+    site.write(git(theme, "rev-parse", "--absolute-git-dir") + "/info/attributes", "style filter=vault\n")
+
+    def list_warned():
+        return sorted(finding["file"] for finding in site.plan()["findings"] if finding["check"] == "unconfigured-filter")
+
+    assert list_warned() == [f"{FILES}/banner", f"{FILES}/plain", f"{FILES}/theme/style"]
+    assert "git filter vault" in site.ctl("plan", ".", "--strict")
+    assert not apply_edit(site)
+    opt_in(site)
+    site.ctl("plan", ".", "--strict", status=REFUSED)
+
+    git(site.path, "config", "filter.vault.smudge", "cat")
+    assert list_warned() == [f"{FILES}/theme/style"]

@@ -243,6 +243,19 @@ impl Compiled {
             .unwrap_or_default()
     }
 
+    /// Returns the warning for a checkout whose history lacks the `applied` commit, unless the site allows that.
+    pub fn warn_of_divergence(&self, applied: &str) -> Option<Diagnostic> {
+        let message = format!(
+            "this branch does not contain the applied commit {applied:.12}, so the plan may take its changes back; \
+             merge that commit, or apply with --allow-older if a rebase or a squashed merge has replaced it"
+        );
+        let warning = Diagnostic::new(Check::DivergedBranch, &self.places.site_file, 1, message);
+        if self.policy.allows(&warning) {
+            return None;
+        }
+        Some(warning)
+    }
+
     /// Returns an error at each of the largest files if `keys` do not fit into a cluster of `cluster_version`.
     pub(crate) fn check_size(
         &self,

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_base::util::ciphertext::is_from_git_crypt;
 use oxetcd_base::util::user_file::BOM;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::suggestion;
@@ -13,7 +14,7 @@ use super::document::{Document, read_exemptions, read_pairs};
 use super::findings::Findings;
 use super::links;
 use super::settings::{Kind, is_path};
-use super::sources::{SourceFile, Sources, find_invalid_line, is_leftover};
+use super::sources::{LOCKED, SourceFile, Sources, find_invalid_line, is_leftover};
 
 /// The paths of a service, by absolute path on the host.
 pub(super) type Paths<'s> = BTreeMap<String, ManagedPath<'s>>;
@@ -158,7 +159,9 @@ fn read_content<'s>(
 ) -> Content<'s> {
     let text = str::from_utf8(&source.bytes).ok();
     let is_template = name.ends_with(".j2");
-    if let Some(text) = text {
+    if is_from_git_crypt(&source.bytes) {
+        findings.report(Check::LockedFile, file, 1, LOCKED);
+    } else if let Some(text) = text {
         check_text(file, text, is_template, findings);
     } else if is_template {
         let message =

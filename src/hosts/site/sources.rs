@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use oxetcd_base::util::ciphertext::is_from_git_crypt;
 use oxetcd_base::util::user_file;
 
 use super::findings::Findings;
@@ -11,6 +12,9 @@ use super::spelling::count_mentions;
 pub const SITE_FILE: &str = "site.yaml";
 
 pub(super) const ANSIBLE_CONFIG: &str = "ansible.cfg";
+
+pub(super) const LOCKED: &str =
+    "this file is still encrypted by git-crypt; run git-crypt unlock in the clone";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sources {
@@ -76,6 +80,10 @@ impl Sources {
         let Some(source) = self.files.get(file) else {
             return findings.reject(file, 1, "the file is missing; create it");
         };
+        if is_from_git_crypt(&source.bytes) {
+            return findings.reject(file, 1, LOCKED);
+        }
+
         match user_file::read_from(source.bytes.as_slice(), u64::MAX) {
             Ok(text) => Some(text),
             Err(error) => {

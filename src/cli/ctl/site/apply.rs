@@ -80,7 +80,7 @@ pub(crate) fn command() -> Command {
         show_output_option(),
         args::switch(
             "allow-older",
-            "Accept a commit that is an ancestor of the applied one.",
+            "Accept a commit that is an ancestor of the applied one, or has diverged from it.",
         ),
         args::switch(
             "allow-unrelated",
@@ -164,7 +164,14 @@ impl<'a> SiteJob<'a> {
     async fn try_write(&mut self, session: &Session) -> Result<Option<WrittenSite>, Exit> {
         let patience = self.limit.unwrap_or(JOIN_TIMEOUT).min(JOIN_TIMEOUT);
         let missing = &self.allowed_missing;
-        let comparison = compare(session, &self.site, missing, patience, &self.queue).await?;
+        let mut comparison = compare(session, &self.site, missing, patience, &self.queue).await?;
+        if let Some(checkout) = &self.checkout
+            && !self.matches.get_flag("allow-older")
+        {
+            checkout
+                .annotate_plan(session, &self.site.compiled, &mut comparison)
+                .await;
+        }
         self.approve(session, &comparison).await?;
 
         let mut hooks = AwaitedHooks::find_in_site(session, self.site.name()).await?;

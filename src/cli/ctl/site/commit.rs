@@ -82,7 +82,7 @@ impl Checkout {
         for Difference { path, kind } in &self.differences {
             // A difference above the site's directory covers all of it.
             let below = path.strip_prefix(&self.directory).unwrap_or(Path::new(""));
-            listed.push((below.to_string_lossy().into_owned(), *kind));
+            listed.push((below.to_string_lossy().into_owned(), kind.clone()));
         }
 
         let (mut links, mut targets) = (Vec::new(), Vec::new());
@@ -103,7 +103,7 @@ impl Checkout {
         for Difference { path, kind } in self.repository.compare(&targets)? {
             for (link, target) in links.iter().zip(&targets) {
                 if target.starts_with(&path) {
-                    listed.push(((*link).clone(), kind));
+                    listed.push(((*link).clone(), kind.clone()));
                 }
             }
         }
@@ -121,6 +121,31 @@ impl Checkout {
         text.trim_start().to_owned()
     }
 
+    /// Says in the plan if it may take back the changes of a commit that this checkout does not contain.
+    pub(super) async fn annotate_plan(
+        &self,
+        session: &Session,
+        site: &Compiled,
+        comparison: &mut Comparison,
+    ) {
+        if comparison.is_empty() {
+            return;
+        }
+
+        // Ignore errors, because a plan needs no history. Before a write, `check_history` reports them.
+        let Ok(Some(applied)) = fetch_applied(session, site).await else {
+            return;
+        };
+        let plan = &mut comparison.plan;
+        match self.repository.relate(&applied) {
+            Ok(Relation::Diverged) => plan.warnings.extend(site.warn_of_divergence(&applied)),
+            Ok(Relation::Newer) => plan.notes.push(format!(
+                "this checkout is older than the applied commit {applied:.12}"
+            )),
+            Ok(Relation::Contained | Relation::Disconnected | Relation::Unknown) | Err(_) => {}
+        }
+    }
+
     /// Fails if the applied commit suggests that this is the wrong checkout, unless a flag allows that.
     pub(super) async fn check_history(
         &self,
@@ -129,18 +154,12 @@ impl Checkout {
         comparison: &Comparison,
         matches: &ArgMatches,
     ) -> Result<(), Exit> {
-        let query = HistoryQuery {
-            key: Some(format!("{}/{}", layout::SITES_PREFIX, site.header.name)),
-            api: Some(Api::V2),
-            ..HistoryQuery::default()
-        };
-        let changes = session.client.fetch_history(&query).await?.changes;
-        let Some(applied) = find_applied(&changes) else {
+        let Some(applied) = fetch_applied(session, site).await? else {
             return Ok(());
         };
 
-        match self.repository.relate(applied)? {
-            Relation::Known => Ok(()),
+        match self.repository.relate(&applied)? {
+            Relation::Contained | Relation::Diverged => Ok(()),
             Relation::Newer | Relation::Disconnected if matches.get_flag("allow-older") => Ok(()),
             Relation::Newer => Err(Exit::refused(format!(
                 "commit {:.12} is older than the applied commit {applied:.12}, so nothing was changed; \
@@ -205,6 +224,16 @@ fn list_leaving<'c>(site: &Compiled, comparison: &'c Comparison) -> BTreeSet<&'c
         }
     }
     leaving
+}
+
+async fn fetch_applied(session: &Session, site: &Compiled) -> Result<Option<String>, Exit> {
+    let query = HistoryQuery {
+        key: Some(format!("{}/{}", layout::SITES_PREFIX, site.header.name)),
+        api: Some(Api::V2),
+        ..HistoryQuery::default()
+    };
+    let changes = session.client.fetch_history(&query).await?.changes;
+    Ok(find_applied(&changes).map(str::to_owned))
 }
 
 /// Returns the last recorded commit that was not undone. `changes` are sorted newest first.

@@ -52,7 +52,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         .cloned()
         .unwrap_or_default();
     let site_file = require_site_at(&path)?;
-    let site = read_checked(&site_file, Checkout::read(&site_file)?.as_mut(), matches)?;
+    let mut checkout = Checkout::read(&site_file)?;
+    let site = read_checked(&site_file, checkout.as_mut(), matches)?;
     let allowed_missing = site.read_hosts(matches, "allow-missing")?;
     let global = GlobalOptions {
         hides_values: true,
@@ -62,7 +63,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run(&global, async |session| {
         let queue = QueueWait::default();
-        let comparison = compare(session, &site, &allowed_missing, Duration::ZERO, &queue).await?;
+        let mut comparison =
+            compare(session, &site, &allowed_missing, Duration::ZERO, &queue).await?;
+        if let Some(checkout) = &checkout {
+            checkout
+                .annotate_plan(session, &site.compiled, &mut comparison)
+                .await;
+        }
         report_plan(session, site.name(), &comparison, &mut report)?;
 
         if matches.get_flag("hooks") {

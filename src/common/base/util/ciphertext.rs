@@ -2,6 +2,10 @@
 
 /// Returns the first line of `value` that has ciphertext, and the tool that has encrypted it.
 pub fn find_ciphertext(value: &[u8]) -> Option<(usize, &'static str)> {
+    if is_from_git_crypt(value) {
+        return Some((1, "git-crypt"));
+    }
+
     for (index, line) in str::from_utf8(value).ok()?.lines().enumerate() {
         if line.trim_start().starts_with('#') {
             continue;
@@ -14,6 +18,11 @@ pub fn find_ciphertext(value: &[u8]) -> Option<(usize, &'static str)> {
         }
     }
     None
+}
+
+/// Returns whether `value` is a file as a locked clone of git-crypt has it.
+pub fn is_from_git_crypt(value: &[u8]) -> bool {
+    value.starts_with(b"\0GITCRYPT\0")
 }
 
 #[cfg(test)]

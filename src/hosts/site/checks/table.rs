@@ -202,6 +202,12 @@ checks! {
         "Git ignores a file that the site uses, so another checkout would lack it.";
     MovedSubmodule "moved-submodule" Warning V0_6 Yes
         "A submodule that the site uses is at another commit than the recorded one.";
+    LockedFile "locked-file" Error V0_7 Yes
+        "A file is still encrypted by git-crypt.";
+    UnconfiguredFilter "unconfigured-filter" Warning V0_7 Yes
+        "A file that the site uses has a git filter that this clone has not configured.";
+    DivergedBranch "diverged-branch" Warning V0_7 Yes
+        "The checked-out branch has diverged from the applied commit.";
 
     // The site and its cluster.
     PathConflict "path-conflict" Error V0_5 No

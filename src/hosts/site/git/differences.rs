@@ -14,7 +14,7 @@ pub struct Difference {
     pub kind: DifferenceKind,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DifferenceKind {
     /// The user has added, changed or deleted the path.
     Edited,
@@ -28,6 +28,8 @@ pub enum DifferenceKind {
     MissingSubmodule,
     /// The path is a submodule that has checked out another commit than the recorded one.
     MovedSubmodule,
+    /// The path needs this filter, without which git has written the content as it is stored.
+    UnconfiguredFilter(String),
 }
 
 impl Repository {
@@ -47,6 +49,13 @@ impl Repository {
             }
             if let Some(kind) = self.inspect(entry)? {
                 let path = entry.path.clone();
+                differences.push(Difference { path, kind });
+            }
+        }
+
+        for (filter, paths) in self.find_unconfigured_filters(&entries)? {
+            for path in paths {
+                let kind = DifferenceKind::UnconfiguredFilter(filter.clone());
                 differences.push(Difference { path, kind });
             }
         }

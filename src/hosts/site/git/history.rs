@@ -7,8 +7,10 @@ use super::repository::{GitError, Repository};
 pub enum Relation {
     /// The commit descends from `HEAD`.
     Newer,
-    /// The commit is `HEAD`, an ancestor, or on another branch.
-    Known,
+    /// The commit is `HEAD` or an ancestor.
+    Contained,
+    /// The commit is on another branch, or a rebase or a squashed merge has replaced it.
+    Diverged,
     /// The repository is a shallow clone that has the commit, but not the history that could connect it to `HEAD`.
     Disconnected,
     Unknown,
@@ -32,7 +34,7 @@ impl Repository {
             return Ok(Relation::Unknown);
         };
         if head == commit {
-            return Ok(Relation::Known);
+            return Ok(Relation::Contained);
         }
 
         let as_commit = format!("{commit}^{{commit}}");
@@ -40,12 +42,15 @@ impl Repository {
         if stored.is_none() {
             let is_ancestor = self.is_cut_off_parent(commit, &head)?;
             return Ok(if is_ancestor {
-                Relation::Known
+                Relation::Contained
             } else {
                 Relation::Unknown
             });
         }
 
+        if self.is_ancestor(commit, &head)? {
+            return Ok(Relation::Contained);
+        }
         if self.is_ancestor(&head, commit)? {
             return Ok(Relation::Newer);
         }
@@ -53,10 +58,10 @@ impl Repository {
         // A CI runner that reuses its shallow clone keeps the commits of earlier jobs, without the ones between them.
         let shallow = self.run(["rev-parse", "--is-shallow-repository"])?;
         let is_shallow = shallow.trim_ascii_end() == b"true";
-        if is_shallow && !self.is_ancestor(commit, &head)? {
+        if is_shallow {
             return Ok(Relation::Disconnected);
         }
-        Ok(Relation::Known)
+        Ok(Relation::Diverged)
     }
 
     /// Returns whether the repository shows that `descendant` descends from `commit`. It must have both.

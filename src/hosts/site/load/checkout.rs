@@ -65,6 +65,9 @@ impl Sources {
                     is_dirty = true;
                     findings.report(Check::MovedSubmodule, path, 1, MOVED_SUBMODULE);
                 }
+                DifferenceKind::UnconfiguredFilter(filter) => {
+                    findings.report(Check::UnconfiguredFilter, path, 1, describe_filter(filter))
+                }
                 DifferenceKind::Skipped => {
                     findings.report(Check::IncompleteCheckout, path, 1, SKIPPED)
                 }
@@ -98,6 +101,13 @@ fn is_used(sources: &Sources, inventory: &Inventory, path: &str) -> bool {
         }
         _ => false,
     }
+}
+
+fn describe_filter(filter: &str) -> String {
+    format!(
+        "this file needs the git filter {filter}, which this clone has not configured, so the file may be encrypted \
+         or incomplete; set up the filter, and check the file out again"
+    )
 }
 
 /// Describes a file that git ignores. `ignored` is the file itself, or a directory that contains it.

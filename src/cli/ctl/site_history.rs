@@ -15,13 +15,15 @@ use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
 
 /// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 13] = [
+const SETTINGS: [(&str, &str); 15] = [
     ("packages", "/site/packages"),
     ("prepare", "/prepare"),
     ("check", "/check"),
     ("before-start", "/site/before-start"),
     ("after-start", "/site/after-start"),
     ("port", "/site/port"),
+    ("health.timeout", "/site/health/timeout"),
+    ("health.interval", "/site/health/interval"),
     ("health-timeout", "/verify-timeout"),
     ("healthy-for", "/healthy-for"),
     ("canary-healthy-for", "/site/canary-healthy-for"),
@@ -220,9 +222,20 @@ fn describe_settings(hook: &Value) -> Vec<String> {
         settings.push(format!("{path}: on-change \"reload\""));
     }
     if let Some([.., flag, health]) = hook["verify"].as_array().map(Vec::as_slice)
-        && matches!(flag.as_str(), Some("--path" | "--command"))
+        && let Some(kind @ ("path" | "command")) =
+            flag.as_str().and_then(|flag| flag.strip_prefix("--"))
     {
-        settings.push(format!("health: {health}"));
+        if hook["site"]["health"].is_null() {
+            settings.push(format!("health: {health}"));
+        } else {
+            settings.push(format!("health.{kind}: {health}"));
+        }
+    }
+
+    // Omit the headers' values, which may be credentials.
+    let headers = hook["site"]["health"]["headers"].as_object();
+    for (name, _) in headers.into_iter().flatten() {
+        settings.push(format!("health.headers: {name}"));
     }
 
     // Only the generated announcer is inline.

@@ -63,6 +63,7 @@ pub use fleet::FleetError;
 pub use history::HistoryError;
 pub use hook_keys::HookKeysError;
 pub use records::RecordError;
+pub use redirect::resolve_location;
 pub use refusal::Refusal;
 pub use request::{Body, Delete, Get, Put, Request, clean_key, clean_key_with_slash};
 

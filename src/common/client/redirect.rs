@@ -47,7 +47,7 @@ impl Client {
             let Some(location) = response.redirect(&request.method) else {
                 return Ok((server, response));
             };
-            let Some((next, next_target)) = resolve(&server, &target, location) else {
+            let Some((next, next_target)) = resolve_location(&server, &target, location) else {
                 return Err(Failure::unsent(Cause::BadRedirect(location.to_owned())));
             };
             if server.tls && !next.tls {
@@ -84,7 +84,11 @@ impl Client {
 }
 
 /// Resolves a `Location` against the URL of a request (RFC 3986); returns the next server and request target.
-fn resolve(server: &Address, target: &str, location: &str) -> Option<(Address, String)> {
+pub fn resolve_location(
+    server: &Address,
+    target: &str,
+    location: &str,
+) -> Option<(Address, String)> {
     let location = escape(location);
     let reference = UriReferenceStr::new(&location).ok()?;
     let scheme = if server.tls { "https" } else { "http" };
@@ -112,8 +116,18 @@ fn resolve(server: &Address, target: &str, location: &str) -> Option<(Address, S
 
 /// Percent-encodes what is not valid in a URL. Brackets stay around an IPv6 host only.
 fn escape(url: &str) -> String {
-    let url = utf8_percent_encode(url, FORBIDDEN).to_string();
+    let url = utf8_percent_encode(&escape_stray_percents(url), FORBIDDEN).to_string();
     let host_end = url.find(']').filter(|_| url.contains("//["));
     let (host, rest) = url.split_at(host_end.map_or(0, |end| end + 1));
     format!("{host}{}", rest.replace('[', "%5B").replace(']', "%5D"))
+}
+
+fn escape_stray_percents(url: &str) -> String {
+    let mut parts = url.split('%');
+    let mut escaped = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_escape = part.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+        escaped.extend([if is_escape { "%" } else { "%25" }, part]);
+    }
+    escaped
 }

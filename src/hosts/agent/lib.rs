@@ -3,6 +3,7 @@
 //!
 //! - `hook` runs commands and writes files when keys change.
 //! - `announce` keeps a service's key while the service is healthy.
+//! - `probe` checks a service's port by TCP or HTTP.
 //! - `lock` runs a command while it holds a lock.
 //! - `reboot` coordinates a reboot with the other hosts.
 //! - `drain` follows whether this host is drained.
@@ -17,6 +18,7 @@ pub mod hook;
 mod inherit;
 mod journal;
 pub mod lock;
+pub mod probe;
 pub mod reboot;
 pub mod services;
 pub(crate) mod unit;

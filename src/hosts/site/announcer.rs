@@ -2,6 +2,8 @@
 //!
 //! The text does not follow `units/etcd-announce@.service`, because an edit would change the hook of every service.
 
+use oxetcd_hookfile::schema::health::HealthSetting;
+
 /// The host's address as it is written before a port.
 const BRACKETED_ADDRESS: &str =
     "{{ '[' ~ host.address ~ ']' if ':' in host.address else host.address }}";
@@ -12,7 +14,8 @@ pub(super) fn format_announcer(
     prefix: &str,
     unit: &str,
     port: Option<&str>,
-    probe: &[&str],
+    probe: &[String],
+    health: Option<&HealthSetting>,
 ) -> String {
     let name = "{{ host.name }}";
     let address = "{{ host.address }}";
@@ -20,8 +23,13 @@ pub(super) fn format_announcer(
         || address.to_owned(),
         |port| format!("{BRACKETED_ADDRESS}:{port}"),
     );
-    let words: Vec<String> = probe.iter().copied().map(quote_for_shell).collect();
+    let words: Vec<String> = probe
+        .iter()
+        .map(String::as_str)
+        .map(quote_for_shell)
+        .collect();
     let check = escape_for_unit(&words.join(" "));
+    let timing = health.map(format_timing).unwrap_or_default();
 
     format!(
         r#"[Unit]
@@ -44,7 +52,7 @@ Environment=ETCD_ANNOUNCE_TTL=10
 Environment=ETCD_ANNOUNCE_REDUNDANT=true
 Environment=ETCD_ANNOUNCE_CHECK_FAILURES=2
 Environment="ETCD_ANNOUNCE_CHECK={check}"
-ExecStart=/usr/bin/etcdctl announce
+{timing}ExecStart=/usr/bin/etcdctl announce
 Restart=always
 RestartSec=5
 KillMode=mixed
@@ -67,6 +75,25 @@ SystemCallArchitectures=native
 WantedBy={unit}
 "#
     )
+}
+
+/// Returns the lines for the times of a `health` that is a mapping.
+fn format_timing(health: &HealthSetting) -> String {
+    let interval = health.options.as_ref().and_then(|options| options.interval);
+
+    let mut lines = String::new();
+    for (name, time) in [
+        ("TIMEOUT", health.to_process_limit()),
+        ("INTERVAL", interval),
+    ] {
+        if let Some(time) = time {
+            lines += &format!(
+                "Environment=ETCD_ANNOUNCE_CHECK_{name}={}\n",
+                time.as_secs()
+            );
+        }
+    }
+    lines
 }
 
 fn quote_for_shell(word: &str) -> String {

@@ -15,6 +15,7 @@ use super::diagnostic::Diagnostic;
 use super::document::Names;
 use super::failure::{HostFailure, Origins};
 use super::findings::Findings;
+use super::health::HeaderFile;
 use super::hook::format_hook;
 use super::inventory::{Header, Inventory};
 use super::paths::Content;
@@ -343,6 +344,11 @@ impl Compiled {
                     &path.file,
                 );
             }
+        }
+
+        for (header, template) in &resolved.usage.secret_headers {
+            let file = HeaderFile::new(&site, service.name, header);
+            self.add_key(file.key, String::from(*template).into(), &service.file);
         }
 
         for (secret, line) in &service.secrets {

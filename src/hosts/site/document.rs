@@ -154,8 +154,23 @@ impl Document {
         }
 
         match setting.shape {
-            Shape::Scalar(_) if self.is_template(node) => {}
-            Shape::Scalar(kind) => self.check_literal(&what, node, kind, findings),
+            Shape::ScalarOrTable(_, table) if is_table(node) => {
+                self.check_table(&what, node, table, findings)
+            }
+            Shape::Scalar(_) | Shape::ScalarOrTable(..) if self.is_template(node) => {}
+            Shape::Scalar(kind) | Shape::ScalarOrTable(kind, _) => {
+                self.check_literal(&what, node, kind, findings)
+            }
+            Shape::Headers => {
+                let single = Setting {
+                    shape: Shape::Scalar(Kind::HeaderValue),
+                    ..*setting
+                };
+                for (name, value) in self.expect_mapping(&what, node, findings) {
+                    self.check_literal(&what, name, Kind::HeaderName, findings);
+                    self.check_setting(&single, value, findings);
+                }
+            }
             Shape::List(kind) => self.check_list(&what, node, kind, findings),
             Shape::Values(kind) => {
                 let single = Setting {
@@ -256,6 +271,11 @@ pub(super) fn list_values(node: &Node) -> &[Node] {
     std::slice::from_ref(node)
 }
 
+/// Returns whether a node is a mapping, and not a `{{ variable }}` without quotes.
+pub(super) fn is_table(node: &Node) -> bool {
+    node.is_map() && node.pairs().iter().all(|(key, _)| !key.is_map())
+}
+
 /// Returns the entries of the mapping setting `name`.
 pub(super) fn read_pairs<'n>(section: &'n Node, name: &str) -> &'n [(Node, Node)] {
     section.get(name).map(Node::pairs).unwrap_or_default()
@@ -314,7 +334,7 @@ fn describe_unknown(key: &Node, table: &[Setting]) -> String {
     format!("unknown setting {}{remedy}", describe(key))
 }
 
-/// Returns the setting that does the job of one of Ansible's keywords, and the form of its value.
+/// Returns the setting that does the job of a keyword of Ansible, Kubernetes, Consul or Compose, and the form of its value.
 fn find_counterpart(keyword: &str) -> Option<(&'static str, &'static str)> {
     match keyword {
         "roles" => Some(("services", "[NAME]")),
@@ -322,6 +342,11 @@ fn find_counterpart(keyword: &str) -> Option<(&'static str, &'static str)> {
         "tasks" => Some(("prepare", "COMMAND")),
         "apt" | "dnf" | "yum" | "package" => Some(("packages", "[NAME]")),
         "validate" => Some(("check", "COMMAND")),
+        "httpget" | "http" | "url" => Some(("path", "/PATH")),
+        "httpheaders" | "host" => Some(("headers", "{Host: NAME}")),
+        "exec" | "args" | "test" => Some(("command", "COMMAND")),
+        "timeoutseconds" => Some(("timeout", "SECONDS")),
+        "periodseconds" => Some(("interval", "SECONDS")),
         "group" => Some(("owner", "USER:GROUP")),
         _ => None,
     }

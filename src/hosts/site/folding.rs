@@ -33,7 +33,8 @@ pub(super) fn check(service: &Service<'_>, findings: &mut Findings) {
         if matches!(field.kind, Kind::Command | Kind::Health)
             && let Some(line) = find_fold(field, &service.text)
         {
-            let name = field.name;
+            let is_in_mapping = field.name == "health" && field.kind == Kind::Command;
+            let name = if is_in_mapping { "command" } else { field.name };
             let message = format!(
                 "YAML joins this line to the previous one, so both are one command; write `{name}: |`, \
                  indent the commands below it, and end a continued line with \\"

@@ -11,6 +11,7 @@ use oxetcd_base::yaml::strict::needs_escape;
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 
 use super::announcer::format_announcer;
+use super::health::{self, HeaderFile, build_probe};
 use super::paths::Content;
 use super::resolve::{Resolved, Values};
 
@@ -98,12 +99,16 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
     }
 
     if values.unit().is_some() || values.get("health").is_some() {
-        hook["verify"] = json!(build_probe(values));
+        hook["verify"] = json!(build_probe(site, resolved.service, values));
         hook["verify-timeout"] = match values.get("health-timeout") {
             Some(seconds) => to_number(seconds),
             None => json!(DEFAULT_HEALTH_TIMEOUT.as_secs()),
         };
         hook["on-failure"] = json!("rollback");
+    }
+    let health = health::to_setting(resolved.service, values);
+    if let Some(options) = health.and_then(|health| health.options) {
+        hook["site"]["health"] = health::to_stored(&options);
     }
     if let Some(seconds) = values.get("healthy-for") {
         hook["healthy-for"] = to_number(seconds);
@@ -197,6 +202,11 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
         items.push(item);
     }
 
+    for header in resolved.usage.secret_headers.keys() {
+        let HeaderFile { dest, key } = HeaderFile::new(site, service.name, header);
+        items.push(json!({"dest": dest, "source-key": key, "syntax": "ansible", "mode": "0600"}));
+    }
+
     if let Some(unit) = values.unit() {
         let dest = format!(
             "{}/{}",
@@ -204,30 +214,12 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
             layout::announcer_unit(site, service.name)
         );
         let prefix = layout::instances_prefix(site, service.name);
-        let text = format_announcer(&prefix, unit, values.get("port"), &build_probe(values));
+        let probe = build_probe(site, service, values);
+        let health = health::to_setting(service, values);
+        let text = format_announcer(&prefix, unit, values.get("port"), &probe, health.as_ref());
         items.push(json!({"dest": dest, "inline": text, "mode": "0644"}));
     }
     items
-}
-
-/// Returns the words of the health check, which the hook and the announcer share.
-fn build_probe<'v>(values: &'v Values<'_>) -> Vec<&'v str> {
-    let mut words = vec!["etcdctl", "site", "probe"];
-    for unit in values.units() {
-        words.extend(["--unit", unit.as_str()]);
-    }
-    if let Some(port) = values.get("port") {
-        words.extend(["--port", port]);
-    }
-    if let Some(health) = values.get("health") {
-        let flag = if health.starts_with('/') {
-            "--path"
-        } else {
-            "--command"
-        };
-        words.extend([flag, health]);
-    }
-    words
 }
 
 fn to_number(canonical: &str) -> Value {

@@ -22,6 +22,7 @@ mod findings;
 mod folding;
 mod foreign;
 pub mod git;
+mod health;
 mod hook;
 mod inventory;
 pub mod keys_file;

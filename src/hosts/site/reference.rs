@@ -1,16 +1,17 @@
 //! The settings of a site, as the man page and the manual list them.
 
-use super::settings::{GROUP, PATH, SERVICE, SITE};
+use super::settings::{GROUP, HEALTH, PATH, SERVICE, SITE};
 
 /// A heading, and the name and the description of each setting below it.
 pub type SettingGroup = (&'static str, Vec<(&'static str, String)>);
 
 /// Returns the settings of `site.yaml` and `service.yaml`.
-pub fn list_settings() -> [SettingGroup; 4] {
+pub fn list_settings() -> [SettingGroup; 5] {
     let tables = [
         ("Settings of a site", SITE),
         ("Settings of a group", GROUP),
         ("Settings of a service", SERVICE),
+        ("Settings of a health check", HEALTH),
         ("Settings of a path", PATH),
     ];
 

@@ -15,7 +15,7 @@ use super::paths::Content;
 use super::service::{Field, Service};
 use super::syntax::explain_template;
 use super::variables::Variables;
-use super::{addresses, loops, tags};
+use super::{addresses, health, loops, tags};
 
 /// The parts of a site that all its services share.
 pub(super) struct Scope<'a> {
@@ -47,6 +47,8 @@ pub(super) struct Usage<'a> {
     pub(super) words: BTreeSet<String>,
     /// The paths whose content depends on a secret.
     pub(super) private_paths: BTreeSet<&'a str>,
+    /// The template of each header of `health` that depends on a secret, by the header's name.
+    pub(super) secret_headers: BTreeMap<&'a str, &'a str>,
     /// The arguments of `backends()`, each with the file and the line of a call.
     pub(super) backends: BTreeMap<String, (&'a str, usize)>,
 }
@@ -95,16 +97,23 @@ impl Scope<'_> {
         }
         tags::check(service, &vars, findings);
 
-        let setting_words = scan_settings(service, &vars, findings);
+        // The hosts render the headers that depend on a secret.
+        let mut fields = Vec::from_iter(&service.fields);
+        fields.retain(|field| !usage.secret_headers.contains_key(field.path.as_str()));
+
+        let setting_words = scan_settings(service, &fields, &vars, findings);
         let addresses = &self.inventory.addresses;
         let targets = match &setting_words {
             Some(words) if words.contains("hostvars") => evaluate_settings(
                 service,
+                &fields,
                 &addresses.add_to(&with_all_hosts()),
                 &names,
                 findings,
             ),
-            Some(_) => evaluate_settings(service, &addresses.add_to(&vars), &names, findings),
+            Some(_) => {
+                evaluate_settings(service, &fields, &addresses.add_to(&vars), &names, findings)
+            }
             None => None,
         };
 
@@ -179,15 +188,12 @@ fn scan_templates<'a>(
             if service.secrets.contains_key(secret) {
                 usage.private_paths.insert(dest.as_str());
             } else if uses.reads.contains(secret) {
-                let message = format!(
-                    "{secret} is a secret that this service does not list; add it to `secrets` in {}",
-                    service.file
-                );
-                findings.report(
-                    Check::UnlistedSecret,
+                report_unlisted(
+                    service,
+                    secret,
                     &path.file,
                     find_line(text, secret),
-                    message,
+                    findings,
                 );
             }
         }
@@ -203,17 +209,65 @@ fn scan_templates<'a>(
         }
         usage.words.extend(uses.words);
     }
+
+    scan_headers(service, vars, &mut usage, findings);
     usage
+}
+
+/// Adds the headers that depend on a secret to `usage`. [`scan_settings`] checks all others.
+fn scan_headers<'a>(
+    service: &'a Service<'a>,
+    vars: &SiteVars,
+    usage: &mut Usage<'a>,
+    findings: &mut Findings,
+) {
+    for field in service.list_headers().filter(|field| field.is_template) {
+        let Ok(uses) = scan(field.name, &field.text, vars) else {
+            continue;
+        };
+        if uses.secrets.is_empty() || !uses.backends.is_empty() {
+            continue;
+        }
+
+        for secret in &uses.secrets {
+            if !service.secrets.contains_key(secret) {
+                report_unlisted(
+                    service,
+                    secret,
+                    &service.file,
+                    field.position.line,
+                    findings,
+                );
+            }
+        }
+        usage.secret_headers.insert(&field.path, &field.text);
+        usage.words.extend(uses.words);
+    }
+}
+
+fn report_unlisted(
+    service: &Service<'_>,
+    secret: &str,
+    file: &str,
+    line: usize,
+    findings: &mut Findings,
+) {
+    let message = format!(
+        "{secret} is a secret that this service does not list; add it to `secrets` in {}",
+        service.file
+    );
+    findings.report(Check::UnlistedSecret, file, line, message);
 }
 
 /// Checks the settings that use variables, and returns the words that they can reach.
 fn scan_settings(
     service: &Service<'_>,
+    fields: &[&Field],
     vars: &SiteVars,
     findings: &mut Findings,
 ) -> Option<BTreeSet<String>> {
     let mut words = BTreeSet::new();
-    for field in service.fields.iter().filter(|field| field.is_template) {
+    for field in fields.iter().filter(|field| field.is_template) {
         let name = field.name;
         let uses = match scan(name, &field.text, vars) {
             Ok(uses) => uses,
@@ -247,19 +301,20 @@ fn scan_settings(
 /// Returns the settings of each target. Stops at the first error, which most other targets would repeat.
 fn evaluate_settings<'a>(
     service: &'a Service<'a>,
+    fields: &[&'a Field],
     vars: &SiteVars,
     names: &BTreeSet<String>,
     findings: &mut Findings,
 ) -> Option<BTreeMap<String, Values<'a>>> {
     let names: Vec<String> = names.iter().cloned().collect();
-    let rows = evaluate_templates(service, vars, &names, findings)?;
+    let rows = evaluate_templates(service, fields, vars, &names, findings)?;
 
     let mut targets = BTreeMap::new();
     for (target, row) in names.into_iter().zip(rows) {
         let mut results = row.into_iter();
         let mut values = Values::default();
 
-        for field in &service.fields {
+        for field in fields {
             let value = if field.is_template {
                 results.next().unwrap_or(VarValue::Null)
             } else {
@@ -289,7 +344,7 @@ fn evaluate_settings<'a>(
             items.push(canonical);
         }
 
-        check_health(service, &values, findings);
+        health::check(service, &values, findings);
         check_paths(service, &values, findings);
         targets.insert(target, values);
     }
@@ -358,38 +413,17 @@ fn check_paths(service: &Service<'_>, values: &Values<'_>, findings: &mut Findin
     }
 }
 
-/// Refuses a `health` path that was probably meant as a command, and the reverse.
-fn check_health(service: &Service<'_>, values: &Values<'_>, findings: &mut Findings) {
-    let Some(health) = values.get("health") else {
-        return;
-    };
-    let has_port = values.get("port").is_some();
-    let is_path = health.starts_with('/');
-
-    if is_path && !has_port {
-        service.refuse(
-            "health",
-            "an HTTP path needs `port`; to run a program, write `exec /path`",
-            findings,
-        );
-    } else if !is_path && has_port && !health.contains(char::is_whitespace) {
-        let message = format!(
-            "`health` is ambiguous; write /{health} for an HTTP path, or `exec {health}` for a program"
-        );
-        service.report(Check::AmbiguousHealth, "health", message, findings);
-    }
-}
-
 /// Returns one row for each target, with the values of the settings that use variables.
 fn evaluate_templates(
     service: &Service<'_>,
+    fields: &[&Field],
     vars: &SiteVars,
     targets: &[String],
     findings: &mut Findings,
 ) -> Option<Vec<Vec<VarValue>>> {
-    let fields: Vec<&Field> = service
-        .fields
+    let fields: Vec<&Field> = fields
         .iter()
+        .copied()
         .filter(|field| field.is_template)
         .collect();
     if fields.is_empty() || targets.is_empty() {

@@ -18,6 +18,8 @@ pub fn list_schemas() -> Vec<(&'static str, String)> {
     let mut service = describe_table(SERVICE);
     service["type"] = json!(["object", "null"]);
     service["properties"]["files"]["propertyNames"] = describe_scalar(Kind::Path);
+    service["properties"]["health"]["anyOf"][1]["oneOf"] =
+        json!([{"required": ["path"]}, {"required": ["command"]}]);
     service["not"] = json!({"type": "object", "required": ["restart", "reload"]});
 
     let schemas = [(SITE_SCHEMA, site), (SERVICE_SCHEMA, service)].map(|(path, mut schema)| {
@@ -32,6 +34,14 @@ fn describe_table(table: &[Setting]) -> Value {
     for setting in table {
         let mut property = match setting.shape {
             Shape::Scalar(kind) => describe_scalar(kind),
+            Shape::ScalarOrTable(kind, inner) => {
+                json!({"anyOf": [describe_scalar(kind), describe_table(inner)]})
+            }
+            Shape::Headers => json!({
+                "type": "object",
+                "propertyNames": describe_scalar(Kind::HeaderName),
+                "additionalProperties": describe_scalar(Kind::HeaderValue),
+            }),
             Shape::List(kind) => {
                 json!({"type": "array", "items": describe_scalar(kind), "uniqueItems": true})
             }
@@ -68,20 +78,22 @@ fn describe_scalar(kind: Kind) -> Value {
 
     match kind {
         Kind::Name => literal("^[a-z][a-z0-9_-]{0,29}$"),
-        Kind::Group => literal("^[A-Za-z0-9_.-]+$"),
+        Kind::Group | Kind::HeaderName => literal("^[A-Za-z0-9_.-]+$"),
         Kind::Host | Kind::Role => {
             json!({"type": ["string", "integer"], "pattern": r"^[^\s,:@]+$"})
         }
         Kind::Variable => literal("^[A-Za-z_][A-Za-z0-9_]*$"),
         Kind::Path => literal("^(/[^/]+)+$"),
         Kind::Command | Kind::Health => literal(r"\S"),
+        Kind::HttpPath => or_template(&["string"], "^/"),
+        Kind::HeaderValue => json!({"type": ["string", "number", "boolean"]}),
         Kind::Link => json!({"type": ["string", "number"]}),
         Kind::Unit => or_template(&["string"], "^[A-Za-z0-9:_.@-]+$"),
         Kind::Reload => or_template(&["string"], "^reload$"),
         Kind::Package => or_template(&["string"], "^[A-Za-z0-9+._-]+$"),
         Kind::Mode => or_template(&["string"], "^[0-7]{3,4}$"),
         Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),
-        Kind::Timeout | Kind::Time => or_template(&["number", "string"], "^[0-9.]"),
+        Kind::Timeout | Kind::Time | Kind::Seconds => or_template(&["number", "string"], "^[0-9.]"),
         Kind::AtOnce => or_template(&["integer", "string"], "^[0-9]+%?$"),
         Kind::Minimum => or_template(&["integer", "string"], r"^(\+?[0-9]+|majority)$"),
         Kind::Boolean | Kind::True => json!({"type": ["boolean", "string"]}),

@@ -12,6 +12,7 @@ use oxetcd_template::site::Layer;
 use super::checks::{Check, Extent};
 use super::document::{Document, Names, list_values, read_exemptions, read_names, read_pairs};
 use super::findings::Findings;
+use super::health;
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
 use super::sources::{Sources, is_ignored};
@@ -35,13 +36,32 @@ pub(super) struct Service<'s> {
 
 /// A scalar setting of a service or of one of its paths, or one item of a setting with several values.
 pub(super) struct Field {
-    /// The path that has the setting. It is empty for a setting of the service.
+    /// The path that has the setting, or the name of a header. It is empty for any other setting.
     pub(super) path: String,
     pub(super) name: &'static str,
     pub(super) kind: Kind,
     pub(super) text: String,
     pub(super) is_template: bool,
     pub(super) position: Position,
+}
+
+impl Field {
+    pub(super) fn new(
+        document: &Document,
+        path: &str,
+        name: &'static str,
+        kind: Kind,
+        node: &Node,
+    ) -> Self {
+        Self {
+            path: path.to_owned(),
+            name,
+            kind,
+            text: node.scalar().unwrap_or_default().to_owned(),
+            is_template: document.is_template(node),
+            position: node.position,
+        }
+    }
 }
 
 /// Reads all services of the directory, whether or not the site runs them.
@@ -96,6 +116,7 @@ impl<'s> Service<'s> {
         );
 
         let mut fields = list_fields(&document, "", &document.root, SERVICE);
+        fields.extend(health::read_mapping(&document, findings));
         for (key, section) in read_pairs(&document.root, "files") {
             fields.extend(list_fields(
                 &document,
@@ -159,6 +180,12 @@ impl<'s> Service<'s> {
 
     pub(super) fn list_units(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|field| field.kind == Kind::Unit)
+    }
+
+    pub(super) fn list_headers(&self) -> impl Iterator<Item = &Field> {
+        self.fields
+            .iter()
+            .filter(|field| field.kind == Kind::HeaderValue)
     }
 
     fn check_combinations(&self, findings: &mut Findings) {
@@ -303,19 +330,16 @@ fn list_fields(document: &Document, path: &str, section: &Node, table: &[Setting
     let mut fields = Vec::new();
     for setting in table {
         let (kind, nodes) = match (setting.shape, section.get(setting.name)) {
-            (Shape::Scalar(kind), Some(node)) => (kind, std::slice::from_ref(node)),
+            (Shape::ScalarOrTable(..), Some(node)) if node.is_map() => continue,
+            (Shape::Scalar(kind) | Shape::ScalarOrTable(kind, _), Some(node)) => {
+                (kind, std::slice::from_ref(node))
+            }
             (Shape::Values(kind), Some(node)) => (kind, list_values(node)),
             _ => continue,
         };
 
-        fields.extend(nodes.iter().map(|node| Field {
-            path: path.to_owned(),
-            name: setting.name,
-            kind,
-            text: node.scalar().unwrap_or_default().to_owned(),
-            is_template: document.is_template(node),
-            position: node.position,
-        }));
+        let to_field = |node| Field::new(document, path, setting.name, kind, node);
+        fields.extend(nodes.iter().map(to_field));
     }
     fields
 }

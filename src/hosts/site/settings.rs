@@ -22,6 +22,8 @@ pub const NAME_RULE: &str =
 
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
+const SECONDS_MAX: u64 = 300;
+
 pub(super) struct Setting {
     pub(super) name: &'static str,
     pub(super) shape: Shape,
@@ -31,6 +33,10 @@ pub(super) struct Setting {
 #[derive(Clone, Copy)]
 pub(super) enum Shape {
     Scalar(Kind),
+    /// A scalar, or a mapping with these settings.
+    ScalarOrTable(Kind, &'static [Setting]),
+    /// A mapping of the names of HTTP headers to their values.
+    Headers,
     List(Kind),
     /// One scalar or a list of them. Unlike in a `List`, each may use variables.
     Values(Kind),
@@ -56,6 +62,10 @@ pub(super) enum Kind {
     Unit,
     Port,
     Health,
+    HttpPath,
+    HeaderName,
+    HeaderValue,
+    Seconds,
     Timeout,
     Time,
     AtOnce,
@@ -158,10 +168,10 @@ pub(super) const SERVICE: &[Setting] = &[
         Kind::Port,
         "The TCP port at which other hosts reach the service.",
     ),
-    scalar(
+    setting(
         "health",
-        Kind::Health,
-        "An HTTP path at the port, or a command.",
+        Shape::ScalarOrTable(Kind::Health, HEALTH),
+        "An HTTP path at the port, a command, or a mapping with the settings of a health check.",
     ),
     scalar(
         "health-timeout",
@@ -225,6 +235,34 @@ pub(super) const SERVICE: &[Setting] = &[
     ),
 ];
 
+pub(super) const HEALTH: &[Setting] = &[
+    scalar(
+        "path",
+        Kind::HttpPath,
+        "An HTTP path at the port, which must lead to a status of 2xx.",
+    ),
+    scalar(
+        "command",
+        Kind::Command,
+        "A command that must succeed, in place of path.",
+    ),
+    setting(
+        "headers",
+        Shape::Headers,
+        "A mapping of the request's headers, such as Host. A value may use a secret.",
+    ),
+    scalar(
+        "timeout",
+        Kind::Seconds,
+        "The time that one check may take (default: 3 s).",
+    ),
+    scalar(
+        "interval",
+        Kind::Seconds,
+        "The time between the checks of a healthy instance (default: about 3 s).",
+    ),
+];
+
 pub(super) const PATH: &[Setting] = &[
     scalar("mode", Kind::Mode, "The permissions, in quotes."),
     scalar("owner", Kind::Owner, "USER, USER:GROUP or :GROUP."),
@@ -275,6 +313,12 @@ impl Kind {
             Self::Health => {
                 "an HTTP path such as /health, or a command such as `exec /opt/check --quick`"
             }
+            Self::HttpPath => "an HTTP path such as /health",
+            Self::HeaderName => {
+                "a header's name such as Host, but not Content-Length or Transfer-Encoding"
+            }
+            Self::HeaderValue => "one line of text",
+            Self::Seconds => "whole seconds or a duration such as 10s, from 1s to 5m",
             Self::Timeout => "seconds or a duration such as 2m, above 0 and at most 24h",
             Self::Time => "seconds or a duration such as 2m, at most 24h",
             Self::AtOnce => "a number of hosts, 1 or more, or a percentage from 1% to 100%",
@@ -298,7 +342,10 @@ impl Kind {
     /// Explains why [`Self::normalize`] has refused `text`.
     pub(super) fn explain(self, text: &str) -> String {
         let lacks_only_quotes = self.normalize(text, true).is_some();
-        let found = if lacks_only_quotes {
+        let found = if self == Self::HeaderValue {
+            // Do not quote the value, which may be a credential.
+            String::from("a line break or another control character")
+        } else if lacks_only_quotes {
             format!("{text} without quotes")
         } else {
             quoted(text)
@@ -332,6 +379,17 @@ impl Kind {
                 .filter(|port| *port > 0)
                 .map(|port| port.to_string()),
             Self::Health => keep_if(is_health(text)),
+            Self::HttpPath => keep_if(text.starts_with('/') && is_health(text)),
+            Self::HeaderName => keep_if(is_header_name(text)),
+            Self::HeaderValue => {
+                let value = text.trim();
+                (!value.contains(char::is_control)).then(|| value.to_owned())
+            }
+            Self::Seconds => parse_time(text)
+                .filter(|time| {
+                    time.subsec_nanos() == 0 && (1..=SECONDS_MAX).contains(&time.as_secs())
+                })
+                .map(to_seconds),
             Self::Timeout => parse_time(text)
                 .filter(|time| !time.is_zero())
                 .map(to_seconds),
@@ -402,6 +460,15 @@ fn is_health(text: &str) -> bool {
     is_command(text) && !text.starts_with("http://") && !text.starts_with("https://")
 }
 
+fn is_header_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let announces_body = matches!(
+        text.to_ascii_lowercase().as_str(),
+        "content-length" | "transfer-encoding"
+    );
+    text.starts_with(char::is_alphanumeric) && text.bytes().all(is_allowed) && !announces_body
+}
+
 fn is_mode(text: &str) -> bool {
     (3..=4).contains(&text.len()) && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'))
 }
@@ -441,7 +508,7 @@ mod tests {
             })
             .collect();
 
-        let parsed = [SITE, GROUP, SERVICE, PATH]
+        let parsed = [SITE, GROUP, SERVICE, HEALTH, PATH]
             .map(|table| Vec::from_iter(table.iter().map(|setting| setting.name)));
         assert_eq!(documented, parsed);
     }

@@ -71,6 +71,7 @@ impl Bystanders {
 }
 
 /// Warns of the hosts that are left out, or have another problem than an instance that is down.
+/// Also prints the caveats of `view`.
 pub(crate) fn report_doubts(
     session: &Session,
     view: &ServiceView,
@@ -131,7 +132,10 @@ fn list_warnings(view: &ServiceView) -> Vec<String> {
     let warnings = faults.iter().map(|((host, state), services)| {
         format!("not confirmed on {host} ({state}): {}", services.join(", "))
     });
-    warnings.collect()
+    let caveats = view.findings.iter().filter(|finding| finding.is_caveat);
+    let caveats =
+        caveats.map(|finding| format!("{}: {}", finding.services.join(", "), finding.text));
+    warnings.chain(caveats).collect()
 }
 
 #[cfg(test)]

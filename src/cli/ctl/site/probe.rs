@@ -1,33 +1,22 @@
 //! `etcdctl site probe`: the health check of a site's service. Stored hooks and announcers call it, so its flags are
 //! permanent.
 
+use std::fs;
+use std::io::{self, Write};
 use std::process::{self, Stdio};
 use std::time::Duration;
 
-use clap::{ArgAction, ArgMatches, Command};
-use http_body_util::{BodyExt, Full};
-use hyper::Request;
-use hyper::header::{ACCEPT, CONNECTION, USER_AGENT};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, HeaderValue};
 
+use oxetcd_agent::probe::{HttpCheck, PortCheck, REPORT_VARIABLE, StatusRule};
 use oxetcd_agent::unit_properties::UnitProperties;
 use oxetcd_base::cluster::Address;
+use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
 use oxetcd_system::host::program::explain_exit;
-use oxetcd_system::net::http::Connection;
-use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectOptions, ProxyRule, connect_tcp};
 
 use crate::{Exit, GlobalOptions, args, session};
-
-/// The timeout for a connection or a response. It is just below the announcer's timeout for the whole check.
-const TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The longest time for which a response's body is read.
-const BODY_TIMEOUT: Duration = Duration::from_millis(100);
-
-const OPTIONS: ConnectOptions = ConnectOptions {
-    timeout: TIMEOUT,
-    keepalive: None,
-};
 
 pub(crate) fn command() -> Command {
     Command::new("probe")
@@ -35,12 +24,11 @@ pub(crate) fn command() -> Command {
         .about("Check the health of a service on this host.")
         .after_help("Example: etcdctl site probe --unit shop.service --port 8000 --path /health")
         .args([
-            // `args::option` would keep only the last unit.
-            clap::Arg::new("unit")
-                .long("unit")
-                .value_name("UNIT")
-                .help("Unit that must be active, without a failed part. It may be repeated.")
-                .action(ArgAction::Append),
+            repeated(
+                "unit",
+                "UNIT",
+                "Unit that must be active, without a failed part.",
+            ),
             args::option(
                 "port",
                 "PORT",
@@ -53,6 +41,26 @@ pub(crate) fn command() -> Command {
                 "HTTP path that must respond with a status below 400.",
             )
             .requires("port"),
+            args::switch(
+                "follow-redirects",
+                "Also fail if the redirects within the instance end with 5xx.",
+            ),
+            args::switch(
+                "require-success",
+                "Fail unless the redirects within the instance end with 2xx.",
+            ),
+            repeated("header", "NAME:VALUE", "Header of each request."),
+            repeated(
+                "header-file",
+                "NAME:FILE",
+                "Header whose value is in a file.",
+            ),
+            args::option(
+                "port-timeout",
+                "SECONDS",
+                "Timeout of the connection and all responses (default: 3).",
+            )
+            .value_parser(clap::value_parser!(u16).range(1..)),
             args::option(
                 "command",
                 "TEXT",
@@ -62,21 +70,21 @@ pub(crate) fn command() -> Command {
         ])
 }
 
+fn repeated(name: &'static str, placeholder: &'static str, help: &str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .value_name(placeholder)
+        .help(format!("{help} It may be repeated."))
+        .action(ArgAction::Append)
+}
+
 pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     for unit in matches.get_many::<String>("unit").into_iter().flatten() {
         check_unit(unit)?;
     }
 
     if let Some(port) = matches.get_one::<u16>("port").copied() {
-        // Do not fall back to loopback, because a service that listens only there is unreachable for its balancers.
-        let host = args::variable("ETCD_HOST_ADDRESS")
-            .ok_or_else(|| fail("ETCD_HOST_ADDRESS must be set to this host's address"))?;
-        let address = Address {
-            host,
-            port,
-            tls: false,
-        };
-        session::block_on(None, check_port(&address, args::text(matches, "path")))?;
+        check_port(&read_port_check(matches, port)?)?;
     }
 
     args::text(matches, "command").map_or(Ok(()), check_command)
@@ -130,37 +138,73 @@ fn show_units(units: &[&str]) -> Result<String, Exit> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-async fn check_port(address: &Address, path: Option<&str>) -> Result<(), Exit> {
-    let Some(path) = path else {
-        let connected = connect_tcp(address, OPTIONS).await;
-        return connected
-            .map(drop)
-            .map_err(|error| fail(format!("{address}: {error}")));
-    };
+fn read_port_check(matches: &ArgMatches, port: u16) -> Result<PortCheck, Exit> {
+    // Do not fall back to loopback, because a service that listens only there is unreachable for its balancers.
+    let host = args::variable("ETCD_HOST_ADDRESS")
+        .ok_or_else(|| fail("ETCD_HOST_ADDRESS must be set to this host's address"))?;
 
-    let problem = match tokio::time::timeout(TIMEOUT, fetch_status(address, path)).await {
-        Ok(Ok(status)) if status < 400 => return Ok(()),
-        Ok(Ok(status)) => format!("response with status {status}"),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
+    let rule = if matches.get_flag("require-success") {
+        StatusRule::FinalSuccess
+    } else if matches.get_flag("follow-redirects") {
+        StatusRule::NoServerError
+    } else {
+        StatusRule::FirstResponse
     };
-    Err(fail(format!("http://{address}{path}: {problem}")))
+    let headers = read_headers(matches)?;
+    let seconds = matches
+        .get_one::<u16>("port-timeout")
+        .copied()
+        .map(u64::from);
+
+    Ok(PortCheck {
+        address: Address {
+            host,
+            port,
+            tls: false,
+        },
+        http: args::text(matches, "path").map(|path| HttpCheck {
+            path: path.to_owned(),
+            headers,
+            rule,
+        }),
+        timeout: seconds.map_or(DEFAULT_CHECK_TIMEOUT, Duration::from_secs),
+    })
 }
 
-async fn fetch_status(address: &Address, path: &str) -> Result<u16, Box<dyn std::error::Error>> {
-    let request = Request::get(path)
-        .header(USER_AGENT, "etcdctl-probe")
-        .header(ACCEPT, "*/*")
-        .header(CONNECTION, "close")
-        .body(Full::default())?;
-    let mut connection =
-        Connection::open(address, &Connector::default(), &ProxyRule::Direct, OPTIONS).await?;
-    let mut response = connection.send(request).await?;
+/// Reads the headers. An error quotes no value, because that may be a secret.
+fn read_headers(matches: &ArgMatches) -> Result<HeaderMap, Exit> {
+    let mut headers = HeaderMap::new();
+    for (flag, is_file) in [("header", false), ("header-file", true)] {
+        for text in matches.get_many::<String>(flag).into_iter().flatten() {
+            let (name, rest) = text.split_once(':').unwrap_or_default();
+            let header = HeaderName::try_from(name).map_err(|_| {
+                fail(format!(
+                    "--{flag} must begin with a header's name and a colon"
+                ))
+            })?;
 
-    // Read the body, because many servers log an error when a client leaves early.
-    let reading = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };
-    let _ = tokio::time::timeout(BODY_TIMEOUT, reading).await;
-    Ok(response.status().as_u16())
+            let value = if is_file {
+                fs::read(rest).map_err(|error| fail(format!("cannot read {rest}: {error}")))?
+            } else {
+                rest.into()
+            };
+            let value = HeaderValue::from_bytes(value.trim_ascii())
+                .map_err(|_| fail(format!("the header {name} must be one line of text")))?;
+            headers.insert(header, value);
+        }
+    }
+    Ok(headers)
+}
+
+fn check_port(check: &PortCheck) -> Result<(), Exit> {
+    session::block_on(None, async {
+        let redirect = check.run().await.map_err(|error| fail(error.to_string()))?;
+        if redirect.is_some() && args::variable(REPORT_VARIABLE).is_some() {
+            // Ignore an error, because a lost warning must not fail the check.
+            let _ = writeln!(io::stdout(), "{}", serde_json::json!(redirect));
+        }
+        Ok(())
+    })
 }
 
 fn check_command(text: &str) -> Result<(), Exit> {
@@ -191,40 +235,7 @@ fn fail(message: impl Into<String>) -> Exit {
 
 #[cfg(test)]
 mod tests {
-    use std::io;
-
-    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-    use tokio::net::TcpListener;
-
     use super::*;
-
-    async fn respond(listener: &TcpListener, status: u16) -> io::Result<()> {
-        let mut stream = BufReader::new(listener.accept().await?.0);
-        let mut head = String::new();
-        while stream.read_line(&mut head).await? > 2 {}
-
-        assert!(head.starts_with("GET /health?a=1 HTTP/1.1\r\n"));
-        stream
-            .write_all(format!("HTTP/1.0 {status} Text\r\n\r\nbody").as_bytes())
-            .await
-    }
-
-    #[tokio::test]
-    async fn a_path_passes_below_status_400() -> io::Result<()> {
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address =
-            Address::parse(&listener.local_addr()?.to_string()).expect("the address is valid");
-
-        for (status, is_healthy) in [(200, true), (302, true), (400, false), (503, false)] {
-            let (served, checked) = tokio::join!(
-                respond(&listener, status),
-                check_port(&address, Some("/health?a=1"))
-            );
-            served?;
-            assert_eq!(checked.is_ok(), is_healthy, "{status}");
-        }
-        Ok(())
-    }
 
     #[test]
     fn a_failing_line_ends_a_command() {

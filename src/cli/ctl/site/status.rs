@@ -183,6 +183,7 @@ mod tests {
             text: String::from("failed"),
             output: None,
             advice: Vec::new(),
+            is_caveat: false,
         };
         let journal = String::from_iter(('a'..='z').flat_map(|letter| [letter, '\n']));
 
@@ -212,6 +213,7 @@ mod tests {
             text: "h2 has failed".to_owned(),
             output: Some("disk full".to_owned()),
             advice: Vec::new(),
+            is_caveat: false,
         });
         let view = ServiceView {
             services: vec![service],

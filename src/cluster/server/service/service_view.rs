@@ -538,6 +538,7 @@ impl Survey<'_> {
         ];
         InstanceFacts {
             announcer: item.map(to_state),
+            redirect: announcer.and_then(|announcer| announcer.redirect.clone()),
             has_key: spellings
                 .into_iter()
                 .any(|(api, key)| has_key(self.store, api, key)),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
-use super::{NAME_BYTES_MAX, clean};
+use super::{HealthRedirect, NAME_BYTES_MAX, clean};
 use crate::rollout::progress::HookProgress;
 
 /// The maximum number of units that one announcer reports.
@@ -36,6 +36,9 @@ pub struct AnnouncerFacts {
     /// Whether the last health check failed, even if the key is still announced.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_failed_check: bool,
+    /// The redirect with which the last health check has passed. Releases before 0.7.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirect: Option<HealthRedirect>,
     /// Whether systemd has just restarted a site's unit after a crash.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_recovering: bool,
@@ -157,6 +160,9 @@ impl AnnouncerFacts {
             clean(text, NAME_BYTES_MAX);
         }
 
+        if let Some(redirect) = &mut self.redirect {
+            redirect.bound();
+        }
         if let Some(follower) = &mut self.waits_for {
             clean(&mut follower.host, NAME_BYTES_MAX);
             clean(&mut follower.hook, NAME_BYTES_MAX);

@@ -17,6 +17,7 @@ mod limits;
 mod local;
 mod notices;
 pub mod own;
+mod redirect;
 pub mod table;
 pub mod view;
 
@@ -42,6 +43,7 @@ pub use self::failure::{
     JOURNAL_BYTES_MAX, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure, bound_output,
 };
 pub use self::notices::{Drift, KeptMode, Leftover, Notices};
+pub use self::redirect::{HealthRedirect, RedirectTarget};
 pub use crate::hook_keys::HookSource;
 use crate::hook_source::SiteSource;
 pub use crate::rollout::StepOutput;

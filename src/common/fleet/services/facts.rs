@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::view::Version;
+use crate::report::HealthRedirect;
 use crate::rollout::presence::AnnouncerState;
 use crate::rollout::{HookStage, ListedRollout};
 
@@ -83,6 +84,8 @@ pub struct InstanceFacts {
     /// The state in the host's last report, or `None` if that has no such announcer.
     pub announcer: Option<AnnouncerState>,
     pub has_key: bool,
+    /// The redirect with which its last health check has passed.
+    pub redirect: Option<HealthRedirect>,
     /// Whether its unit has just crashed. A unit in a crash loop may pass every health check.
     pub is_recovering: bool,
     /// The time at which its present failure began, in seconds since 1970.

@@ -28,6 +28,7 @@ pub(super) enum Topic {
     Host,
     Wait,
     Change,
+    Setting,
 }
 
 pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
@@ -62,6 +63,8 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
     for (name, blocker) in list_stuck_waits(service) {
         findings.push((Topic::Wait, explain_wait(name, blocker)));
     }
+
+    findings.extend(explain_redirects(service).map(|finding| (Topic::Setting, finding)));
 
     // A halt already names its change.
     if !service.is_halted() {
@@ -384,6 +387,25 @@ fn explain_instance(
     Some(finding)
 }
 
+/// Warns of the instances whose health check passes with only a redirect.
+fn explain_redirects(service: &ServiceFacts) -> impl Iterator<Item = Finding> {
+    let mut hosts = BTreeMap::<_, Vec<&str>>::new();
+    for (name, host) in &service.hosts {
+        for instance in &host.instances {
+            if let Some(redirect) = &instance.redirect
+                && host.rate_instance(instance) == Condition::Healthy
+            {
+                hosts.entry(redirect).or_default().push(name);
+            }
+        }
+    }
+
+    hosts.into_iter().map(|(redirect, names)| Finding {
+        is_caveat: true,
+        ..Finding::new(Level::Warning, redirect.explain(&join_names(names)))
+    })
+}
+
 fn explain_wait(name: &str, blocker: &ListedBlocker) -> Finding {
     let text = format!("{name} cannot take its turn: {}", blocker.reason);
     let finding = Finding::new(Level::Problem, text);
@@ -450,6 +472,7 @@ impl Finding {
             text,
             output: None,
             advice: Vec::new(),
+            is_caveat: false,
         }
     }
 

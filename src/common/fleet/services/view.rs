@@ -1,5 +1,7 @@
 //! The response of `/v2/fleet/services`. States are strings, so that older clients can show new ones.
 
+use std::ops::Not;
+
 use serde::{Deserialize, Serialize};
 
 use crate::report::Level;
@@ -52,6 +54,9 @@ pub struct Finding {
     pub output: Option<String>,
     /// The most useful command comes first.
     pub advice: Vec<Advice>,
+    /// Whether the finding limits what a successful change proves, so that `apply` prints it too.
+    #[serde(default, rename = "isCaveat", skip_serializing_if = "Not::not")]
+    pub is_caveat: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -117,6 +117,11 @@ impl Connection {
         })
     }
 
+    /// Replaces the `Host` header of all requests, which is the server's address by default.
+    pub fn set_host(&mut self, host: HeaderValue) {
+        self.headers.insert(HOST, host);
+    }
+
     /// Sends a request whose URI is a path. Returns the head of the response.
     pub async fn send(
         &mut self,

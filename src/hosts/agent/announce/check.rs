@@ -12,14 +12,17 @@ use tokio::process::Command;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use oxetcd_fleet::report::HealthRedirect;
+
 use super::health::Reason;
 use super::output::LastLine;
 use crate::inherit::set_environment;
+use crate::probe::REPORT_VARIABLE;
 
 /// The beginning of the health check of every generated announcer.
 pub(super) const GENERATED_CHECK: &str = "etcdctl site probe ";
 
-/// The time to wait for a failed check's pipes to close. A process that has left the process group may keep them open.
+/// The time to wait for a check's pipes to close. A process that has left the process group may keep them open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A shell command that exits with 0 while the service is healthy.
@@ -38,11 +41,16 @@ impl Drop for Group {
 }
 
 impl Check<'_> {
+    pub(super) fn is_generated(&self) -> bool {
+        self.command.starts_with(GENERATED_CHECK)
+    }
+
     /// Runs the health check. Kills the check's process group when the command exits or the future
-    /// is dropped.
-    pub(super) async fn run(&self) -> Result<(), Reason> {
+    /// is dropped. Returns the redirect if a generated check has passed with one.
+    pub(super) async fn run(&self) -> Result<Option<HealthRedirect>, Reason> {
         let mut child = set_environment(&mut Command::new("/bin/sh"), None)
             .args(["-c", self.command])
+            .env(REPORT_VARIABLE, "1")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -58,11 +66,15 @@ impl Check<'_> {
             child.stderr.take().map(|pipe| read(pipe, io::stderr())),
         ];
 
-        let end = match timeout(self.timeout, child.wait()).await {
-            Ok(Ok(status)) if status.success() => return Ok(()),
-            Ok(Ok(status)) => status.to_string(),
-            Ok(Err(error)) => format!("cannot wait for /bin/sh: {error}"),
-            Err(_) => format!("timed out after the check-timeout of {:.1?}", self.timeout),
+        let failure = match timeout(self.timeout, child.wait()).await {
+            Ok(Ok(status)) if status.success() && self.is_generated() => None,
+            Ok(Ok(status)) if status.success() => return Ok(None),
+            Ok(Ok(status)) => Some(status.to_string()),
+            Ok(Err(error)) => Some(format!("cannot wait for /bin/sh: {error}")),
+            Err(_) => Some(format!(
+                "timed out after the check-timeout of {:.1?}",
+                self.timeout
+            )),
         };
 
         drop(group);
@@ -72,7 +84,13 @@ impl Check<'_> {
             let _ = timeout_at(deadline, async { while line.changed().await.is_ok() {} }).await;
             output.extend(line.borrow().to_text());
         }
-        Err(Reason { end, output })
+
+        match failure {
+            Some(end) => Err(Reason { end, output }),
+            None => Ok(output
+                .first()
+                .and_then(|json| serde_json::from_str(json).ok())),
+        }
     }
 }
 

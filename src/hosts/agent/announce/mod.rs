@@ -244,6 +244,12 @@ impl<'a> Service<'a> {
             return pending().await;
         };
 
+        // A turn waits for the return of a site's instance, so a long `interval` must not delay that.
+        let mut intervals = self.intervals;
+        if check.is_generated() {
+            intervals.withdrawn = SECOND;
+        }
+
         let mut tracker = Tracker::new(self.thresholds);
         let mut crashes = CrashWatch::new(&list_checked_units(check.command));
         let (mut result, mut main) = tokio::join!(check.run(), Box::pin(self.query_main_unit()));
@@ -272,10 +278,11 @@ impl<'a> Service<'a> {
             let cannot_reload = units.filter(|(_, state)| state.cannot_reload);
             parts.status.update_facts(|facts| {
                 facts.has_failed_check = result.is_err();
+                facts.redirect = result.clone().unwrap_or_default();
                 facts.is_recovering = has_crashed;
                 facts.cannot_reload = cannot_reload.map(|(unit, _)| unit.to_owned()).collect();
             });
-            if let Some(progress) = tracker.record(result) {
+            if let Some(progress) = tracker.record(result.map(drop)) {
                 stderr::line(progress);
             }
 
@@ -287,7 +294,7 @@ impl<'a> Service<'a> {
             // A hook releases the service once its `verify` has passed, so a failure is outdated then.
             let has_failed = matches!(tracker.health(), Health::Failing(_));
             tokio::select! {
-                () = sleep(tracker.pause(self.intervals)) => {}
+                () = sleep(tracker.pause(intervals)) => {}
                 () = parts.release.notified(), if has_failed => {}
             }
             result = check.run().await;

@@ -4,6 +4,7 @@ pub mod advice;
 pub mod directory;
 pub mod field;
 pub mod file;
+pub mod health;
 mod identity;
 mod inputs;
 pub mod json;

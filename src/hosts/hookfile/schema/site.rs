@@ -11,10 +11,14 @@ use oxetcd_fleet::rollout::{AtOnce, Pace};
 use oxetcd_template::quote::is_name;
 
 use super::field::{self, Expected, as_integer, as_name, expected, require};
+use super::health::{self, HealthSetting};
 use super::template::{self, optional};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
 pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) const KNOWN_SETTINGS: &str =
+    "only the settings that this release knows (upgrade this host)";
 
 /// The settings of a hook that implements one service of a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +31,7 @@ pub struct SiteSettings {
     pub before_start: Option<String>,
     pub after_start: Option<String>,
     pub port: Option<u16>,
+    pub health: Option<HealthSetting>,
     pub at_once: Option<AtOnce>,
     pub canary_healthy_for: Option<Duration>,
     /// The services whose instances the templates list.
@@ -122,6 +127,7 @@ pub(super) fn extract(
     };
 
     let mut settings = read_settings(&node, name)?;
+    settings.health = health::read(hook, &node)?;
     settings.default_modes = take_default_modes(hook)?;
     Ok(Some(settings))
 }
@@ -161,14 +167,14 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         "before-start",
         "after-start",
         "port",
+        "health",
         "at-once",
         "canary-healthy-for",
         "backends",
         "packages",
         "overwrite",
     ];
-    const WHAT: &str = "only the settings that this release knows (upgrade this host)";
-    template::check_names(node, NAMES, WHAT)?;
+    template::check_names(node, NAMES, KNOWN_SETTINGS)?;
     if node.get("name").and_then(Node::scalar) != Some(name) {
         return expected("the `name` of the site that stores the hook", node);
     }
@@ -186,6 +192,7 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         before_start: optional(node, "before-start", script)?,
         after_start: optional(node, "after-start", script)?,
         port: optional(node, "port", port)?,
+        health: None,
         at_once: optional(node, "at-once", at_once)?,
         canary_healthy_for: optional(node, "canary-healthy-for", field::duration)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),

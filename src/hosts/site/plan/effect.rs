@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::schema::site::is_announcer_path;
+use oxetcd_hookfile::schema::health::HealthSetting;
+use oxetcd_hookfile::schema::site::{SiteSettings, is_announcer_path};
 use oxetcd_hookfile::steps::predict_steps;
 use oxetcd_hookfile::units::UnitFile;
 use oxetcd_hookfile::wanted::Content;
@@ -213,31 +214,35 @@ fn list_stops(files: &[FileChange]) -> Vec<PlannedCommand> {
 
 /// Describes the edits of the settings that make up the health check.
 fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
-    let settings: [(&str, &[&str]); 3] = [
-        ("unit", &["--unit"]),
-        ("port", &["--port"]),
-        ("health", &["--path", "--command"]),
-    ];
+    let (Some(old), Some(new)) = (&old.site, &new.site) else {
+        return Vec::new();
+    };
 
     let mut edits = Vec::new();
-    for (name, flags) in settings {
-        let before = format_probe_values(old, flags);
-        let after = format_probe_values(new, flags);
+    for ((name, before), (_, after)) in describe_probe(old).into_iter().zip(describe_probe(new)) {
         if before != after {
             edits.push(format!("{name} {before} -> {after}"));
+        }
+    }
+
+    let [old_headers, new_headers] =
+        [old, new].map(|site| Some(&site.health.as_ref()?.options.as_ref()?.headers));
+    for (name, after) in new_headers.into_iter().flatten() {
+        let before = old_headers.and_then(|headers| headers.get(name));
+        if before.is_some_and(|before| before != after) {
+            edits.push(format!("another value of the header {name}"));
         }
     }
     edits
 }
 
-fn format_probe_values(hook: &Hook, flags: &[&str]) -> String {
-    let pairs = hook.verify.as_deref().unwrap_or_default().windows(2);
-    let values = pairs.filter(|pair| flags.contains(&pair[0].as_str()));
-    let values = Vec::from_iter(values.map(|pair| pair[1].as_str()));
-    if values.is_empty() {
-        return String::from("none");
-    }
-    values.join(", ")
+fn describe_probe(site: &SiteSettings) -> [(&'static str, String); 3] {
+    let settings = [
+        ("unit", Some(site.units.join(", "))),
+        ("port", site.port.map(|port| port.to_string())),
+        ("health", site.health.as_ref().map(HealthSetting::describe)),
+    ];
+    settings.map(|(name, value)| (name, value.unwrap_or_else(|| String::from("none"))))
 }
 
 fn describe_new(path: &Path, new: &PathState) -> FileChange {

@@ -59,12 +59,11 @@ fn list_units(hook: &Hook) -> Vec<ListedUnit<'_>> {
         return Vec::new();
     };
     let gets_requests = !hook.turn.withdraws && site.port.is_some() && site.backends.is_empty();
-    let has_command = hook.verify.iter().flatten().any(|word| word == "--command");
 
     let listed = site.units.iter().map(|name| ListedUnit {
         name,
         must_reload: gets_requests && site.unit() == Some(name.as_str()),
-        has_probe: has_command || site.port.is_some(),
+        has_probe: site.health.is_some() || site.port.is_some(),
     });
     listed.collect()
 }

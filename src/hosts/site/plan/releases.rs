@@ -17,6 +17,11 @@ const RELEASE_0_6: HostRelease = HostRelease {
     schema: 2,
 };
 
+const RELEASE_0_7: HostRelease = HostRelease {
+    name: "0.7.0",
+    schema: 3,
+};
+
 /// Each setting that is newer than sites, with its release and a test of whether a hook uses it.
 const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
     ("`packages`", RELEASE_0_6, |hook| {
@@ -39,6 +44,7 @@ const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
     }),
     ("`at-once`", RELEASE_0_6, has_at_once),
     ("`canary-healthy-for`", RELEASE_0_6, has_canary_hold),
+    ("a mapping in `health`", RELEASE_0_7, has_health_mapping),
 ];
 
 /// Each setting that the leader enforces. Below this cluster version, a member that would ignore it may lead.
@@ -141,6 +147,11 @@ fn has_before_start(hook: &Hook) -> bool {
     site.is_some_and(|site| site.before_start.is_some())
 }
 
+fn has_health_mapping(hook: &Hook) -> bool {
+    let health = hook.site.as_ref().and_then(|site| site.health.as_ref());
+    health.is_some_and(|health| health.options.is_some())
+}
+
 fn has_at_once(hook: &Hook) -> bool {
     let site = hook.site.as_ref();
     site.is_some_and(|site| site.at_once.is_some())
@@ -213,6 +224,16 @@ mod tests {
             ("services/shop/files/etc/sysusers.d/shop.conf", "u shop -\n"),
         ]);
         assert!(notes.contains("only at the next boot on h3;"), "{notes}");
+    }
+
+    #[test]
+    fn a_mapping_in_health_needs_release_0_7() {
+        let settings = "restart: shop\nport: 8000\nhealth: {path: /}";
+        let errors = plan_in(&[("services/shop/service.yaml", settings)], 8, 3);
+
+        let expected = "shop needs release 0.7.0 on h2 because of a mapping in `health`;";
+        assert!(errors.contains(expected), "{errors}");
+        assert!(!errors.contains("edge needs"), "{errors}");
     }
 
     #[test]

@@ -188,12 +188,6 @@ impl StatePlan {
         !self.files.is_empty() || self.prunes()
     }
 
-    /// Returns whether a site's service has a `health` that is a command.
-    pub(super) fn has_health_command(&self) -> bool {
-        let mut words = self.hook.verify.iter().flatten();
-        self.hook.site.is_some() && words.any(|word| word == "--command")
-    }
-
     pub(crate) fn policy(&self) -> Policy {
         Policy::of(&self.hook)
     }

@@ -36,9 +36,6 @@ use crate::services::{LocalService, list_announced};
 /// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time after which a site's announcer ends a health check: a third of its TTL.
-const HEALTH_TIMEOUT: Duration = Duration::from_millis(3300);
-
 /// The retry interval for taking the host-wide lock that keeps the commands of different rollouts
 /// from overlapping.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
@@ -289,7 +286,8 @@ impl Attempt {
             Some(_) | None => &self.plan,
         };
         let mut spec = plan.verify.clone()?;
-        spec.timeout = spec.timeout.min(Some(PROBE_TIMEOUT));
+        let limit = plan.find_check_limit().max(Some(PROBE_TIMEOUT));
+        spec.timeout = spec.timeout.min(limit);
 
         let input = self.begin_verify_input(plan);
         let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
@@ -365,7 +363,10 @@ impl Attempt {
         if terms.is_rollback || !only_reloads || !is_healthy || has_other_timeout {
             return None;
         }
-        Some(self.record.evidence.to_reload_timeout(timeout))
+
+        let two_checks = 2 * self.plan.find_check_limit().unwrap_or_default();
+        let usual = self.record.evidence.to_reload_timeout(timeout);
+        Some(usual.max(two_checks).min(timeout))
     }
 
     async fn begin_withholding(
@@ -483,10 +484,9 @@ impl Attempt {
     /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome
     /// to the turn's state machine.
     async fn wait_for_process(&self, activation: &mut Activation) {
-        // A health check that is too slow for the announcer must not pass here either.
-        let has_announcer = self.plan.hook.site_unit().is_some();
-        if has_announcer && activation.turn.phase() == TurnPhase::Verifying {
-            activation.process.enforce(HEALTH_TIMEOUT);
+        let check_limit = self.plan.find_check_limit();
+        if let (Some(limit), TurnPhase::Verifying) = (check_limit, activation.turn.phase()) {
+            activation.process.enforce(limit);
         }
 
         let shutdown = *self.stage.borrow();
@@ -504,7 +504,7 @@ impl Attempt {
 
         // Do not let a timeout overwrite an earlier failure, because the earlier output is more
         // informative.
-        let is_too_slow = has_announcer && outcome == Outcome::TimedOut(HEALTH_TIMEOUT);
+        let is_too_slow = check_limit.is_some_and(|limit| outcome == Outcome::TimedOut(limit));
         if activation.failure.is_none() || is_too_slow || !matches!(outcome, Outcome::TimedOut(_)) {
             activation.failure = Some((outcome, self.output.take()));
         }

@@ -2,6 +2,7 @@
 //!
 //! - `announcer` starts and stops the service's announcer, without restarting the service.
 //! - `announcer_copy` adapts that announcer to its host.
+//! - `health` adapts the health check to a turn.
 //! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.
 //! - `modes` applies `default-mode`.
 //! - `preflight` refuses a unit that cannot start.
@@ -22,6 +23,7 @@ mod announcer;
 pub(super) mod announcer_copy;
 pub(super) mod balancer;
 mod follow;
+mod health;
 pub(super) mod inputs;
 pub(super) mod instances;
 pub(super) mod leaving;

@@ -253,7 +253,7 @@ impl Attempt {
     }
 
     /// Returns whether the keys at `index` take back a change that this host has begun or passed.
-    async fn is_taking_undo(&self, index: u64) -> Result<bool, ApplyError> {
+    pub(crate) async fn is_taking_undo(&self, index: u64) -> Result<bool, ApplyError> {
         if self.record.has_never_passed() {
             return Ok(false);
         }
@@ -268,7 +268,7 @@ impl Attempt {
             Err(_) => String::from("no response"),
         };
         Err(ApplyError::Postponed(format!(
-            "cannot read the history for `before-start`: {cause}"
+            "cannot read the history to recognize an undo: {cause}"
         )))
     }
 }

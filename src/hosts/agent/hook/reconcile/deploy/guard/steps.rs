@@ -134,6 +134,9 @@ impl Guard {
 
             Step::Withdraw => {
                 Box::pin(self.plan_units(trial, work)).await?;
+                if let (Some(prepared), false) = (&self.prepared, trial.kind.is_return()) {
+                    Box::pin(self.attempt.plan_health_check(prepared.index)).await?;
+                }
                 if self.attempt.plan.restarts_units() {
                     self.deployer.hold_after_restart(trial);
                 }

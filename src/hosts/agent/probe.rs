@@ -1,0 +1,282 @@
+//! Checks a service's port by TCP or HTTP, in the caller's process. It connects to no other address.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full};
+use hyper::header::{ACCEPT, CONNECTION, HOST, HeaderValue, LOCATION, USER_AGENT};
+use hyper::{HeaderMap, Request, StatusCode};
+use tokio::time::{Instant, timeout_at};
+
+use oxetcd_base::cluster::Address;
+use oxetcd_client::resolve_location;
+use oxetcd_fleet::report::{HealthRedirect, RedirectTarget};
+use oxetcd_system::net::http::Connection;
+use oxetcd_system::net::tls::Connector;
+use oxetcd_system::net::{ConnectOptions, ProxyRule, connect_tcp};
+
+/// The variable with which an announcer asks `etcdctl site probe` to print a [`HealthRedirect`] as JSON.
+pub const REPORT_VARIABLE: &str = "ETCD_PROBE_REPORT";
+
+const REDIRECTS_MAX: usize = 5;
+
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
+/// The longest time for which a response's body is read.
+const BODY_TIMEOUT: Duration = Duration::from_millis(100);
+
+pub struct PortCheck {
+    pub address: Address,
+    /// The request to send. Without one, an accepted connection is enough.
+    pub http: Option<HttpCheck>,
+    /// The time for the whole check, including its redirects.
+    pub timeout: Duration,
+}
+
+pub struct HttpCheck {
+    pub path: String,
+    /// The headers of each request, which replace the default ones. No error quotes their values.
+    pub headers: HeaderMap,
+    pub rule: StatusRule,
+}
+
+/// The responses that count as healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StatusRule {
+    /// The first status is below 400. The request is that of release 0.6.0, with the port in `Host`
+    /// even if it is 80, because another response could withdraw an instance at an upgrade.
+    FirstResponse,
+    /// The first status is below 400, and the redirects within the instance end below 500.
+    NoServerError,
+    /// The redirects within the instance end with 2xx.
+    FinalSuccess,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{place}: {fault}")]
+pub struct ProbeError {
+    /// The address or the URL, with the path to which redirects have led.
+    place: String,
+    pub fault: ProbeFault,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeFault {
+    #[error("{0}")]
+    Connection(String),
+    #[error("no response within {} s", .0.as_secs_f64())]
+    Timeout(Duration),
+    #[error("response with status {0}")]
+    Status(u16),
+    #[error(
+        "response with status {status}, a redirect out of this instance to {url}; in `health`, set \
+         `headers` such as Host or X-Forwarded-Proto, or another `path`"
+    )]
+    ForeignRedirect { status: u16, url: String },
+    #[error(
+        "more than {REDIRECTS_MAX} redirects; if they need cookies, set `health` to a path that responds with 2xx"
+    )]
+    TooManyRedirects,
+}
+
+struct Reply {
+    status: StatusCode,
+    /// The server and the path of a redirect, if it has a valid HTTP or HTTPS target.
+    location: Option<(Address, String)>,
+}
+
+/// The requests of one run of an HTTP check.
+struct Exchange<'a> {
+    port: &'a PortCheck,
+    http: &'a HttpCheck,
+    deadline: Instant,
+    /// The path of the latest request.
+    path: String,
+}
+
+impl PortCheck {
+    /// Runs the check once. Returns the redirect if the check has passed with nothing better.
+    ///
+    /// # Errors
+    ///
+    /// [`ProbeError`] if the instance is not healthy.
+    pub async fn run(&self) -> Result<Option<HealthRedirect>, ProbeError> {
+        let Some(http) = &self.http else {
+            let connected = connect_tcp(&self.address, self.to_options()).await;
+            return connected.map(|_| None).map_err(|error| ProbeError {
+                place: self.address.to_string(),
+                fault: to_fault(error),
+            });
+        };
+
+        let mut exchange = Exchange {
+            port: self,
+            http,
+            deadline: Instant::now() + self.timeout,
+            path: http.path.clone(),
+        };
+        exchange.judge().await.map_err(|fault| {
+            let mut place = format!("http://{}{}", self.address, http.path);
+            if exchange.path != http.path {
+                place += &format!(", redirected to {}", strip_query(&exchange.path));
+            }
+            ProbeError { place, fault }
+        })
+    }
+
+    fn to_options(&self) -> ConnectOptions {
+        ConnectOptions {
+            timeout: self.timeout,
+            keepalive: None,
+        }
+    }
+}
+
+impl Exchange<'_> {
+    async fn judge(&mut self) -> Result<Option<HealthRedirect>, ProbeFault> {
+        let rule = self.http.rule;
+        let mut reply = self.fetch(rule).await?;
+
+        // WordPress redirects `Host: ADDRESS:80` to the bare address. A 4xx there is then the end of
+        // a redirect, so a path that passes for the announcer must not fail because of it.
+        let has_omitted_port = self.port.address.port == HTTP_PORT;
+        if rule == StatusRule::NoServerError && has_omitted_port && reply.status.is_client_error() {
+            reply = self.fetch(StatusRule::FirstResponse).await?;
+        }
+
+        if reply.status.as_u16() >= 400 {
+            return Err(ProbeFault::Status(reply.status.as_u16()));
+        }
+        if rule != StatusRule::FirstResponse {
+            reply = self.follow(reply).await?;
+        }
+
+        let status = reply.status.as_u16();
+        let is_healthy = match rule {
+            StatusRule::FirstResponse | StatusRule::NoServerError => status < 500,
+            StatusRule::FinalSuccess => reply.status.is_success(),
+        };
+        if is_healthy {
+            return Ok(self.describe_redirect(&reply));
+        }
+
+        let Some((server, path)) = reply.location else {
+            return Err(ProbeFault::Status(status));
+        };
+        let scheme = if server.tls { "https" } else { "http" };
+        let url = format!("{scheme}://{}{}", to_authority(&server), strip_query(&path));
+        Err(ProbeFault::ForeignRedirect { status, url })
+    }
+
+    /// Returns the first response that is no redirect within the instance.
+    async fn follow(&mut self, mut reply: Reply) -> Result<Reply, ProbeFault> {
+        let mut redirects = 0;
+        while let Some((server, path)) = &reply.location
+            && self.is_instance(server)
+        {
+            if redirects == REDIRECTS_MAX {
+                return Err(ProbeFault::TooManyRedirects);
+            }
+            redirects += 1;
+
+            self.path.clone_from(path);
+            reply = self.fetch(self.http.rule).await?;
+        }
+        Ok(reply)
+    }
+
+    /// Returns whether `server` is the instance, by its address or by the name in the `Host` header.
+    fn is_instance(&self, server: &Address) -> bool {
+        let host = self.http.headers.get(HOST);
+        let named =
+            host.and_then(|host| Address::parse_with_port(host.to_str().ok()?, HTTP_PORT).ok());
+
+        // nginx adds the port on which it listens to the name.
+        let address = self.port.address.without_zone();
+        let named_with_port = named.as_ref().map(|named| named.with_port(address.port));
+
+        let mut names = [Some(address), named, named_with_port]
+            .into_iter()
+            .flatten();
+        !server.tls && names.any(|name| name.is_same_endpoint(&server.without_zone()))
+    }
+
+    fn describe_redirect(&self, reply: &Reply) -> Option<HealthRedirect> {
+        if !reply.status.is_redirection() {
+            return None;
+        }
+
+        let server = reply.location.as_ref().map(|(server, _)| server);
+        let target = match server {
+            Some(server) if self.is_instance(server) => RedirectTarget::Instance,
+            Some(server) if server.tls => RedirectTarget::Https,
+            Some(_) | None => RedirectTarget::Elsewhere,
+        };
+        let other_host = server.filter(|server| server.host != self.port.address.host);
+        Some(HealthRedirect::new(
+            &self.http.path,
+            target,
+            other_host.map(to_authority),
+        ))
+    }
+
+    async fn fetch(&self, rule: StatusRule) -> Result<Reply, ProbeFault> {
+        let address = &self.port.address;
+        let mut request = Request::get(&self.path)
+            .header(USER_AGENT, "etcdctl-probe")
+            .header(ACCEPT, "*/*")
+            .header(CONNECTION, "close")
+            .body(Full::default())
+            .map_err(to_fault)?;
+        request.headers_mut().extend(self.http.headers.clone());
+
+        let sending = async {
+            let (tls, options) = (Connector::default(), self.port.to_options());
+            let opened = Connection::open(address, &tls, &ProxyRule::Direct, options).await;
+            let mut connection = opened.map_err(to_fault)?;
+
+            if let Some(host) = self.http.headers.get(HOST) {
+                connection.set_host(host.clone());
+            } else if rule != StatusRule::FirstResponse {
+                connection
+                    .set_host(HeaderValue::try_from(to_authority(address)).map_err(to_fault)?);
+            }
+            connection.send(request).await.map_err(to_fault)
+        };
+        let sent = timeout_at(self.deadline, sending).await;
+        let mut response = sent.map_err(|_| ProbeFault::Timeout(self.port.timeout))??;
+
+        // Read the body, because many servers log an error when a client leaves early.
+        let reading = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };
+        let _ = timeout_at(self.deadline.min(Instant::now() + BODY_TIMEOUT), reading).await;
+
+        let status = response.status();
+        let location = match response.headers().get(LOCATION) {
+            Some(value) if status.is_redirection() => resolve_location(
+                address,
+                &self.path,
+                &String::from_utf8_lossy(value.as_bytes()),
+            ),
+            Some(_) | None => None,
+        };
+        Ok(Reply { status, location })
+    }
+}
+
+/// Formats an address as curl does in `Host`, without the scheme's default port.
+fn to_authority(address: &Address) -> String {
+    let default_port = if address.tls { HTTPS_PORT } else { HTTP_PORT };
+    let text = address.without_zone().to_string();
+    text.strip_suffix(&format!(":{default_port}"))
+        .unwrap_or(&text)
+        .to_owned()
+}
+
+/// Removes the query of a redirect's target, which may have a token.
+fn strip_query(path: &str) -> &str {
+    path.split_once('?').map_or(path, |(before, _)| before)
+}
+
+fn to_fault(error: impl std::error::Error) -> ProbeFault {
+    ProbeFault::Connection(error.to_string())
+}

@@ -1,0 +1,223 @@
+//! Checks a service's `health`, and translates it for the hook and the announcer.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use oxetcd_base::access::site_layout as layout;
+use oxetcd_base::yaml::node::Node;
+use oxetcd_hookfile::schema::health::{HealthOptions, HealthSetting, HealthTest};
+use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
+
+use super::checks::Check;
+use super::document::{Document, is_table, read_pairs};
+use super::findings::Findings;
+use super::resolve::Values;
+use super::service::{Field, Service};
+use super::settings::Kind;
+
+/// The names of the fields of a mapping. Its path or command is the field `health`, as in the short form.
+const HEADERS: &str = "health.headers";
+const TIMEOUT: &str = "health.timeout";
+const INTERVAL: &str = "health.interval";
+
+/// The private file with the value of a header that depends on a secret. Stored hooks, units and
+/// command lines are not secret, so the host renders that value like a template of the service.
+pub(super) struct HeaderFile {
+    pub(super) dest: String,
+    pub(super) key: String,
+}
+
+impl HeaderFile {
+    pub(super) fn new(site: &str, service: &str, header: &str) -> Self {
+        let path = format!("etc/etcd/health.{site}.{service}.{header}");
+        Self {
+            dest: format!("/{path}"),
+            key: layout::file_key(site, service, &format!("{path}.j2")),
+        }
+    }
+}
+
+/// Returns the fields of a `health` that is a mapping, and refuses settings that do not fit together.
+pub(super) fn read_mapping(document: &Document, findings: &mut Findings) -> Vec<Field> {
+    let Some(health) = document.root.get("health").filter(|node| is_table(node)) else {
+        return Vec::new();
+    };
+    let mut refuse = |node: &Node, message: &str| {
+        findings.error(&document.file, node.position.line, message);
+    };
+
+    let has_unit = document
+        .root
+        .get("restart")
+        .or(document.root.get("reload"))
+        .is_some();
+    if health.get("path").is_some() == health.get("command").is_some() {
+        refuse(health, "`health` needs either `path` or `command`");
+    }
+    if let (Some(headers), Some(_)) = (health.get("headers"), health.get("command")) {
+        refuse(
+            headers,
+            "a `command` sends no `headers`; remove them, or use `path`",
+        );
+    }
+    if let (Some(interval), false) = (health.get("interval"), has_unit) {
+        refuse(
+            interval,
+            "without a unit, `health` runs only during a change; remove `interval`, or add `restart` or `reload`",
+        );
+    }
+
+    let mut fields = Vec::new();
+    for (key, name, kind) in [
+        ("path", "health", Kind::HttpPath),
+        ("command", "health", Kind::Command),
+        ("timeout", TIMEOUT, Kind::Seconds),
+        ("interval", INTERVAL, Kind::Seconds),
+    ] {
+        fields.extend(
+            health
+                .get(key)
+                .map(|node| Field::new(document, "", name, kind, node)),
+        );
+    }
+
+    let mut seen = BTreeSet::new();
+    for (key, value) in read_pairs(health, "headers") {
+        let header = key.scalar().unwrap_or_default();
+        if !seen.insert(header.to_ascii_lowercase()) {
+            refuse(
+                key,
+                "this header is repeated, because case does not matter; keep only one",
+            );
+        }
+        fields.push(Field::new(
+            document,
+            header,
+            HEADERS,
+            Kind::HeaderValue,
+            value,
+        ));
+    }
+    fields
+}
+
+/// Returns the `health` of the target that has `values`.
+pub(super) fn to_setting(service: &Service<'_>, values: &Values<'_>) -> Option<HealthSetting> {
+    let kind = service.get("health")?.kind;
+    let text = values.get("health")?.to_owned();
+    let test = if kind != Kind::Command && text.starts_with('/') {
+        HealthTest::Path(text)
+    } else {
+        HealthTest::Command(text)
+    };
+    if kind == Kind::Health {
+        return Some(HealthSetting {
+            test,
+            options: None,
+        });
+    }
+
+    let headers = service.list_headers().map(|field| {
+        let value = values.get_for_path(&field.path, HEADERS);
+        (field.path.clone(), value.map(String::from))
+    });
+    let options = Some(HealthOptions {
+        headers: headers.collect(),
+        timeout: read_time(values, TIMEOUT),
+        interval: read_time(values, INTERVAL),
+    });
+    Some(HealthSetting { test, options })
+}
+
+/// Refuses a path that was probably meant as a command, the reverse, and a timeout that no turn allows.
+pub(super) fn check(service: &Service<'_>, values: &Values<'_>, findings: &mut Findings) {
+    let Some(health) = to_setting(service, values) else {
+        return;
+    };
+    let has_port = values.get("port").is_some();
+
+    match (&health.test, &health.options) {
+        (HealthTest::Path(_), options) if !has_port => {
+            let form = if options.is_some() {
+                "command:"
+            } else {
+                "exec"
+            };
+            let message =
+                format!("an HTTP path needs `port`; to run a program, write `{form} /path`");
+            service.refuse("health", message, findings);
+        }
+        (HealthTest::Command(word), None) if has_port && !word.contains(char::is_whitespace) => {
+            let message = format!(
+                "`health` is ambiguous; write /{word} for an HTTP path, or `exec {word}` for a program"
+            );
+            service.report(Check::AmbiguousHealth, "health", message, findings);
+        }
+        (HealthTest::Path(_) | HealthTest::Command(_), _) => {}
+    }
+
+    let limit = read_time(values, "health-timeout").unwrap_or(DEFAULT_HEALTH_TIMEOUT);
+    if read_time(values, TIMEOUT) > Some(limit) {
+        let message = format!(
+            "one check may take longer than the {} s in which the service must become healthy; lower `timeout`, or raise `health-timeout`",
+            limit.as_secs_f64()
+        );
+        service.refuse(TIMEOUT, message, findings);
+    }
+}
+
+/// Returns the words of the health check, which the hook and the announcer share.
+pub(super) fn build_probe(site: &str, service: &Service<'_>, values: &Values<'_>) -> Vec<String> {
+    let mut words = Vec::from(["etcdctl", "site", "probe"].map(String::from));
+    let mut add = |more: &[&str]| words.extend(more.iter().copied().map(String::from));
+
+    for unit in values.units() {
+        add(&["--unit", unit]);
+    }
+    if let Some(port) = values.get("port") {
+        add(&["--port", port]);
+    }
+    let Some(health) = to_setting(service, values) else {
+        return words;
+    };
+
+    if let Some(options) = &health.options {
+        if !health.is_command() {
+            add(&["--require-success"]);
+        }
+        for (name, value) in &options.headers {
+            let file = HeaderFile::new(site, service.name, name);
+            match value {
+                Some(value) => add(&["--header", &format!("{name}:{value}")]),
+                None => add(&["--header-file", &format!("{name}:{}", file.dest)]),
+            }
+        }
+    }
+    if let Some(seconds) = values.get(TIMEOUT) {
+        add(&["--port-timeout", seconds]);
+    }
+
+    // Readers of a stored hook expect these two words at the end.
+    match &health.test {
+        HealthTest::Path(path) => add(&["--path", path]),
+        HealthTest::Command(command) => add(&["--command", command]),
+    }
+    words
+}
+
+/// Returns the value of `site.health` in the stored hook.
+pub(super) fn to_stored(options: &HealthOptions) -> Value {
+    let mut stored = json!({"headers": options.headers});
+    for (name, time) in [("timeout", options.timeout), ("interval", options.interval)] {
+        if let Some(time) = time {
+            stored[name] = json!(time.as_secs());
+        }
+    }
+    stored
+}
+
+fn read_time(values: &Values<'_>, name: &str) -> Option<Duration> {
+    Duration::try_from_secs_f64(values.get(name)?.parse().ok()?).ok()
+}

@@ -3,10 +3,10 @@
 #
 # shellcheck shell=bash
 
-# shop_make_host HOST: create a disk without the package and without nginx.
+# shop_make_host HOST [BASE]: create a disk without the package, and by default without nginx.
 shop_make_host() {
   local disk name
-  HOSTS_BASE=$(hosts_shop_base) host_make "$1"
+  HOSTS_BASE=${2:-$(hosts_shop_base)} host_make "$1"
   disk=$(host_disk "$1")
   rm -r "$disk/etc/credstore"
   for name in h1 h2 h3 h4 h5; do echo "$(host_address "$name") $name"; done >>"$disk/etc/hosts"

@@ -1,0 +1,2 @@
+<?php
+echo get_bloginfo('name') . ' on ' . gethostname() . "\n";

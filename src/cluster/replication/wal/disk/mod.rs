@@ -133,16 +133,6 @@ pub trait DiskFile: Send {
     /// repeated: the system may have dropped the bytes, and a second call would report success.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Shortens the file to `length` bytes.
-    ///
-    /// # Errors
-    ///
-    /// An I/O error; `Unsupported` if this kind of disk cannot do it.
-    #[doc(hidden)]
-    fn shorten(&mut self, _length: u64) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-
     /// Drop the synced bytes from the page cache, because they will not be read soon.
     fn drop_cache(&self) {}
 }

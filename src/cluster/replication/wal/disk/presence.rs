@@ -35,6 +35,14 @@ impl Location {
         let inode = (metadata.dev(), metadata.ino());
         Ok(Self { path, inode })
     }
+
+    /// Truncates the file to `length` bytes. Its next sync makes that durable.
+    pub(in crate::wal) fn truncate(&self, length: u64) -> io::Result<()> {
+        File::options()
+            .write(true)
+            .open(&self.path)?
+            .set_len(length)
+    }
 }
 
 impl Presence {

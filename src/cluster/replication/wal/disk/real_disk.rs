@@ -167,10 +167,6 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
-    fn shorten(&mut self, length: u64) -> io::Result<()> {
-        self.0.set_len(length)
-    }
-
     fn drop_cache(&self) {
         // It is only advice.
         let _ = posix_fadvise(&self.0, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);

@@ -162,7 +162,11 @@ fn overwrite<D: Disk>(disk: &D, name: &str, text: &str) -> io::Result<()> {
 
     let length = text.len() as u64;
     if file.length()? > length {
-        file.shorten(length)?;
+        // `DiskFile` is a released trait without truncation, so go through the file system.
+        let location = disk.locate(name, &file)?;
+        location
+            .ok_or(io::ErrorKind::Unsupported)?
+            .truncate(length)?;
     }
     file.sync()
 }

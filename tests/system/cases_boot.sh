@@ -88,6 +88,25 @@ scenario_boot_socket() {
   host_run h3 systemctl disable --now --quiet etcd.socket
 }
 
+# A hook with `restart` works under TLS and access control while a member is down, and that member catches up.
+scenario_boot_broken_member() {
+  local name
+  for name in h1 h2 h3; do
+    host_run "$name" 'printf "%s\n" [Service] "ExecStartPre=cp /etc/cache.conf /run/cache.loaded" "ExecStart=sleep infinity" \
+        [Install] WantedBy=multi-user.target >/etc/systemd/system/cache.service
+      touch /etc/cache.conf; systemctl enable --now --quiet cache; etcdctl set /cache/size 0 >/dev/null
+      echo "{key: /cache, restart: cache, files: [{dest: /etc/cache.conf, copy: /cache/size}]}" >/etc/etcd/hooks.d/cache.yaml'
+    within 60 host_run "$name" grep -x 0 /run/cache.loaded
+  done
+
+  host_crash h3
+  within 60 host_run h1 'seq 20 | xargs -n 1 etcdctl set /cache/size'
+  for name in h1 h2; do within 60 host_run "$name" 'grep -x 20 /run/cache.loaded && systemctl is-active cache'; done
+
+  host_start h3
+  within 180 host_run h3 'grep -x 20 /run/cache.loaded && systemctl is-active cache'
+}
+
 # boot_reset: stop etcd on all hosts, and remove its data and its configuration.
 boot_reset() {
   local name
@@ -191,6 +210,19 @@ scenario_boot_listed_address() {
   boot_address add h1
   within 60 has_voters h1 2
   within 30 put h1 /message listed
+}
+
+# etcd 3's list has this member under a name that does not resolve at first.
+scenario_boot_late_name() {
+  local url
+  url=http://$(host_address h1):2380
+  boot_reset
+  printf '%s\n' ETCD_NAME=h1 ETCD_INITIAL_CLUSTER=h1=http://late.test:2380 "ETCD_LISTEN_PEER_URLS=$url" \
+    "ETCD_INITIAL_ADVERTISE_PEER_URLS=$url" | host_run h1 'cat >/etc/default/etcd; systemctl start --no-block etcd'
+
+  within 60 host_run h1 'journalctl -u etcd -o cat | grep "ETCD_INITIAL_CLUSTER.*late.test"'
+  host_run h1 "echo $(host_address h1) late.test >>/etc/hosts"
+  within 60 host_run h1 etcdctl v3 put /message resolved
 }
 
 # The disk of the hooks is full at first, and then the mount of the data fails for a while.

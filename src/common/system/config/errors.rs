@@ -9,6 +9,9 @@ use super::origin::Source;
 use super::table::etcd2;
 use super::values::InvalidValue;
 
+/// The expectation that marks an error as temporary. The released error type cannot get a variant for that.
+const RESOLVABLE_NAME: &str = "a name that DNS or /etc/hosts knows";
+
 /// An invalid configuration. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -100,6 +103,21 @@ impl ConfigError {
             what: error.what,
             expected: error.expected,
         }
+    }
+
+    /// Returns the error for a value that cannot be checked, because `host` does not resolve.
+    pub(crate) fn unresolved(source: Source, value: String, host: &str) -> Self {
+        Self::Invalid {
+            source,
+            value,
+            what: format!("needs the address of {host}, which does not resolve"),
+            expected: RESOLVABLE_NAME,
+        }
+    }
+
+    /// Returns whether the error can end without a change of the configuration, as when DNS is late at boot.
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(self, Self::Invalid { expected, .. } if *expected == RESOLVABLE_NAME)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
+use super::systemd::sandbox::is_service;
 use crate::config::ConfigError;
 
 /// A fatal error: a message, and the kind of failure.
@@ -67,6 +68,9 @@ impl From<&str> for Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
+        if error.is_temporary() && is_service() {
+            return Self::Other(error.to_string());
+        }
         Self::Options(error.to_string())
     }
 }

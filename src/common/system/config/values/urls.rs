@@ -78,17 +78,24 @@ pub fn parse_peer_url(text: &str) -> Result<Address, InvalidValue> {
 
 /// Tells whether two addresses are equal, or resolve to the same one, which is enough for etcd.
 pub fn is_same_place(one: &Address, other: &Address) -> bool {
-    let resolve = |address: &Address| -> Vec<IpAddr> {
-        let found = (address.host.as_str(), address.port).to_socket_addrs();
-        found
-            .into_iter()
-            .flatten()
-            .map(|found| found.ip())
-            .collect()
+    compare_places(one, other) == Ok(true)
+}
+
+/// Does the same as [`is_same_place`], but fails with the host name that it needs and cannot resolve.
+pub(crate) fn compare_places(one: &Address, other: &Address) -> Result<bool, String> {
+    if one.is_same_endpoint(other) {
+        return Ok(true);
+    }
+    if one.port != other.port {
+        return Ok(false);
+    }
+
+    let resolve = |address: &Address| -> Result<Vec<IpAddr>, String> {
+        match (address.host.as_str(), address.port).to_socket_addrs() {
+            Ok(sockets) => Ok(sockets.map(|socket| socket.ip()).collect()),
+            Err(_) => Err(address.host.clone()),
+        }
     };
-    let have_common_ip = || {
-        let others = resolve(other);
-        resolve(one).iter().any(|ip| others.contains(ip))
-    };
-    one.is_same_endpoint(other) || one.port == other.port && have_common_ip()
+    let others = resolve(other)?;
+    Ok(resolve(one)?.iter().any(|ip| others.contains(ip)))
 }

@@ -1,5 +1,7 @@
 //! etcd's URL options and `initial-cluster`.
 
+use std::cell::Cell;
+
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::redact::excerpt;
 
@@ -13,7 +15,7 @@ use crate::config::validate::proxy::parse_mode;
 use crate::config::values::address::{Listen, PortAddress};
 use crate::config::values::initial_cluster::{InitialCluster, split_members};
 use crate::config::values::urls::{
-    choose_advertised, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
+    choose_advertised, compare_places, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
 };
 use crate::config::values::{InvalidValue, expand_name, has_specifier, invalid};
 
@@ -181,12 +183,20 @@ impl Translation {
         if let Some((other, _)) = self.layer.find(OptionId::Discovery) {
             return Err(conflict(source, text, other));
         }
+
+        let unresolved = Cell::new(None);
+        let is_same = |own: &Address, listed: &Address| {
+            compare_places(own, listed).unwrap_or_else(|host| {
+                unresolved.set(Some(host));
+                false
+            })
+        };
         let is_own = |listed: &Address| match own {
-            Some(own) => is_same_place(own, listed),
+            Some(own) => is_same(own, listed),
             None if listeners.is_empty() => {
                 listed.is_loopback() && listed.port == PEER.default_port
             }
-            None => listeners.iter().any(|own| is_same_place(own, listed)),
+            None => listeners.iter().any(|own| is_same(own, listed)),
         };
         let name = self.layer.find(OptionId::Name).map(|(_, name)| name);
         let default_name = self.default_name.as_deref();
@@ -210,17 +220,28 @@ impl Translation {
                 InvalidValue { what, expected },
             ))
         };
+        let refuse_unless_unresolved = |what: String| match unresolved.take() {
+            Some(host) => Err(ConfigError::unresolved(source.clone(), text.clone(), &host)),
+            None => refuse(what),
+        };
+
         let (listed_name, listed) = match (found, own) {
             (None, _) => {
-                return refuse(String::from(
-                    "has neither the name nor the peer URL of this member",
-                ));
+                let what = String::from("has neither the name nor the peer URL of this member");
+                // DNS cannot add a configured name to the list.
+                return if name.is_some() {
+                    refuse(what)
+                } else {
+                    refuse_unless_unresolved(what)
+                };
             }
             (Some((listed_name, _)), _) if name.is_some_and(|name| name != listed_name) => {
                 return refuse(format!("has the peer URL of this member for {listed_name}"));
             }
             (Some((name, listed)), Some(own)) if !is_own(listed) => {
-                return refuse(format!("has {listed} for {name}, which advertises {own}"));
+                return refuse_unless_unresolved(format!(
+                    "has {listed} for {name}, which advertises {own}"
+                ));
             }
             (Some((name, listed)), None) if !is_reachable(listed) => {
                 return refuse(format!(

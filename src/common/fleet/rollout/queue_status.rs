@@ -204,6 +204,9 @@ pub struct TurnTerms {
     /// Whether root has forced this change with `etcdctl rollout override`. The change then
     /// proceeds even if it causes an outage, or a load balancer's hook is failing.
     pub is_overridden: bool,
+    /// Whether a rollback would bring an undone change back to balancers that have another healthy instance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_rollback: bool,
     /// The turn's `is_repair`: its service was down while another host's was up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repair: bool,

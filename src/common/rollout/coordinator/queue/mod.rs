@@ -195,6 +195,25 @@ impl<'a> Queue<'a> {
         concerned.map(|(name, _)| name.clone()).collect()
     }
 
+    /// Returns whether a site's service is applying an undo, and last passed with the undone values.
+    fn is_undoing(&self, group: &Group, participant: &Participant) -> bool {
+        let has_other_values =
+            participant.passed.is_some() && !participant.has_passed_with(&participant.view);
+        if group.to_site().is_none() || !has_other_values {
+            return false;
+        }
+
+        let mut changes = self.state.changes.values().rev();
+        let attempted =
+            changes.find(|change| change.covers(group) && change.since < participant.view.index);
+        attempted.is_some_and(|change| change.undoes.is_some())
+    }
+
+    fn has_balancer(&self, key: &str) -> bool {
+        let mut followers = self.state.list_followers();
+        followers.any(|(_, follower)| follower.follows(key))
+    }
+
     fn find_terms(&self, host: &str, group: Option<&Group>) -> Option<TurnTerms> {
         let turn = self
             .disruptions
@@ -223,6 +242,7 @@ impl<'a> Queue<'a> {
                 can_be_spared && self.safety.find_substitute(turn, key, others).is_some()
             })
             .map(|(key, _)| key.clone());
+        let replaceable = Vec::from_iter(replaceable);
 
         let has_pace = settings.pace.is_some();
         let is_tried = rollout.has_tried(participant, &participant.view);
@@ -232,7 +252,9 @@ impl<'a> Queue<'a> {
             name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.view))
         });
         Some(TurnTerms {
-            replaceable: replaceable.collect(),
+            forbids_rollback: self.is_undoing(group?, participant)
+                && replaceable.iter().any(|key| self.has_balancer(key)),
+            replaceable,
             is_degraded: match participant.state.turn()?.availability {
                 Availability::Up => false,
                 Availability::Degraded => true,

@@ -431,6 +431,9 @@ impl Machine {
         // Do not retry a rollback on a drained host, because an operator may have stopped the service to repair it.
         let is_left_alone = self.is_drained() && self.rolling_back.failures > 0;
         if is_broken && can_roll_back && !is_left_alone && self.rolling_back.is_due(now, wake) {
+            if self.drop_forbidden_rollback() {
+                return self.decide(now, wake);
+            }
             return Some(Action::RollBack);
         }
 

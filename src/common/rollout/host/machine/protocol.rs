@@ -335,6 +335,26 @@ impl Machine {
         self.sending = Timer::default();
     }
 
+    /// Keeps the files of a failed undo if the cluster's last response says so. Returns whether it does.
+    pub(super) fn drop_forbidden_rollback(&mut self) -> bool {
+        let terms = self.queue_status().and_then(|status| status.terms.as_ref());
+        let is_forbidden = terms.is_some_and(|terms| terms.forbids_rollback);
+        let Progress::Failed { attempt, reason } = &mut self.progress else {
+            return false;
+        };
+
+        // Finish a rollback that has begun, and one that may restore the contact with the cluster.
+        if !is_forbidden || self.rolling_back.failures > 0 || self.is_failure_in_doubt {
+            return false;
+        }
+
+        attempt.can_roll_back = false;
+        reason.push_str(
+            "; not rolled back to the undone change, because another instance is healthy",
+        );
+        true
+    }
+
     fn wait_for(&mut self, obstacle: Obstacle, now: Instant) {
         let is_halted = matches!(obstacle, Obstacle::Halted { .. });
         if let Progress::Changing(attempt) = &self.progress

@@ -156,7 +156,7 @@ impl Guard {
             }
             Step::Replace => {
                 if work.is_check_deferred {
-                    Box::pin(self.check_while_withdrawn(work)).await?;
+                    Box::pin(self.check_while_withdrawn(trial, work)).await?;
                 }
                 self.replace(work).await?;
             }
@@ -236,12 +236,21 @@ impl Guard {
         Ok(())
     }
 
-    /// Runs those checks after the withdrawal. If one fails, the unchanged instance returns to its balancers.
-    async fn check_while_withdrawn(&mut self, work: &mut Work) -> Result<(), ApplyError> {
+    /// Runs those checks after the withdrawal. If one fails, the unchanged instance returns to its balancers,
+    /// unless it runs a change that is being undone.
+    async fn check_while_withdrawn(
+        &mut self,
+        trial: &Trial,
+        work: &mut Work,
+    ) -> Result<(), ApplyError> {
         let result = self.check(work).await;
         if result.is_err() {
             work.staged = None;
-            self.attempt.return_unchanged().await;
+            if trial.terms.granted.forbids_rollback {
+                self.attempt.mark_pending().await;
+            } else {
+                self.attempt.return_unchanged().await;
+            }
         }
         result
     }

@@ -1,0 +1,66 @@
+"""Rollbacks that would do harm, or only take time. Needs root."""
+
+import pytest
+from fixture.balanced import BalancedSite
+from fixture.processes import wait_for
+from fixture.sites import FAILED
+
+# This fails for the first release on a host that has the marker.
+HEALTH = "test ! -e /run/overloaded || ! grep -qw one /srv/shop.conf"
+
+
+def release_twice(programs, processes, backends, step="health"):
+    """Return a site with the release `two`, and the ID of that change. An undo is going to fail on w1."""
+    site = BalancedSite(programs, processes, [*backends, "lb"])
+    site.write_shop(**{step: HEALTH, "health-timeout": 4})
+    site.write_edge()
+    site.place(shop=backends, edge=["lb"])
+    site.apply()
+
+    site.place("two", shop=backends, edge=["lb"])
+    change = site.read_json("apply", ".")["change"]["id"]
+    (site.hosts["w1"].root / "run/overloaded").touch()
+    return site, str(change)
+
+
+@pytest.mark.parametrize(("step", "remedy"), [("health", "retry"), ("check", "apply")])
+def test_a_failed_undo_does_not_bring_the_undone_release_back(programs, processes, step, remedy):
+    backends = ["w1", "w2", "w3"]
+    site, change = release_twice(programs, processes, backends, step)
+
+    with site.under_traffic("lb"):
+        printed = site.ctl("undo", change, "--wait", status=FAILED)
+        assert site.list_pages("lb") == {"one w2", "one w3"}
+        assert "not rolled back to the undone change" in printed
+
+        version = "one"
+        if remedy == "retry":
+            (site.hosts["w1"].root / "run/overloaded").unlink()
+        else:
+            version = "three"
+            site.place(version, shop=backends, edge=["lb"])
+            site.apply()
+
+        expected = {f"{version} {name}" for name in backends}
+        wait_for(lambda: site.list_pages("lb") == expected, "all hosts serve", timeout=120, interval=1)
+
+
+def test_the_next_apply_repairs_the_withdrawn_one_of_two_hosts_first(programs, processes):
+    backends = ["w1", "w2"]
+    site, change = release_twice(programs, processes, backends)
+
+    with site.under_traffic("lb"):
+        site.ctl("undo", change)
+        wait_for(lambda: "not rolled back" in site.attempt("rollout", "status").stdout, "the undo fails", interval=1)
+        assert site.hosts["lb"].list_backends() == ["w2"]
+
+        site.place("three", shop=backends, edge=["lb"])
+        site.apply()
+        assert site.list_pages("lb") == {"three w1", "three w2"}
+
+
+def test_the_only_instance_rolls_back_after_a_failed_undo(programs, processes):
+    site, change = release_twice(programs, processes, ["w1"])
+
+    site.ctl("undo", change, "--wait", status=FAILED)
+    assert site.list_pages("lb") == {"two w1"}

@@ -1,9 +1,11 @@
 """Rollbacks that would do harm, or only take time. Needs root."""
 
+import os
+
 import pytest
-from fixture.balanced import BalancedSite
+from fixture.balanced import BalancedSite, to_gate
 from fixture.processes import wait_for
-from fixture.sites import FAILED
+from fixture.sites import FAILED, UNIT
 
 # This fails for the first release on a host that has the marker.
 HEALTH = "test ! -e /run/overloaded || ! grep -qw one /srv/shop.conf"
@@ -64,3 +66,42 @@ def test_the_only_instance_rolls_back_after_a_failed_undo(programs, processes):
 
     site.ctl("undo", change, "--wait", status=FAILED)
     assert site.list_pages("lb") == {"two w1"}
+
+
+def test_a_rollback_does_not_wait_for_health_that_never_existed(programs, processes):
+    site = BalancedSite(programs, processes, ["w1"])
+    w1 = site.hosts["w1"]
+    (w1.root / "etc/systemd/system/cache.service").write_text(UNIT)
+
+    install = "test -e /srv/cache.conf || echo packaged >/srv/cache.conf"
+    settings = {"restart": "cache", "prepare": install, "health": "false", "health-timeout": 3}
+    site.write_service("cache", {"/srv/cache.conf": "wrong\n"}, **settings)
+    (site.path / "services/cache/files/etc/systemd/system/cache.service").unlink()
+    site.place(cache=["w1"])
+
+    # The second try finds the package's file and its running unit.
+    for tries in (1, 2):
+        printed = site.ctl("apply", ".", status=FAILED)
+        assert "was undone" in printed
+        assert printed.index("\n  | the `health` command failed") < printed.index("Error: ")
+        assert processes.read_log("w1-hooks").count("did not pass within") == tries
+        assert w1.read("/srv/cache.conf") == "packaged\n"
+
+
+def test_the_cause_is_printed_while_the_rollback_runs(programs, processes):
+    site = BalancedSite(programs, processes, ["w1"])
+    w1 = site.hosts["w1"]
+    start = f"if grep wrong /srv/cache.conf; then exit 1; fi; {to_gate('start')}"
+    site.write_service("cache", {"/srv/cache.conf": "good\n"}, restart="cache", **{"after-start": start})
+    site.place(cache=["w1"])
+    site.apply()
+
+    w1.close_gate("start")
+    site.write("services/cache/files/srv/cache.conf", "a wrong option\n")
+    environment = ["env", "-i", f"PATH={os.environ['PATH']}", f"HOME={site.home}"]
+    apply = processes.start("apply", *environment, site.etcdctl, "apply", site.path, "--yes")
+    w1.wait_at_gate("start")
+    wait_for(lambda: "\n  | a wrong option" in processes.read_log("apply"), "the cause is printed")
+
+    w1.open_gate("start")
+    assert apply.wait(60) == FAILED

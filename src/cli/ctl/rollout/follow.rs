@@ -12,6 +12,7 @@ use oxetcd_fleet::rollout::{ChangeProgress, Group, HookResult, HookStage, Progre
 use oxetcd_rollout::verdict::list_lagging_at_start;
 
 use super::deadline::WaitDeadline;
+use super::early_causes::EarlyCauses;
 use super::explain::{RESPONSE_TIMEOUT, describe, indent, to_line};
 use super::followed::FollowedChange;
 use super::hooks::{DETAILED_FAILURES_MAX, detail_hook, summarize_hook};
@@ -67,6 +68,7 @@ impl HookPolicy {
 pub(crate) struct ChangePoller {
     pub(crate) followed: FollowedChange,
     steps: WaitProgress,
+    causes: EarlyCauses,
 }
 
 impl AwaitedHooks {
@@ -235,6 +237,7 @@ impl ChangePoller {
         Self {
             followed: FollowedChange::new(id),
             steps: WaitProgress::default(),
+            causes: EarlyCauses::default(),
         }
     }
 
@@ -277,6 +280,7 @@ impl ChangePoller {
         if self.steps.print(session, overview, steps) {
             deadline.note_progress();
         }
+        Box::pin(self.causes.print(session, followed)).await;
 
         let results = &followed.progress.hooks;
         let is_overdue = deadline.check(session, overview, results).await;

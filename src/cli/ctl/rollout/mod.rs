@@ -2,6 +2,7 @@
 
 pub(super) mod blockers;
 mod deadline;
+mod early_causes;
 pub(super) mod explain;
 pub(super) mod faults;
 mod follow;

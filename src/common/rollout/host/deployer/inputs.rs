@@ -34,6 +34,8 @@ pub struct HostFacts {
     /// Whether files were replaced and the command has not succeeded since.
     pub is_command_pending: bool,
     pub has_never_passed: bool,
+    /// Whether a site's new service has found its unit stopped, or not passing the health check.
+    pub has_found_no_health: bool,
     /// Whether the hook has a `prepare` that has not passed on this host.
     pub must_prepare: bool,
     /// Whether any service must be announced again after the pending change.

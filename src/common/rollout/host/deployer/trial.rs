@@ -235,6 +235,8 @@ impl Deployer {
             self.complete_step(step, trial, facts);
         } else if trial.kind == TrialKind::Change && !facts.is_command_pending {
             self.history.was_failing = None;
+        } else if trial.kind == TrialKind::Rollback && self.was_never_healthy(facts) {
+            trial.terms.skips_verify = true;
         }
 
         let position = trial
@@ -342,6 +344,12 @@ impl Deployer {
     fn had_failing_files(&self, trial: &Trial) -> bool {
         // Trust the host's own test over the cluster's view, which may be some seconds old.
         trial.terms.granted.is_repair && self.history.was_failing != Some(false)
+    }
+
+    /// Returns whether a rollback restores files with which the health check has never passed, such as
+    /// the defaults of a package.
+    fn was_never_healthy(&self, facts: &HostFacts) -> bool {
+        facts.has_found_no_health && !facts.has_services && !self.first_run.is_service_live()
     }
 
     fn needs_step(&self, step: Step, trial: &Trial, facts: &HostFacts) -> bool {

@@ -7,6 +7,7 @@ use crate::hook::reconcile::deploy::apply::Attempt;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::setup;
 use crate::hook::reconcile::storage::record::RenderRecord;
+use crate::hook::reconcile::storage::site::UnitBaseline;
 use crate::hook::shutdown::Stage;
 
 impl Attempt {
@@ -41,7 +42,13 @@ impl Attempt {
 
     /// Returns the facts that the state file has. Trials and reports depend on no others.
     pub(super) fn to_recorded_facts(&self) -> HostFacts {
+        let baseline = self.record.site.unit_before;
         HostFacts {
+            has_found_no_health: self.record.has_never_passed()
+                && matches!(
+                    baseline,
+                    Some(UnitBaseline::Stopped | UnitBaseline::Running)
+                ),
             is_command_pending: self.record.is_command_pending,
             has_never_passed: self.record.has_never_passed(),
             must_prepare: self.plan.must_prepare(&self.record) || setup::is_needed(&self.plan.hook),

@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
 
 /// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 15] = [
+const SETTINGS: [(&str, &str); 16] = [
     ("packages", "/site/packages"),
     ("prepare", "/prepare"),
     ("check", "/check"),
@@ -31,6 +31,7 @@ const SETTINGS: [(&str, &str); 15] = [
     ("min-healthy", "/min-healthy"),
     ("timeout", "/timeout"),
     ("overwrite", "/site/overwrite"),
+    ("drift", "/drift"),
 ];
 
 const PATH_SETTINGS: [&str; 6] = [

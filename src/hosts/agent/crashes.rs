@@ -21,7 +21,7 @@ pub(crate) struct CrashWatch {
 }
 
 pub(crate) struct Crash {
-    unit: String,
+    pub(crate) unit: String,
     restarted_at: Instant,
     /// The first restart of the series, in which no run has lasted for `RECOVERY_TIME`.
     first_restarted_at: Instant,

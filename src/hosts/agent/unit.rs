@@ -24,7 +24,7 @@ pub(crate) struct UnitState {
     sub_state: String,
     has_job: bool,
     /// The monotonic time of the unit's last start, or zero if systemd has unloaded the unit since.
-    started_at: u64,
+    pub(super) started_at: u64,
     /// The monotonic time of the last change of state, such as the end of a reload.
     changed_at: u64,
     /// The monotonic time, in microseconds, at which the unit last became active.
@@ -132,6 +132,33 @@ impl UnitState {
     fn awaits_restart(&self) -> bool {
         self.sub_state.contains("auto-restart")
     }
+}
+
+/// Returns the first of the `listed` units that is not active, or else a failed part of one.
+pub(super) async fn find_failed_unit(listed: &[String]) -> Option<String> {
+    let shown = show_health(listed).await?;
+    let mut parts = Vec::new();
+    for unit in UnitProperties::split(&shown) {
+        if !unit.is_active() {
+            return unit.get("Id").map(str::to_owned);
+        }
+        parts.extend(unit.list("ConsistsOf"));
+    }
+
+    let shown = show_health(&parts).await?;
+    let failed = UnitProperties::split(&shown).find(|part| part.is_failed_daemon())?;
+    failed.get("Id").map(str::to_owned)
+}
+
+async fn show_health(units: &[String]) -> Option<String> {
+    if units.is_empty() {
+        return None;
+    }
+
+    let properties = "--property=Id,ActiveState,SubState,Result,ConsistsOf,TriggeredBy";
+    let mut arguments = vec!["show", properties, "--"];
+    arguments.extend(units.iter().map(String::as_str));
+    run_systemctl(&arguments).await
 }
 
 /// Returns whether the files of `unit` have changed since systemd read them.

@@ -41,4 +41,9 @@ impl<'a> UnitProperties<'a> {
             self.text("SubState").contains("auto-restart") && self.text("Result") != "success";
         has_crashed || self.text("ActiveState") == "failed"
     }
+
+    /// Returns whether the unit has failed. A timer's job does not count, because it stays failed until its next run.
+    pub fn is_failed_daemon(self) -> bool {
+        self.has_failed() && !self.text("TriggeredBy").contains(".timer")
+    }
 }

@@ -24,7 +24,7 @@ use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::undefined::UnusedVariable;
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
-use super::{conflicts, folding, foreign, order, siblings, size, slips, unread};
+use super::{conflicts, folding, foreign, mounts, order, siblings, size, slips, unread};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compiled {
@@ -129,6 +129,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         compiled.add_service(service, &order::list_predecessors(service, &resolved));
     }
     order::check(&resolved, &mut findings);
+    mounts::check(&resolved, &mut findings);
     conflicts::check(&compiled.header, &resolved, &mut findings);
     for error in compiled.check_size(&compiled.keys, LARGE_SITES.0) {
         findings.report(Check::SiteSize, &error.file, error.line, error.message);

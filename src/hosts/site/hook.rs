@@ -70,9 +70,9 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
         "wait": {"min": 0},
     });
 
-    for command in ["prepare", "check"] {
-        if let Some(text) = values.get(command) {
-            hook[command] = json!(text);
+    for name in ["prepare", "check", "drift"] {
+        if let Some(text) = values.get(name) {
+            hook[name] = json!(text);
         }
     }
     if let Some(seconds) = values.get("timeout") {

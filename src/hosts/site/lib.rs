@@ -29,6 +29,7 @@ pub mod keys_file;
 mod links;
 mod load;
 mod loops;
+mod mounts;
 mod nginx;
 mod order;
 mod paths;

@@ -55,6 +55,11 @@ pub(super) fn list_predecessors<'s>(
     predecessors
 }
 
+/// Returns whether the service `later` waits for another service `earlier`, directly or indirectly.
+pub(super) fn comes_after(later: &str, earlier: &str, services: &Services<'_>) -> bool {
+    later != earlier && trace_waits(later, earlier, services, &mut BTreeSet::new()).is_some()
+}
+
 /// Describes the chain in which `from` waits for `to`, if there is one. A balancer waits for the
 /// first instance of each of its backends.
 fn trace_waits<'s>(

@@ -90,6 +90,7 @@ fn describe_scalar(kind: Kind) -> Value {
         Kind::Link => json!({"type": ["string", "number"]}),
         Kind::Unit => or_template(&["string"], "^[A-Za-z0-9:_.@-]+$"),
         Kind::Reload => or_template(&["string"], "^reload$"),
+        Kind::Drift => or_template(&["string"], "^(restore|report)$"),
         Kind::Package => or_template(&["string"], "^[A-Za-z0-9+._-]+$"),
         Kind::Mode => or_template(&["string"], "^[0-7]{3,4}$"),
         Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),

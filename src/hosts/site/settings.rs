@@ -73,6 +73,7 @@ pub(super) enum Kind {
     Boolean,
     True,
     Reload,
+    Drift,
     Path,
     Mode,
     Owner,
@@ -228,6 +229,11 @@ pub(super) const SERVICE: &[Setting] = &[
         Kind::Boolean,
         "Allows replacing a differing file that the site has not written.",
     ),
+    scalar(
+        "drift",
+        Kind::Drift,
+        "With `report`, hosts keep another program's edits of the files (default: restore).",
+    ),
     setting(
         "allow",
         Shape::List(Kind::Check),
@@ -326,6 +332,7 @@ impl Kind {
             Self::Boolean => "true or false",
             Self::True => "true",
             Self::Reload => "reload",
+            Self::Drift => "restore or report",
             Self::Path => {
                 "an absolute path such as /etc/shop.env, without a variable, //, .. or a final /"
             }
@@ -405,6 +412,7 @@ impl Kind {
                 .filter(|flag| *flag)
                 .map(|flag| flag.to_string()),
             Self::Reload => keep_if(text == "reload"),
+            Self::Drift => keep_if(matches!(text, "restore" | "report")),
             Self::Path => keep_if(is_path(text)),
             Self::Mode => (is_string && is_mode(text)).then(|| format!("{text:0>4}")),
             Self::Owner => keep_if(is_owner(text)),

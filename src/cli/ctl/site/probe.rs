@@ -105,18 +105,13 @@ fn check_unit(unit: &str) -> Result<(), Exit> {
     }
 
     let shown = show_units(&Vec::from_iter(parts.iter().map(String::as_str)))?;
-    match UnitProperties::split(&shown).find(|&part| is_failed_daemon(part)) {
+    match UnitProperties::split(&shown).find(|part| part.is_failed_daemon()) {
         Some(part) => Err(fail(format!(
             "{} is not active: failed, and it is part of {unit}",
             part.text("Id")
         ))),
         None => Ok(()),
     }
-}
-
-/// Returns whether a unit has failed. A timer's job does not count, because it stays failed until its next run.
-fn is_failed_daemon(unit: UnitProperties<'_>) -> bool {
-    unit.has_failed() && !unit.text("TriggeredBy").contains(".timer")
 }
 
 /// Returns the properties of `units`, with an empty line between two units.

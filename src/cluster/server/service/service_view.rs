@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use jiff::Timestamp;
+
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::HistoryEntry;
 use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
 use oxetcd_fleet::rollout::history::KeyChange;
+use oxetcd_fleet::rollout::progress::HookProgress;
 use oxetcd_fleet::rollout::state::{FleetState, FollowerName, Participant};
 use oxetcd_fleet::rollout::{
     Cause, Group, HookStage, KeyScope, Overview, Phase, name_service, to_service_keys,
@@ -382,6 +385,10 @@ impl Survey<'_> {
             stage: result.stage,
             reason: result.reason,
             applied: known.applied_index(),
+            altered_at: self
+                .find_progress(host, group)
+                .and_then(HookProgress::find_last_alteration),
+            drift: Vec::new(),
             is_stuck_balancer: false,
             awaited_balancer: self
                 .find_postponement(host, group)
@@ -417,11 +424,23 @@ impl Survey<'_> {
             .flat_map(|heard| &heard.report.items.hooks);
         if let Some(item) = items.find(|item| item.name == group.hook) {
             self.add_hook_report(&mut hook, host, item);
+
+            // The readers of a site know its paths, whereas those of other hooks are only for root.
+            let site_key = group
+                .to_site()
+                .map(|site| layout::hook_key(site, &group.hook));
+            if site_key.is_some() && item.source == site_key {
+                hook.drift = item.notices.list_notable_drift(Timestamp::now());
+            }
         }
         if !self.is_root && hook.reason.is_some() {
             mask_instances(self.store, self.caller, hook.reason.iter_mut().collect());
         }
         hook
+    }
+
+    fn find_progress(&self, host: &str, group: &Group) -> Option<&HookProgress> {
+        Some(&self.hooks.hosts.get(host)?.hooks.get(group)?.progress)
     }
 
     /// Returns why a host cannot load the hook of a site's service.
@@ -552,6 +571,7 @@ impl Survey<'_> {
             unit: announcer
                 .and_then(|announcer| announcer.unit.clone())
                 .or_else(|| record?.unit.clone()),
+            failed_unit: announcer.and_then(|announcer| announcer.failed_unit.clone()),
             detail: match item {
                 Some(item) if self.is_root && item.state != NOT_RUNNING => item.detail.clone(),
                 Some(_) | None => String::new(),

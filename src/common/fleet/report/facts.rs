@@ -42,6 +42,9 @@ pub struct AnnouncerFacts {
     /// Whether systemd has just restarted a site's unit after a crash.
     #[serde(skip_serializing_if = "Not::not")]
     pub is_recovering: bool,
+    /// The unit of a site's instance that is down, or has just crashed. Releases before 0.7.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_unit: Option<String>,
     /// The units of a site's instance that systemd can only restart. Releases before 0.6.0 omit it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub cannot_reload: Vec<String>,
@@ -156,7 +159,7 @@ impl AnnouncerFacts {
     pub(super) fn bound(&mut self) {
         self.cannot_reload.truncate(UNITS_MAX);
         let units = self.unit.iter_mut().chain(&mut self.cannot_reload);
-        for text in units.chain([&mut self.run]) {
+        for text in units.chain(&mut self.failed_unit).chain([&mut self.run]) {
             clean(text, NAME_BYTES_MAX);
         }
 

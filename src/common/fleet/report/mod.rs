@@ -614,7 +614,7 @@ pub fn is_control(c: char) -> bool {
 }
 
 /// Formats seconds since 1970 as a time in UTC.
-fn format_time(seconds: u64) -> String {
+pub(crate) fn format_time(seconds: u64) -> String {
     let seconds = i64::try_from(seconds).unwrap_or_default();
     let time = Timestamp::from_second(seconds).unwrap_or_default();
     time.strftime("%F %TZ").to_string()

@@ -8,9 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 
-/// The maximum length of each list in a hook's `Notices`: the warnings, and the externally changed
-/// files.
+/// The maximum number of warnings of a hook.
 const NOTICES_MAX: usize = 8;
+
+/// The maximum number of [`Drift`] notices of a hook.
+const DRIFT_MAX: usize = 32;
 
 /// The maximum number of [`KeptMode`] notices of a hook. The rest follow once these are resolved.
 const KEPT_MODES_MAX: usize = 32;
@@ -77,17 +79,29 @@ pub struct Drift {
     /// Whether the hook has since rewritten the file, undoing the external change.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_restored: bool,
+    /// Whether the path already differed at the end of its own turn, in a site.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_from_turn: bool,
+    /// Whether a site's service has kept running since the path was restored.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub awaits_restart: bool,
+    /// The saved copy of the edited file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<String>,
 }
 
 impl Notices {
     /// Returns a line for each warning, and for each rendered file that another program has edited.
     /// Omits an edit if it is older than `DRIFT_WARNS_FOR` and the hook has restored the file.
     pub fn describe(&self, now: Timestamp) -> Vec<String> {
-        let drift = self.drift.iter().filter(|drift| drift.is_notable(now));
-
         let mut lines = self.warnings.clone();
-        lines.extend(drift.map(Drift::describe));
+        lines.extend(self.list_notable_drift(now).iter().map(Drift::describe));
         lines
+    }
+
+    pub fn list_notable_drift(&self, now: Timestamp) -> Vec<Drift> {
+        let notable = self.drift.iter().filter(|drift| drift.is_notable(now));
+        notable.cloned().collect()
     }
 
     /// Limits the number and length of the warnings and [`Drift`] notices, so that they fit in a
@@ -102,9 +116,12 @@ impl Notices {
         }
 
         self.drift.sort_by_key(|drift| Reverse(drift.time));
-        self.drift.truncate(NOTICES_MAX);
+        self.drift.truncate(DRIFT_MAX);
         for drift in &mut self.drift {
             clean(&mut drift.path, NAME_BYTES_MAX);
+            if let Some(copy) = &mut drift.copy {
+                clean(copy, DETAIL_BYTES_MAX);
+            }
         }
 
         self.kept_modes.truncate(KEPT_MODES_MAX);
@@ -149,9 +166,10 @@ impl KeptMode {
 }
 
 impl Drift {
+    /// Returns whether the change is recent, or may still have an effect.
     fn is_notable(&self, now: Timestamp) -> bool {
         let age = now.as_second().saturating_sub_unsigned(self.time);
-        !self.is_restored || age < DRIFT_WARNS_FOR
+        !self.is_restored || self.awaits_restart || age < DRIFT_WARNS_FOR
     }
 
     fn describe(&self) -> String {

@@ -243,6 +243,7 @@ pub fn summarize(mut items: Items) -> Vec<u8> {
         if let Some(announcer) = &mut item.announcer {
             announcer.has_failed_check = false;
             announcer.is_recovering = false;
+            announcer.failed_unit = None;
             announcer.waits_for = None;
         }
         if let Some(source) = &mut item.hooks_from {

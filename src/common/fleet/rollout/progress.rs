@@ -49,9 +49,13 @@ pub struct HookProgress {
     #[serde(skip_serializing_if = "HookOrder::is_default")]
     pub order: HookOrder,
     /// The store index of the last keys for which a site's hook wrote a path, or ran `prepare` or
-    /// its command. It is 0 if the hook has never done so, and `None` if that is unknown.
+    /// its command. Requested restarts and repairs of drift do not count. It is 0 if the hook has never
+    /// acted, and `None` if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acted_at: Option<u64>,
+    /// The store index of the last keys for which the running hook has replaced its announcer, as for a new `health`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reannounced_at: Option<u64>,
     /// The cluster whose indexes `applied` and `acted_at` are. Only a site's hook reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
@@ -63,7 +67,13 @@ impl HookProgress {
         if self.cluster.as_ref().is_some_and(|known| known != cluster) {
             self.applied = 0;
             self.acted_at = None;
+            self.reannounced_at = None;
         }
+    }
+
+    /// Returns the store index of the last keys that have altered the instance or its health check.
+    pub fn find_last_alteration(&self) -> Option<u64> {
+        self.acted_at.max(self.reannounced_at)
     }
 
     /// Returns whether [`Self::restrict_to`] has forgotten the last success.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::view::Version;
-use crate::report::HealthRedirect;
+use crate::report::{Drift, HealthRedirect};
 use crate::rollout::presence::AnnouncerState;
 use crate::rollout::{HookStage, ListedRollout};
 
@@ -72,6 +72,10 @@ pub struct HookState {
     pub reason: Option<String>,
     /// The store index of the keys that last passed, or 0.
     pub applied: u64,
+    /// The store index of the last keys that have altered the host. Only a site's hook reports it.
+    pub altered_at: Option<u64>,
+    /// The recent and the unresolved changes that other programs have made to a site's paths.
+    pub drift: Vec<Drift>,
     /// Whether the hook is a balancer that cannot update its backends.
     pub is_stuck_balancer: bool,
     /// The host of the failing balancer because of which the hook has postponed its turn.
@@ -95,6 +99,8 @@ pub struct InstanceFacts {
     /// Whether the cluster does not count on the instance, as on the standby of a primary.
     pub is_spare: bool,
     pub unit: Option<String>,
+    /// The unit because of which the health check fails.
+    pub failed_unit: Option<String>,
     /// The announcer's own words about its state.
     pub detail: String,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::util::plural::{counted, join_names};
 
+use super::drift::explain_drift;
 use super::facts::{Condition, Contact, HookState, HostFacts, InstanceFacts, ServiceFacts};
 use super::view::{Advice, Finding};
 use crate::report::Level;
@@ -27,6 +28,7 @@ pub(super) enum Topic {
     Balancer,
     Host,
     Wait,
+    Drift,
     Change,
     Setting,
 }
@@ -60,6 +62,8 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
         let own = explain_host(service, name, host);
         findings.extend(own.into_iter().map(|finding| (topic, finding)));
     }
+    let of_drift = explain_drift(service).into_iter();
+    findings.extend(of_drift.map(|finding| (Topic::Drift, finding)));
     for (name, blocker) in list_stuck_waits(service) {
         findings.push((Topic::Wait, explain_wait(name, blocker)));
     }
@@ -154,7 +158,7 @@ fn explain_undo(service: &ServiceFacts, rollout: &ListedRollout) -> Option<Findi
     Some(finding.advise_details(&halt.host))
 }
 
-/// Names the last change if instances have failed soon after it, and says how to take it back.
+/// Names the last change if instances that it has altered have failed soon after it, and says how to take it back.
 fn explain_late_fault(service: &ServiceFacts) -> Option<Finding> {
     let change = service.changes.first()?;
     let last = &service.last_change;
@@ -167,7 +171,9 @@ fn explain_late_fault(service: &ServiceFacts) -> Option<Finding> {
     for (name, host) in &service.hosts {
         let hook = host.hook.as_ref();
         let has_change = hook.is_some_and(|hook| hook.applied > change.since);
-        if !has_change || last.except_on.contains(name) {
+        let altered_at = hook.and_then(|hook| hook.altered_at);
+        let is_unaltered = altered_at.is_some_and(|index| index <= change.since);
+        if !has_change || is_unaltered || last.except_on.contains(name) {
             continue;
         }
 
@@ -341,6 +347,10 @@ fn explain_instance(
     instance: &InstanceFacts,
     condition: Condition,
 ) -> Option<Finding> {
+    let of_unit = instance
+        .failed_unit
+        .as_ref()
+        .map(|unit| format!("{unit} is not active"));
     let cause = match instance.announcer {
         Some(AnnouncerState::Announced | AnnouncerState::Settling) if instance.is_recovering => {
             "systemd has just restarted it after a crash, and it has yet to stay up"
@@ -348,7 +358,9 @@ fn explain_instance(
         _ if !instance.detail.is_empty() => instance.detail.as_str(),
         None => "the host reports no announcer for it",
         Some(AnnouncerState::Stopped | AnnouncerState::ShutDown) => "it was stopped",
-        Some(AnnouncerState::Down) => "it has ended, or fails its health check",
+        Some(AnnouncerState::Down) => of_unit
+            .as_deref()
+            .unwrap_or("it has ended, or fails its health check"),
         Some(AnnouncerState::Suspect) => "its last health check failed",
         Some(AnnouncerState::Disconnected) => "its announcer is out of contact",
         Some(AnnouncerState::Announced | AnnouncerState::Settling | AnnouncerState::Withdrawn) => {
@@ -367,24 +379,15 @@ fn explain_instance(
     };
 
     let finding = Finding::new(level, format!("the instance on {name} {state}: {cause}"));
-    let mut finding = match &instance.unit {
+    let finding = match instance.failed_unit.as_ref().or(instance.unit.as_ref()) {
         Some(unit) => finding.advise_log(name, unit),
         None => finding.advise_details(name),
     };
 
-    // Only a site's command is known to start its service, and a halted rollout refuses a restart.
-    if let (Some(site), Condition::Down) = (&service.site, condition)
-        && !service.is_halted()
-    {
-        let key = layout::service_prefix(site, &service.name);
-        let mut operands = vec![service.name.as_str()];
-        if service.is_ambiguous {
-            operands.push(&key);
-        }
-        let command = format_command("restart", &operands, &[]);
-        finding = finding.advise("to restart the service, one host at a time", command);
+    if condition != Condition::Down {
+        return Some(finding);
     }
-    Some(finding)
+    Some(finding.advise_restart("to restart the service, one host at a time", service))
 }
 
 /// Warns of the instances whose health check passes with only a redirect.
@@ -400,10 +403,9 @@ fn explain_redirects(service: &ServiceFacts) -> impl Iterator<Item = Finding> {
         }
     }
 
-    hosts.into_iter().map(|(redirect, names)| Finding {
-        is_caveat: true,
-        ..Finding::new(Level::Warning, redirect.explain(&join_names(names)))
-    })
+    hosts
+        .into_iter()
+        .map(|(redirect, names)| Finding::caveat(redirect.explain(&join_names(names))))
 }
 
 fn explain_wait(name: &str, blocker: &ListedBlocker) -> Finding {
@@ -465,7 +467,7 @@ fn explain_progress(service: &ServiceFacts) -> Option<Finding> {
 }
 
 impl Finding {
-    fn new(level: Level, text: String) -> Self {
+    pub(super) fn new(level: Level, text: String) -> Self {
         Self {
             services: Vec::new(),
             level,
@@ -476,12 +478,33 @@ impl Finding {
         }
     }
 
+    pub(super) fn caveat(text: String) -> Self {
+        Self {
+            is_caveat: true,
+            ..Self::new(Level::Warning, text)
+        }
+    }
+
     fn advise(mut self, purpose: &str, command: String) -> Self {
         self.advice.push(Advice {
             purpose: purpose.to_owned(),
             command,
         });
         self
+    }
+
+    pub(super) fn advise_restart(self, purpose: &str, service: &ServiceFacts) -> Self {
+        // Only a site's command is known to start its service, and a halted rollout refuses a restart.
+        let (Some(site), false) = (&service.site, service.is_halted()) else {
+            return self;
+        };
+
+        let key = layout::service_prefix(site, &service.name);
+        let mut operands = vec![service.name.as_str()];
+        if service.is_ambiguous {
+            operands.push(&key);
+        }
+        self.advise(purpose, format_command("restart", &operands, &[]))
     }
 
     fn advise_details(mut self, host: &str) -> Self {

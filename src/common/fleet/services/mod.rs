@@ -3,7 +3,9 @@
 //! - `facts` is the input: what a member knows of each service, reduced to what the caller may read.
 //! - `summary` turns those facts into the `view`.
 //! - `findings` names the cause of each fault, and the commands that help.
+//! - `drift` names the paths that other programs have changed.
 
+mod drift;
 pub mod facts;
 mod findings;
 mod summary;

@@ -28,6 +28,8 @@ fn hook(stage: HookStage, applied: u64) -> HookState {
         stage,
         reason: None,
         applied,
+        altered_at: None,
+        drift: Vec::new(),
         is_stuck_balancer: false,
         awaited_balancer: None,
         output: None,
@@ -342,9 +344,17 @@ fn a_change_that_cannot_have_caused_a_fault_is_not_named() {
     addition.last_change.has_added_service = true;
     let mut unapplied = fail_after_change(1040);
     unapplied.hosts.get_mut("h1").expect("a host").hook = Some(hook(HookStage::Applied, 11));
+    let mut without_effect = fail_after_change(1040);
+    without_effect.hosts.get_mut("h1").expect("a host").hook = Some(HookState {
+        altered_at: Some(11),
+        ..hook(HookStage::Applied, 21)
+    });
 
     let outside = [999, 4601].map(fail_after_change);
-    for service in outside.into_iter().chain([undo, addition, unapplied]) {
+    for service in outside
+        .into_iter()
+        .chain([undo, addition, unapplied, without_effect])
+    {
         let mentions = list_mentions(service);
         assert!(mentions.is_empty(), "{mentions:?}");
     }

@@ -69,7 +69,7 @@ use self::stop::StopTrigger;
 use super::crashes::{CrashWatch, is_recovering};
 use super::drain::DrainWatch;
 use super::lock::Signals;
-use super::unit::UnitState;
+use super::unit::{UnitState, find_failed_unit};
 
 pub const SECOND: Duration = Duration::from_secs(1);
 
@@ -251,7 +251,8 @@ impl<'a> Service<'a> {
         }
 
         let mut tracker = Tracker::new(self.thresholds);
-        let mut crashes = CrashWatch::new(&list_checked_units(check.command));
+        let listed = list_checked_units(check.command);
+        let mut crashes = CrashWatch::new(&listed);
         let (mut result, mut main) = tokio::join!(check.run(), Box::pin(self.query_main_unit()));
         let mut queried_at = Instant::now();
 
@@ -274,11 +275,14 @@ impl<'a> Service<'a> {
                 });
             }
 
+            let crashed_unit = crash.map(|crash| crash.unit.clone());
+            let has_failed_check = result.is_err();
+
             let units = crashes.list_states().chain(self.unit.zip(main.as_ref()));
             let cannot_reload = units.filter(|(_, state)| state.cannot_reload);
             parts.status.update_facts(|facts| {
-                facts.has_failed_check = result.is_err();
                 facts.redirect = result.clone().unwrap_or_default();
+                facts.has_failed_check = has_failed_check;
                 facts.is_recovering = has_crashed;
                 facts.cannot_reload = cannot_reload.map(|(unit, _)| unit.to_owned()).collect();
             });
@@ -290,6 +294,15 @@ impl<'a> Service<'a> {
             if *input.borrow() != current {
                 input.send_replace(current);
             }
+
+            // Look for the cause only now, so that the query delays no withdrawal.
+            let mut failed_unit = crashed_unit;
+            if has_failed_check && failed_unit.is_none() {
+                failed_unit = Box::pin(find_failed_unit(&listed)).await;
+            }
+            parts
+                .status
+                .update_facts(|facts| facts.failed_unit = failed_unit);
 
             // A hook releases the service once its `verify` has passed, so a failure is outdated then.
             let has_failed = matches!(tracker.health(), Health::Failing(_));

@@ -140,6 +140,8 @@ checks! {
         "A name in a file's path begins or ends with a space.";
     ReadOnlyPath "read-only-path" Warning V0_5 Yes
         "The sandbox of the hook service cannot write a path.";
+    HiddenPath "hidden-path" Warning V0_7 Yes
+        "A path is below a mount of `restart` or `reload`, and may be written before that mount starts.";
     KeptMode "kept-mode" Warning V0_5 Yes
         "An adopted file is private on a host but not in the site, or is world-readable with a secret.";
     MergeConflict "merge-conflict" Error V0_5 Yes

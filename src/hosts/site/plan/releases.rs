@@ -6,6 +6,7 @@ use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::site::SiteStatus;
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::settings::OnDrift;
 use oxetcd_hookfile::schema::site::SystemFile;
 
 use super::model::{Action, PlanInput, ServiceChange};
@@ -45,6 +46,9 @@ const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
     ("`at-once`", RELEASE_0_6, has_at_once),
     ("`canary-healthy-for`", RELEASE_0_6, has_canary_hold),
     ("a mapping in `health`", RELEASE_0_7, has_health_mapping),
+    ("`drift: report`", RELEASE_0_7, |hook| {
+        hook.files.drift == OnDrift::Report
+    }),
 ];
 
 /// Each setting that the leader enforces. Below this cluster version, a member that would ignore it may lead.
@@ -234,6 +238,14 @@ mod tests {
         let expected = "shop needs release 0.7.0 on h2 because of a mapping in `health`;";
         assert!(errors.contains(expected), "{errors}");
         assert!(!errors.contains("edge needs"), "{errors}");
+    }
+
+    #[test]
+    fn reporting_drift_needs_release_0_7() {
+        let settings = "restart: shop\nport: 8000\ndrift: report";
+        let errors = plan_in(&[("services/shop/service.yaml", settings)], 8, 3);
+        let expected = "shop needs release 0.7.0 on h2 because of `drift: report`;";
+        assert!(errors.contains(expected), "{errors}");
     }
 
     #[test]

@@ -72,6 +72,23 @@ pub struct Comparison {
     /// Whether a rollback would remove all output files, because none existed in the last good
     /// state.
     pub can_remove: bool,
+    pub update: Update,
+    /// Whether the last turn has itself removed or hidden a path, as another one would again.
+    pub is_turn_futile: bool,
+}
+
+/// The effect that a turn would have on the units of a site's service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Update {
+    /// The units get files or settings that have not passed here. Any other hook always has this value.
+    #[default]
+    Change,
+    /// Nothing is new, but an operator has requested a restart.
+    Restart,
+    /// Nothing is new, but another program has changed the files.
+    Drift,
+    /// The files are in place, so at most the checks or the announcer are new.
+    Checks,
 }
 
 /// The signs that the hook's service is running.

@@ -5,6 +5,7 @@
 //!
 //! - `trial` orders the steps of a change or a rollback.
 //! - `repair` restores files without a turn.
+//! - `drift` keeps drift from restarting a service's only healthy instance.
 //! - `first_run` decides whether a new hook has a service to protect.
 //! - `edited_verify` tests an edited `verify` against the running service.
 //! - `cutoff` decides whether a change is to blame for a loss of contact with the cluster.
@@ -12,6 +13,7 @@
 //! - `succession` ends a version of the hook.
 
 mod cutoff;
+mod drift;
 mod edited_verify;
 mod first_run;
 mod inputs;
@@ -28,10 +30,12 @@ use std::time::{Duration, Instant};
 use oxetcd_fleet::rollout::{HookFacts, QueueStatus, Request, Response, RolloutStep, View};
 
 use self::cutoff::Cutoff;
+use self::drift::DriftRepair;
+pub use self::drift::RepairResult;
 use self::edited_verify::EditedVerify;
 pub use self::edited_verify::VerifyResult;
 use self::first_run::FirstRun;
-pub use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings};
+pub use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings, Update};
 use self::repair::Repair;
 pub use self::reports::end_attempt;
 pub use self::succession::{Stop, Succession};
@@ -68,6 +72,11 @@ pub enum Task {
     RestoreFiles,
     /// Write the rendered files if they are those that last passed, then call [`Deployer::restored`].
     RewriteFiles,
+    /// Restore the drifted files without restarting a unit, and probe the service. Then call
+    /// [`Deployer::repaired`] and [`Deployer::observe`].
+    RepairInPlace {
+        may_reload: bool,
+    },
     /// Sleep until the given time, if any, or until a fact changes.
     Wait(Option<Instant>),
     Exit,
@@ -91,6 +100,7 @@ pub struct Deployer {
     edited_verify: Option<EditedVerify>,
     repair: Repair,
     cutoff: Option<Cutoff>,
+    drift: DriftRepair,
     history: TrialHistory,
 }
 
@@ -114,6 +124,7 @@ impl Deployer {
             first_run: FirstRun::default(),
             repair: Repair::new(facts),
             cutoff: None,
+            drift: DriftRepair::default(),
             history: TrialHistory::default(),
         }
     }
@@ -165,6 +176,12 @@ impl Deployer {
             self.machine.abandon();
         }
 
+        self.drift.observe(self.has_drift(), now);
+        if facts.stop.is_none()
+            && let Some(task) = self.find_blocked_repair()
+        {
+            return task;
+        }
         if let Some(task) = self.find_repair(facts) {
             return task;
         }
@@ -194,6 +211,7 @@ impl Deployer {
     pub fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
         let owed = self.find_owed_restart();
         self.machine.responded(response, now);
+        self.drift.forget_result();
         self.follow_restart(owed.as_ref());
     }
 
@@ -268,7 +286,7 @@ impl Deployer {
             Action::Send(_) if self.first_run.needs_probe(facts, now) => Task::ProbeService,
             Action::Send(request) => Task::Send(self.complete_request(request, facts)),
 
-            Action::Apply => self.begin_trial(TrialKind::Change),
+            Action::Apply => self.begin_turn(),
             Action::RollBack => self.begin_trial(TrialKind::Rollback),
             Action::Wait(_) if self.cutoff.is_some() => Task::SurveyContact,
             Action::Wait(until) => {

@@ -406,3 +406,54 @@ fn a_restart_runs_the_command_once_even_beside_edited_checks() {
     host.answer(Verdict::Accepted, false);
     assert!(matches!(host.next(), Task::Wait(_)));
 }
+
+/// Shows the host an edited file, grants its turn, and returns the first task of that turn.
+fn grant_repair(host: &mut Host, has_substitute: bool) -> Task {
+    let drifted = Comparison {
+        update: Update::Drift,
+        ..Comparison::default()
+    };
+    host.deployer.observe(View::default(), drifted);
+    host.terms = Some(TurnTerms {
+        replaceable: Vec::from_iter(has_substitute.then(|| "services/db/a".to_owned())),
+        ..TurnTerms::default()
+    });
+
+    host.answer(Verdict::Accepted, false);
+    host.next()
+}
+
+#[test]
+fn drift_runs_the_command_only_with_a_substitute_or_for_a_dead_service() {
+    let mut redundant = Host::start("present", false);
+    assert!(matches!(grant_repair(&mut redundant, true), Task::Run(_)));
+
+    let mut sole = Host::start("present", false);
+    assert!(matches!(
+        grant_repair(&mut sole, false),
+        Task::RepairInPlace { .. }
+    ));
+    sole.deployer.repaired(RepairResult::Down, sole.now);
+    assert!(matches!(sole.next(), Task::Run(_)));
+}
+
+#[test]
+fn a_failed_repair_halts_no_rollout() {
+    let mut host = Host::start("present", false);
+    grant_repair(&mut host, false);
+    host.deployer
+        .repaired(RepairResult::Failed("disk full".to_owned()), host.now);
+
+    let step = host.answer(Verdict::Accepted, false);
+    assert!(matches!(step, RolloutStep::Unable { .. }), "{step:?}");
+}
+
+#[test]
+fn drift_that_follows_each_reload_ends_the_reloads() {
+    let mut host = Host::start("present", false);
+    for expected in [true, true, true, false, true] {
+        let task = grant_repair(&mut host, false);
+        assert!(matches!(task, Task::RepairInPlace { may_reload } if may_reload == expected));
+        host.deployer.repaired(RepairResult::Repaired, host.now);
+    }
+}

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use oxetcd_fleet::rollout::{Request, Response, TurnTerms, UntriedSteps, Verdict, View};
 
 use super::inputs::Findings;
-use super::{Deployer, Fault, FaultKind, HostFacts, Task};
+use super::{Deployer, Fault, FaultKind, HostFacts, Task, Update};
 use crate::host::Outcome;
 use crate::host::contact::ContactPath;
 use crate::host::turn::Turn;
@@ -109,6 +109,7 @@ pub struct Terms {
     pub is_forced: bool,
     /// The ID of the `etcdctl restart` that this trial carries out.
     pub restart: Option<String>,
+    pub update: Update,
     /// Whether the turn skips the withdrawal and the command.
     pub is_resumed: bool,
     /// Whether `verify` is skipped, because it is known to fail even with the last good files.
@@ -330,6 +331,7 @@ impl Deployer {
         } else {
             terms.confirmation = self.machine.to_confirmation();
             terms.restart = self.find_owed_restart();
+            terms.update = self.find_update();
         }
 
         Task::Run(Box::new(Trial {

@@ -525,7 +525,7 @@ impl Machine {
 
     /// Cancels a change that has begun but is not applied yet, by restoring the `progress` from
     /// before [`Machine::begin`].
-    fn cancel(&mut self) {
+    pub(crate) fn cancel(&mut self) {
         if let Some(before) = self.before.take() {
             self.progress = before;
         }
@@ -540,11 +540,7 @@ impl Machine {
             self.saving = Timer::default();
         } else {
             self.saving.back_off(now);
-            let is_fresh_change = self
-                .before
-                .as_ref()
-                .is_some_and(|before| before.unfinished().is_none());
-            if self.queue_status.is_some() && is_fresh_change {
+            if self.queue_status.is_some() && self.has_fresh_turn() {
                 self.inability.clone_from(&self.save_error);
                 self.applying.back_off(now);
             }

@@ -55,6 +55,12 @@ impl Machine {
         is_untried && !target.is_current && !self.is_drained()
     }
 
+    /// Returns whether a change has just begun, and does not continue an unfinished one.
+    pub(crate) fn has_fresh_turn(&self) -> bool {
+        let before = self.before.as_ref();
+        before.is_some_and(|before| before.unfinished().is_none())
+    }
+
     /// Returns the reason why the host cannot begin a change.
     pub(crate) fn find_inability(&self) -> Option<&String> {
         self.save_error.as_ref().or(self.inability.as_ref())

@@ -111,6 +111,8 @@ pub(crate) struct Change {
     inputs: Option<Arc<BalancerInputs>>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
+    /// Whether the command runs for files and settings that have passed before, as in a restart.
+    pub(crate) is_repetition: bool,
     /// The rendered files that are not written, because another program has edited them on disk and
     /// the hook sets `drift: report`.
     pub(crate) edited: Vec<Rendered>,
@@ -413,6 +415,7 @@ impl Attempt {
             index,
             tree,
             is_forced: false,
+            is_repetition: false,
             is_partial,
             has_key_changes,
             digests,
@@ -554,7 +557,8 @@ impl Attempt {
     /// Waits until the change's files are durable, and then records the change as applied.
     pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
-        self.pass_in_site(change.index, change.inputs.take()).await;
+        self.pass_in_site(change.index, change.inputs.take(), change.is_repetition)
+            .await;
 
         let cluster = self
             .context

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::wanted::{Content, Rendered, to_digests};
-use oxetcd_rollout::host::deployer::Comparison;
+use oxetcd_rollout::host::deployer::{Comparison, Update};
 
 use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
 use super::stage::save_old_files;
@@ -13,7 +13,8 @@ use crate::hook::reconcile::output::{is_in_place, open_file};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::Installed;
-use crate::hook::reconcile::storage::drift::is_left_alone;
+use crate::hook::reconcile::site::in_place::classify_update;
+use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::reconcile::storage::owned::OwnedPaths;
 use crate::hook::reconcile::storage::unchecked::{
@@ -32,9 +33,11 @@ impl Attempt {
         let unsaved = self.recovery.unsaved.clone();
 
         let comparing = in_thread(move || {
+            let mut parents = Vec::new();
             if let Some(files) = &mut files {
                 let owned = OwnedPaths::peek(&plan.state);
-                files.extend(owned.list_new_parents(&plan, files));
+                parents.extend(owned.list_new_parents(&plan, files));
+                files.extend_from_slice(&parents);
                 let pruned = owned.list_removals(&plan, files, &removals);
                 if !removals.is_deferred {
                     let due = owned.list_restorations(&plan, files, &removals);
@@ -47,12 +50,15 @@ impl Attempt {
                 );
             }
 
-            let needs_no_write =
-                |file: &Rendered| is_in_place(file) || is_left_alone(&plan, &record, file);
-            let is_same = files
-                .as_ref()
-                .is_some_and(|files| files.iter().all(needs_no_write))
-                && !has_unchecked_files(&plan);
+            let mut differing = Vec::from_iter(files.iter().flatten());
+            differing.retain(|file| !is_in_place(file) && !is_left_alone(&plan, &record, file));
+            let is_comparable = files.is_some() && !has_unchecked_files(&plan);
+            let is_same = is_comparable && differing.is_empty();
+            let update = if is_comparable {
+                classify_update(&plan, &record, &differing, &parents)
+            } else {
+                Update::Change
+            };
 
             let digests = to_digests(files.as_deref().unwrap_or_default());
             let good = unsaved.or_else(|| {
@@ -71,6 +77,8 @@ impl Attempt {
                     && !record.is_command_pending
                     && (plan.has_templates() || tree == record.tree),
                 is_new: record.index == 0 && plan.lacks_all_files(),
+                update,
+                is_turn_futile: has_loss_of_turn(&plan, &record),
                 can_remove: good.as_ref().is_some_and(FileSet::is_empty),
                 can_roll_back: has_previous
                     || good.is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
@@ -117,6 +125,31 @@ impl Attempt {
                 .collect();
         }
         Ok(())
+    }
+
+    /// Stages the files of a turn that brings `update`.
+    pub(crate) async fn stage_update(
+        &mut self,
+        prepared: Prepared,
+        update: Update,
+    ) -> Result<Change, ApplyError> {
+        if update == Update::Checks {
+            let change = self.check_version(prepared).await?;
+            if change.needs_command() {
+                let reason = "another program has just changed a file";
+                return Err(ApplyError::Postponed(reason.to_owned()));
+            }
+            return Ok(change);
+        }
+
+        // Disregard the edits of earlier turns, so that the command always gets the rendered files.
+        let drift = std::mem::take(&mut self.record.drift);
+        let staged = self.check_version(prepared).await;
+        self.record.drift = drift;
+
+        let mut change = staged?;
+        change.is_repetition = update != Update::Change;
+        Ok(change)
     }
 
     /// Writes the new files beside the old ones, and runs their checks.

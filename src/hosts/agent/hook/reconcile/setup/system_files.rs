@@ -55,7 +55,7 @@ pub(crate) fn to_sysusers_command(
 }
 
 /// Applies the `sysctl.d` and `tmpfiles.d` files among the `changed` paths.
-pub(super) async fn apply_changed(
+pub(in crate::hook::reconcile) async fn apply_changed(
     runner: &Runner<'_>,
     changed: &BTreeSet<PathBuf>,
 ) -> Result<(), Outcome> {

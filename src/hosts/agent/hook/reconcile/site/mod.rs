@@ -8,6 +8,7 @@
 //! - `preflight` refuses a unit that cannot start.
 //! - `switch` reverses a failed switch to another unit.
 //! - `passed` records a successful change.
+//! - `in_place` repairs drift without a restart, and `starts` notices the next restart.
 //!
 //! A *balancer* is a hook whose templates list instances. Its edits take turns, and are rendered
 //! with the instances in its state file. It *follows* other instances without a turn, by rendering
@@ -24,6 +25,7 @@ pub(super) mod announcer_copy;
 pub(super) mod balancer;
 mod follow;
 mod health;
+pub(super) mod in_place;
 pub(super) mod inputs;
 pub(super) mod instances;
 pub(super) mod leaving;
@@ -33,4 +35,5 @@ mod passed;
 mod preflight;
 mod rebuild;
 pub(super) mod replaceable;
+pub(super) mod starts;
 mod switch;

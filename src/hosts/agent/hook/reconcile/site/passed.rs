@@ -9,7 +9,12 @@ use crate::hook::reconcile::storage::site::SiteRecord;
 
 impl Attempt {
     /// Updates the record for the keys at `index`. Call this before the rest of the record changes.
-    pub(crate) async fn pass_in_site(&mut self, index: u64, inputs: Option<Arc<BalancerInputs>>) {
+    pub(crate) async fn pass_in_site(
+        &mut self,
+        index: u64,
+        inputs: Option<Arc<BalancerInputs>>,
+        is_repetition: bool,
+    ) {
         if !self.plan.policy().follows_plans && self.record.site.is_empty() {
             return;
         }
@@ -22,7 +27,7 @@ impl Attempt {
         let has_other_history =
             index < self.record.index || self.record.cluster != self.client.cluster_id();
         let site = &mut self.record.site;
-        if self.record.is_command_pending {
+        if self.record.is_command_pending && !is_repetition {
             site.acted_at = index;
         } else if has_other_history {
             site.acted_at = 0;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_fleet::report::Drift;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
-use super::backup::is_in_memory;
+use super::backup::{self, is_in_memory};
 use super::good::FileSet;
 use super::record::{Deviation, ForeignChange, RenderRecord};
 use crate::hook::reconcile::output::{self, Signature, WriteError};
@@ -32,6 +32,9 @@ pub(crate) struct DriftDetector {
     /// Whether a call of [`correct_attributes`] is due, to restore the files' mode and owner. Set
     /// when `inspect` finds a file that another program has changed.
     pub(crate) needs_correction: bool,
+    /// Whether a reboot has removed a file since the last turn. That is no drift, because the service
+    /// has started without the file.
+    pub(crate) has_reboot_loss: bool,
 }
 
 impl DriftDetector {
@@ -39,6 +42,15 @@ impl DriftDetector {
     /// files' metadata has changed, or if `record` now expects different file contents.
     pub(crate) fn is_outdated(&self, plan: &StatePlan, record: &RenderRecord) -> bool {
         self.written != record.files || self.signature != plan.signature_of_files()
+    }
+
+    /// Notes that a turn has put all files in place, so that no reboot explains a missing one.
+    pub(crate) fn end_turn(&mut self, record: &RenderRecord) {
+        self.has_reboot_loss = false;
+        self.signature.clear();
+        for dest in record.files.keys() {
+            self.seen.entry(dest.clone()).or_default();
+        }
     }
 
     /// Reads the output files, and returns the last external change to each. `now` is the Unix time in seconds.
@@ -57,6 +69,13 @@ impl DriftDetector {
 
         self.signature = plan.signature_of_files();
         self.written.clone_from(&record.files);
+
+        // No reboot explains the loss of a path that was already missing when the hook last ran.
+        for (dest, change) in &record.drift {
+            if change.is_loss_of_turn(plan) {
+                self.seen.entry(dest.clone()).or_default();
+            }
+        }
 
         let mut changes = BTreeMap::new();
         for file in &list_written(plan, record) {
@@ -83,9 +102,12 @@ impl DriftDetector {
             ),
             Err(error)
                 if error.kind() == ErrorKind::NotFound
-                    && written != Content::Absent.to_digest()
-                    && !self.is_lost_by_reboot(&file.dest) =>
+                    && written != Content::Absent.to_digest() =>
             {
+                if self.is_lost_by_reboot(&file.dest) {
+                    self.has_reboot_loss = true;
+                    return None;
+                }
                 (Deviation::Removed, now)
             }
             Err(_) => return None,
@@ -95,6 +117,8 @@ impl DriftDetector {
             deviation,
             time,
             is_restored: false,
+            is_from_turn: Some(false),
+            running_units: BTreeMap::new(),
         })
     }
 
@@ -153,10 +177,10 @@ fn is_behind_link(record: &RenderRecord, dest: &Path) -> bool {
         .any(|above| record.files.contains_key(above) && above.is_symlink())
 }
 
-/// Returns whether `drift: report` forbids overwriting a file. With that setting, external edits
-/// are kept until the template produces different content than the hook last wrote.
+/// Returns whether an external edit stays until the template produces different content than the hook
+/// last wrote. That is so with `drift: report`, and for an edit that the file's own turn has made.
 pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
-    plan.leaves_edits()
+    (plan.leaves_edits() || has_edit_of_turn(plan, record, &file.dest))
         && matches!(file.content, Content::File(_))
         && record.find_written(&file.dest) == Some(file.content.to_digest().as_str())
         && !is_behind_link(record, &file.dest)
@@ -164,6 +188,69 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .dest
             .symlink_metadata()
             .is_ok_and(|found| found.is_file())
+}
+
+fn has_edit_of_turn(plan: &StatePlan, record: &RenderRecord, dest: &Path) -> bool {
+    let change = record.drift.get(dest);
+    change.is_some_and(|change| change.is_left_by_turn(plan) && change.has_content_of(dest))
+}
+
+/// Returns whether a path has been missing since the end of its own turn.
+pub(crate) fn has_loss_of_turn(plan: &StatePlan, record: &RenderRecord) -> bool {
+    let mut changes = record.drift.values();
+    changes.any(|change| change.is_loss_of_turn(plan))
+}
+
+impl ForeignChange {
+    /// Returns whether a turn of a site's service has left the path different from the rendered one.
+    fn is_left_by_turn(&self, plan: &StatePlan) -> bool {
+        // Assume so for an edit that an earlier release has left, so that an upgrade restarts nothing.
+        let is_from_turn = self.is_from_turn.unwrap_or(true);
+        is_from_turn && !self.is_restored && plan.policy().manages_units
+    }
+
+    fn is_loss_of_turn(&self, plan: &StatePlan) -> bool {
+        self.is_left_by_turn(plan) && self.deviation == Deviation::Removed
+    }
+
+    /// Returns whether `drift: report` keeps this change.
+    pub(crate) fn is_only_reported(&self, plan: &StatePlan) -> bool {
+        plan.leaves_edits() && matches!(self.deviation, Deviation::Content(_))
+    }
+
+    /// Returns whether the file at `path` has the edited content.
+    fn has_content_of(&self, path: &Path) -> bool {
+        path.symlink_metadata().is_ok_and(|found| {
+            self.deviation == Deviation::Content(output::digest_path(path, &found))
+        })
+    }
+
+    /// Returns the saved copy of what the other program has put at `dest`, if there is one.
+    fn find_copy(&self, plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
+        match self.deviation {
+            Deviation::Content(_) => {
+                backup::locate(plan, dest).filter(|copy| self.has_content_of(copy))
+            }
+            Deviation::Removed => backup::locate_removed(plan, dest).filter(|copy| {
+                let saved_at = copy.symlink_metadata().map(|found| found.ctime());
+                saved_at.is_ok_and(|time| time.unsigned_abs() >= self.time)
+            }),
+            Deviation::Attributes => None,
+        }
+    }
+}
+
+/// Backs up the edited files, which restoring the last good files would overwrite without a copy.
+pub(crate) fn save_edits(plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
+    for (dest, change) in &record.drift {
+        let failed = |error| WriteError::new(dest, error);
+        if change.has_content_of(dest)
+            && let Some(edited) = output::open(dest).map_err(failed)?
+        {
+            backup::save(plan, dest, &edited).map_err(failed)?;
+        }
+    }
+    Ok(())
 }
 
 /// Restores the configured `mode` and `owner` of output files after another program has changed
@@ -203,11 +290,16 @@ pub(crate) fn correct_attributes(
 
 /// Lists the recorded changes that other programs made to the rendered files, for the hook's
 /// status.
-pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
+pub(crate) fn list_drift(plan: &StatePlan, record: &RenderRecord) -> Vec<Drift> {
     let changes = record.drift.iter().map(|(dest, change)| Drift {
         path: dest.display().to_string(),
         time: change.time,
         is_restored: change.is_restored,
+        is_from_turn: change.is_left_by_turn(plan),
+        awaits_restart: !change.running_units.is_empty(),
+        copy: change
+            .find_copy(plan, dest)
+            .map(|copy| copy.display().to_string()),
     });
     changes.collect()
 }

@@ -97,6 +97,13 @@ pub(crate) struct ForeignChange {
     /// The Unix time of the change, in seconds.
     pub(crate) time: u64,
     pub(crate) is_restored: bool,
+    /// Whether the path already differed at the end of its own turn. Releases before 0.7.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) is_from_turn: Option<bool>,
+    /// The units of a site's service that have kept running since the path was restored, and so may
+    /// still use the edit. Each has the monotonic time of its start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) running_units: BTreeMap<String, u64>,
 }
 
 /// A kind of external change to a file that the hook has written.
@@ -348,9 +355,10 @@ mod tests {
         let second = include_str!("../../../../../../tests/data/hook-state/format-2.rendered");
         let services = include_str!("../../../../../../tests/data/hook-state/services.rendered");
         let drift = include_str!("../../../../../../tests/data/hook-state/drift.rendered");
+        let spared = include_str!("../../../../../../tests/data/hook-state/spared.rendered");
         let limits = include_str!("../../../../../../tests/data/hook-state/limits.rendered");
         let prepared = include_str!("../../../../../../tests/data/hook-state/prepared.rendered");
-        for text in [first, drift, services, prepared, limits]
+        for text in [first, drift, spared, services, prepared, limits]
             .into_iter()
             .chain(second.split_inclusive('\n'))
         {

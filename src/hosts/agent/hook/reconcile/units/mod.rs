@@ -142,6 +142,24 @@ pub(super) async fn has_running_unit(hook: &Hook) -> bool {
     })
 }
 
+/// Lists the units that a reload of a site's service concerns, except those that it would start or restart.
+pub(super) async fn list_reloadable(hook: &Hook) -> Vec<String> {
+    let change = UnitChange {
+        listed: hook.site_units().to_vec(),
+        reloads: true,
+        ..UnitChange::default()
+    };
+    let mut units = find_units(&change).await.unwrap_or_default();
+    let mut calls = change.plan(&units);
+    calls.retain(|call| call.verb == Verb::Reload);
+
+    units.retain(|unit| {
+        let is_planned = calls.iter().any(|call| call.units.contains(&unit.name));
+        is_planned && unit.can_reload && unit.activity == Activity::Active
+    });
+    units.into_iter().map(|unit| unit.name).collect()
+}
+
 /// Returns a warning for each unit of a hand-written hook that would not be reloaded or restarted now.
 pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
     let Some(action) = &hook.turn.unit_action else {

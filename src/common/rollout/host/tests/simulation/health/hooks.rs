@@ -221,6 +221,7 @@ impl World {
             can_roll_back: self.deployments[hook.deployment].rolls_back && hook.good.is_some(),
             // No simulated service works without its files.
             can_remove: false,
+            ..Comparison::default()
         };
         hook.deployer().observe(view, comparison);
     }
@@ -390,6 +391,7 @@ impl World {
                 }
                 Task::TestVerify => panic!("no event edits verify"),
                 Task::SurveyContact => panic!("no simulated turn checks contact"),
+                Task::RepairInPlace { .. } => panic!("no event edits a file"),
             }
         }
     }

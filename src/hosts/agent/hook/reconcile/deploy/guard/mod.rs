@@ -27,7 +27,7 @@ use tokio::sync::watch;
 
 use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_fleet::rollout::View;
-use oxetcd_rollout::host::deployer::{Comparison, Deployer, Task};
+use oxetcd_rollout::host::deployer::{Comparison, Deployer, Task, Update};
 use oxetcd_rollout::host::{Progress, Status};
 
 use self::cause::CauseContext;
@@ -40,6 +40,7 @@ use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::output::Signature;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::Balancer;
+use crate::hook::reconcile::site::starts::{list_stale_starts, wait_for_restart};
 use crate::hook::reconcile::storage::drift::DriftDetector;
 use crate::hook::reconcile::storage::registration::Registration;
 use crate::hook::status::{self, HookStatus};
@@ -177,13 +178,18 @@ impl Guard {
                     .compared(self.attempt.lacks_good_files().await),
                 Task::RestoreFiles => Box::pin(self.restore_files()).await,
                 Task::RewriteFiles => Box::pin(self.rewrite_files()).await,
+                Task::RepairInPlace { may_reload } => {
+                    Box::pin(self.repair_in_place(may_reload)).await
+                }
 
                 Task::Wait(until) => {
                     let until = self.prepare_wait(until).await;
                     let backends = Balancer::wait(self.find_following());
+                    let starts = list_stale_starts(&self.attempt.record);
                     tokio::select! {
                         () = self.wait_for_queue_status(until, facts.has_outage) => {}
                         () = backends => {}
+                        ended = wait_for_restart(&starts) => self.note_restart(ended).await,
                         Ok(()) = targets.changed() => targets.mark_changed(),
                         Ok(()) = feed.changed(), if self.prepared.is_none() => {}
                         Ok(()) = stage.changed() => {}
@@ -333,6 +339,9 @@ impl Guard {
 
         self.describe_hook();
         comparison.is_current |= has_passed;
+        if self.drift.has_reboot_loss {
+            comparison.update = Update::Change;
+        }
         self.deployer.observe(view, comparison);
 
         if std::fs::remove_file(self.attempt.plan.retry_path()).is_ok() {

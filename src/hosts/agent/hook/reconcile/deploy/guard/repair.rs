@@ -1,10 +1,25 @@
 //! Writes missing or externally edited output files again, without running the hook's command.
 
+use std::sync::Arc;
+use std::time::Instant;
+
+use oxetcd_rollout::host::deployer::RepairResult;
+
 use super::Guard;
-use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::deploy::apply::{ApplyError, in_thread};
+use crate::hook::reconcile::site::in_place;
+use crate::hook::reconcile::storage::drift::save_edits;
 
 impl Guard {
     pub(super) async fn restore_files(&mut self) {
+        let plan = Arc::clone(&self.attempt.plan);
+        let record = self.attempt.record.clone();
+        if plan.policy().manages_units
+            && let Err(error) = in_thread(move || save_edits(&plan, &record)).await
+        {
+            self.print(&format!("warning: {error}"));
+        }
+
         let result = self.attempt.restore().await;
         self.end_repair(result.map(|()| true));
     }
@@ -15,6 +30,38 @@ impl Guard {
             None => Ok(false),
         };
         self.end_repair(result);
+    }
+
+    pub(super) async fn repair_in_place(&mut self, may_reload: bool) {
+        self.attempt.refresh_context();
+        let result = match Box::pin(self.restore_and_reload(may_reload)).await {
+            Ok(()) if in_place::stays_down(&mut self.attempt).await => RepairResult::Down,
+            Ok(()) => RepairResult::Repaired,
+            Err(error) => RepairResult::Failed(self.fail(&error)),
+        };
+
+        self.deployer.repaired(result, Instant::now());
+        self.observe().await;
+    }
+
+    async fn restore_and_reload(&mut self, may_reload: bool) -> Result<(), ApplyError> {
+        let prepared = self.prepared.clone().expect("drift has rendered files");
+        let paths = in_place::restore_paths(&self.attempt, prepared).await?;
+        self.note_drift().await;
+
+        let mut loaded = in_place::load_system_files(&self.attempt, &paths).await;
+        if may_reload {
+            loaded = loaded.and(in_place::reload_units(&self.attempt, &paths).await);
+        }
+
+        // Only warn, because the files are restored, and `status` asks for a restart anyway.
+        if let Err(error) = loaded {
+            self.print(&format!(
+                "warning: cannot load the restored files: {}",
+                error.summary()
+            ));
+        }
+        Ok(())
     }
 
     fn end_repair(&mut self, is_written: Result<bool, ApplyError>) {

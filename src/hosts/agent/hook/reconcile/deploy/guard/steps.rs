@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::UntriedSteps;
-use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind};
+use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
 use super::Guard;
 use crate::crashes::is_any_recovering;
@@ -76,6 +76,9 @@ impl Guard {
             self.attempt.output.end_step();
         }
 
+        if result.is_ok() {
+            Box::pin(self.compare_after_turn(trial)).await;
+        }
         self.attempt.output.end_trial();
         self.attempt.plan = present;
         result
@@ -196,7 +199,7 @@ impl Guard {
         let holding = attempt.record.holding.take();
         attempt.recovery.proven = None;
         attempt.save_good_files().await?;
-        let change = attempt.check_version(prepared).await?;
+        let change = attempt.stage_update(prepared, trial.terms.update).await?;
         attempt.forget_ending_announcements(&change.obsolete_units);
 
         let found = &mut trial.findings;
@@ -264,11 +267,17 @@ impl Guard {
             return self.attempt.plan_units(None).await;
         };
 
-        let paths = change.new.iter().map(|file| file.dest.clone());
+        let mut paths = BTreeSet::from_iter(change.new.iter().map(|file| file.dest.clone()));
+        if trial.terms.restart.is_some() || trial.terms.update == Update::Drift {
+            // Include the restored paths, because a unit with `reload` must restart for its unit file.
+            let drift = self.attempt.record.drift.iter();
+            let unread = drift.filter(|(_, change)| !change.running_units.is_empty());
+            paths.extend(unread.map(|(dest, _)| dest.clone()));
+        }
+
         let is_plain_edit =
             trial.findings.untried != UntriedSteps::Command && trial.terms.restart.is_none();
-        self.attempt
-            .note_changed_paths(paths.collect(), is_plain_edit);
+        self.attempt.note_changed_paths(paths, is_plain_edit);
 
         let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
         self.attempt.plan_units(Some(index)).await

@@ -42,6 +42,7 @@ impl Guard {
         }
         self.update_progress(|progress| progress.attempt = Some(index));
 
+        let announcer = self.attempt.record.site.announcer.clone();
         self.own_writes.send_replace(None);
         let result = self.run_steps(trial).await;
         let has_written =
@@ -54,6 +55,9 @@ impl Guard {
             Ok(()) => {
                 self.keep_passed(Some(digest));
                 self.forget_refusal();
+                if announcer != self.attempt.record.site.announcer {
+                    self.update_progress(|progress| progress.reannounced_at = Some(index));
+                }
                 self.turn.has_only_checked =
                     self.attempt.plan.policy().follows_plans && trial.kind == TrialKind::Checks;
                 self.update(|status| {

@@ -24,6 +24,7 @@ use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::{Prepared, SourceCheck, look_up_host, prepare};
 use crate::hook::reconcile::rendering::secrecy::hide_secrets;
 use crate::hook::reconcile::service_names::ServiceNames;
+use crate::hook::reconcile::site::in_place::stays_down;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::reconcile::units::has_running_unit;
 use crate::services::{list_announced, list_reported, read_complete_report};
@@ -170,7 +171,7 @@ impl Guard {
 
     /// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
     /// has no shared queue.
-    pub(super) async fn probe_liveness(&self) -> Option<ServiceProbe> {
+    pub(super) async fn probe_liveness(&mut self) -> Option<ServiceProbe> {
         if self.deployer.machine().queue_status().is_none() {
             let records = timeout(REQUEST_TIMEOUT, self.attempt.client.fetch_own_records()).await;
             if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
@@ -178,7 +179,13 @@ impl Guard {
             }
         }
 
-        let passes = self.attempt.probe_service().await;
+        let mut passes = self.attempt.probe_service().await;
+        let is_site_repair =
+            self.attempt.plan.policy().manages_units && !self.attempt.record.has_never_passed();
+        if is_site_repair && passes == Some(false) {
+            passes = Some(!stays_down(&mut self.attempt).await);
+        }
+
         let is_announced = passes != Some(true) && self.has_announced_service().await;
         Some(ServiceProbe {
             passes,

@@ -19,13 +19,15 @@
 //! 2. `rendering` turns that snapshot into file contents, using the engine in `oxetcd_template`.
 //! 3. `deploy` checks the files, replaces them through `output`, runs the command, and rolls back
 //!    after a failure. `loading` checks that the command has put the files in force.
-//! 4. `storage` records the result in the state directory.
+//! 4. `storage` records the result in the state directory. In a site, `durability` first syncs what
+//!    the commands have written.
 //!
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. A guarded hook
 //! also saves its progress between steps.
 
 mod commands;
 mod deploy;
+mod durability;
 mod edits;
 mod effective;
 pub(super) mod keys;

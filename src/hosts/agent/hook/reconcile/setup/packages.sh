@@ -91,6 +91,8 @@ save_baseline() {
 # Records the files and links that /etc has gained since the baseline. No package manager knows the generated ones.
 record_generated() {
   [ -e "$directory/baseline" ] || return 0
+  # A file that a power cut has emptied would no longer match its digest, and so look like a manual edit.
+  sync --file-system /etc
   list_etc | LC_ALL=C comm -13 "$directory/baseline" - | while IFS= read -r path; do
     if [ -L "$path" ]; then printf '%s\n' "-> $(readlink "$path")  $path"; else md5sum "$path"; fi
   done >>"$directory/generated"

@@ -17,6 +17,7 @@ use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 use super::Guard;
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::durability::sync_local;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::setup::system_files::to_sysusers_command;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
@@ -133,8 +134,10 @@ impl Guard {
         let outcome = self.follow_during(running).await;
         self.attempt.output = output;
 
+        // Sync after a failure too, because the next try may skip the work that seems to be done.
+        let synced = self.sync_effects().await;
         if outcome.is_success() {
-            Ok(())
+            synced
         } else if *self.attempt.stage.borrow() >= Stage::Stopping {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
@@ -150,6 +153,19 @@ impl Guard {
         } else {
             Err(ApplyError::PrepareCommand(name, outcome))
         }
+    }
+
+    /// Waits until the writes of all commands so far are on disk.
+    pub(super) async fn sync_effects(&mut self) -> Result<(), ApplyError> {
+        let syncing = sync_local(Arc::clone(&self.attempt.plan), self.attempt.print);
+        let mut stage = self.attempt.stage.clone();
+        let waiting = async {
+            tokio::select! {
+                synced = syncing => synced.map_err(ApplyError::Write),
+                _ = stage.wait_for(|stage| *stage >= Stage::Terminating) => Err(ApplyError::Interrupted),
+            }
+        };
+        self.follow_during(Box::pin(waiting)).await
     }
 
     async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {

@@ -55,6 +55,8 @@ impl Guard {
             self.attempt.follow_backends().await;
         } else if step == Step::Withdraw {
             self.attempt.forget_ending_announcements(&[]);
+        } else if matches!(step, Step::Commit | Step::CommitRollback) {
+            self.sync_turn().await?;
         } else if matches!(step, Step::Prepare | Step::Stage)
             && self.attempt.plan.policy().follows_plans
         {
@@ -68,6 +70,14 @@ impl Guard {
             Box::pin(self.attempt.note_switch()).await?;
         }
         Ok(())
+    }
+
+    /// Syncs what the units and the start commands of a site's service have written in this turn.
+    pub(super) async fn sync_turn(&mut self) -> Result<(), ApplyError> {
+        if self.attempt.plan.hook.site.is_none() {
+            return Ok(());
+        }
+        self.sync_effects().await
     }
 
     /// Renders a balancer's edit with the recorded instances.

@@ -377,7 +377,10 @@ impl Guard {
             Box::pin(self.attempt.forget_surviving_units()).await;
         }
 
-        if matches!(result, Err(ApplyError::Interrupted)) && trial.can_resume(&activation.turn) {
+        if matches!(result, Err(ApplyError::Interrupted))
+            && trial.can_resume(&activation.turn)
+            && self.sync_turn().await.is_ok()
+        {
             self.attempt.record.holding = Some(work.staged().digest.clone());
             // Ignore a failed save. At worst, the command runs again when the hook restarts.
             let _ = self.attempt.save().await;

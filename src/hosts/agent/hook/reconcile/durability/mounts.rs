@@ -1,0 +1,141 @@
+//! Selects the writable local file systems from the kernel's tables. This module does no I/O.
+
+use std::path::{Path, PathBuf};
+
+/// The usual local types, and those that the kernel does not list as needing a block device.
+const LOCAL_TYPES: [&str; 6] = ["btrfs", "ext4", "jffs2", "ubifs", "xfs", "zfs"];
+
+/// The types that have a block device, but depend on other hosts.
+const CLUSTER_TYPES: [&str; 2] = ["gfs2", "ocfs2"];
+
+/// The types without a disk of their own through which a path can lead without asking a server.
+const VIRTUAL_TYPES: [&str; 4] = ["autofs", "overlay", "ramfs", "tmpfs"];
+
+pub(super) struct FileSystem {
+    /// The device's number, as `MAJOR:MINOR`.
+    pub(super) device: String,
+    /// The paths at which it is mounted. There is at least one.
+    pub(super) mount_points: Vec<PathBuf>,
+    /// Whether it holds a path that the hook is known to use.
+    pub(super) is_used: bool,
+}
+
+/// One line of `/proc/self/mountinfo`: proc(5).
+struct Mount<'t> {
+    device: &'t str,
+    path: PathBuf,
+    kind: &'t str,
+    /// Whether the file system is writable, even if a sandbox has made this mount of it read-only.
+    is_writable: bool,
+}
+
+/// Lists each file system once. `types` is the text of `/proc/filesystems`.
+pub(super) fn select_local(mountinfo: &str, types: &str, used: &[&Path]) -> Vec<FileSystem> {
+    let mounts = Vec::from_iter(mountinfo.lines().filter_map(Mount::parse));
+    let used_devices = Vec::from_iter(used.iter().filter_map(|path| find_device(&mounts, path)));
+    let (local, mut remote): (Vec<_>, Vec<_>) =
+        mounts.iter().partition(|mount| mount.is_local(types));
+    remote.retain(|mount| !mount.is_root() && !VIRTUAL_TYPES.contains(&mount.kind));
+
+    let mut selected: Vec<FileSystem> = Vec::new();
+    for mount in local {
+        // Even opening a path below a stuck network mount would block.
+        let is_below_remote = remote
+            .iter()
+            .any(|above| mount.path.starts_with(&above.path));
+        if !mount.is_writable || is_below_remote {
+            continue;
+        }
+
+        match selected
+            .iter_mut()
+            .find(|known| known.device == mount.device)
+        {
+            Some(known) => known.mount_points.push(mount.path.clone()),
+            None => selected.push(FileSystem {
+                device: mount.device.to_owned(),
+                mount_points: vec![mount.path.clone()],
+                is_used: used_devices.contains(&mount.device),
+            }),
+        }
+    }
+    selected
+}
+
+fn find_device<'t>(mounts: &[Mount<'t>], path: &Path) -> Option<&'t str> {
+    let above = mounts.iter().filter(|mount| path.starts_with(&mount.path));
+    let nearest = above.max_by_key(|mount| mount.path.as_os_str().len())?;
+    Some(nearest.device)
+}
+
+impl<'t> Mount<'t> {
+    fn parse(line: &'t str) -> Option<Self> {
+        let (mount, file_system) = line.split_once(" - ")?;
+        let path = mount.split(' ').nth(4)?;
+        let path = path
+            .replace(r"\040", " ")
+            .replace(r"\011", "\t")
+            .replace(r"\012", "\n")
+            .replace(r"\134", r"\");
+
+        Some(Self {
+            device: mount.split(' ').nth(2)?,
+            path: PathBuf::from(path),
+            kind: file_system.split(' ').next()?,
+            is_writable: file_system.split(' ').nth(2)?.starts_with("rw"),
+        })
+    }
+
+    fn is_root(&self) -> bool {
+        self.path == Path::new("/")
+    }
+
+    fn is_local(&self, types: &str) -> bool {
+        // The disk beneath any other overlay, such as a container's, has a mount of its own.
+        if self.kind == "overlay" {
+            return self.is_root();
+        }
+
+        let has_block_device = types
+            .lines()
+            .any(|line| line.strip_prefix('\t') == Some(self.kind));
+        let has_own_disk = has_block_device && !CLUSTER_TYPES.contains(&self.kind);
+        has_own_disk || LOCAL_TYPES.contains(&self.kind)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_writable_disk_is_selected_once_unless_a_server_is_in_the_way() {
+        let mountinfo = r"1 0 8:1 / / rw shared:1 - ext4 /dev/sda1 rw
+2 1 8:1 /usr /usr ro - ext4 /dev/sda1 rw
+3 1 8:2 / /boot ro - vfat /dev/sda2 rw
+4 1 0:30 / /srv/my\040data rw - zfs tank/data rw
+5 1 0:31 / /net rw - nfs4 server:/ rw
+6 5 8:3 / /net/disk rw - xfs /dev/sda3 rw
+7 1 0:32 / /run rw - tmpfs tmpfs rw
+8 7 8:4 / /run/media rw - xfs /dev/sda4 rw
+9 1 7:0 / /snap ro - squashfs /dev/loop0 ro
+10 1 0:33 / /ssh rw - fuse.sshfs server: rw
+11 1 8:5 / /shared rw - gfs2 /dev/sda5 rw";
+        let types = "\text4\n\tvfat\n\tsquashfs\n\tgfs2\nnodev\tnfs4\nnodev\tzfs\n";
+
+        let selected = select_local(mountinfo, types, &[Path::new("/srv/my data/a")]);
+        let found = selected
+            .iter()
+            .map(|disk| (disk.mount_points[0].clone(), disk.is_used));
+        let expected = [
+            ("/", false),
+            ("/boot", false),
+            ("/srv/my data", true),
+            ("/run/media", false),
+        ];
+        assert_eq!(
+            Vec::from_iter(found),
+            expected.map(|(path, is_used)| (PathBuf::from(path), is_used))
+        );
+    }
+}

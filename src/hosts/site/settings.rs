@@ -202,7 +202,7 @@ pub(super) const SERVICE: &[Setting] = &[
     scalar(
         "timeout",
         Kind::Timeout,
-        "The time that the installation of packages and each command may take (default: 300 s).",
+        "The time that the installation of packages and each command may take (default: 300 s; for packages, 300 s without progress).",
     ),
     setting(
         "after",

@@ -1,9 +1,12 @@
 //! Asks dpkg or rpm which packages are installed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Stdio};
 
 const DPKG_FORMAT: &str = "--showformat=${db:Status-Status} ${Package}, ${Provides}\\n";
+
+const DEPENDENCY_FORMAT: &str =
+    "--showformat=${db:Status-Status};${Package};${Provides};${Pre-Depends},${Depends}\\n";
 
 /// The states in which dpkg has configured a package.
 const CONFIGURED: [&str; 3] = ["installed", "triggers-pending", "triggers-awaited"];
@@ -44,6 +47,50 @@ impl Inventory {
     }
 }
 
+/// Lists the configured packages of dpkg that have or provide one of `names`, and all that those depend on.
+pub(super) fn list_with_dependencies(names: &[String]) -> BTreeSet<String> {
+    let output = query("dpkg-query", &["--show", DEPENDENCY_FORMAT]);
+    let mut providers = BTreeMap::<&str, Vec<_>>::new();
+    for line in output.lines() {
+        if let [state, package, provided, dependencies] = Vec::from_iter(line.split(';'))[..]
+            && CONFIGURED.contains(&state)
+        {
+            for name in split_names(provided).chain([package]) {
+                providers
+                    .entry(name)
+                    .or_default()
+                    .push((package, dependencies));
+            }
+        }
+    }
+
+    let mut found = BTreeSet::new();
+    let mut wanted = Vec::from_iter(names.iter().map(String::as_str));
+    while let Some(name) = wanted.pop() {
+        for (package, dependencies) in providers.remove(name).unwrap_or_default() {
+            found.insert(package.to_owned());
+            wanted.extend(split_names(dependencies));
+        }
+    }
+    found
+}
+
+/// Returns the package of dpkg that has the file of `unit`.
+pub(super) fn find_unit_package(unit: &str) -> Option<String> {
+    let output = query(
+        "dpkg-query",
+        &["--search", &format!("*/systemd/system/{unit}")],
+    );
+    let line = output.lines().find(|line| !line.contains("diversion "))?;
+    split_names(line).next().map(String::from)
+}
+
+/// Returns the names in a field such as `a (>= 1), b:any | c`.
+fn split_names(field: &str) -> impl Iterator<Item = &str> {
+    let items = field.split([',', '|']);
+    items.filter_map(|item| item.split([' ', ':']).find(|word| !word.is_empty()))
+}
+
 /// Returns the output of a program, which is empty if the program is missing or fails.
 pub(super) fn query(program: &str, arguments: &[&str]) -> String {
     let mut command = Command::new(program);
@@ -57,10 +104,7 @@ fn parse_dpkg(output: &str) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (state, provided) in output.lines().filter_map(|line| line.split_once(' ')) {
         if CONFIGURED.contains(&state) {
-            // A provided name may be followed by a version.
-            let items = provided.split(',');
-            let words = items.filter_map(|item| item.split_whitespace().next());
-            names.extend(words.map(String::from));
+            names.extend(split_names(provided).map(String::from));
         }
     }
     names

@@ -1,6 +1,8 @@
 //! Sets a host up for a site's service: its packages, users, temporary files and kernel parameters.
 //!
 //! - `inventory` asks the package manager what is installed, and `packages` installs the rest.
+//! - `stall` limits an installation's time without progress.
+//! - `owed_starts` remembers the daemons that an installation has held back.
 //! - `defaults` recognizes the unchanged configuration files of packages.
 //! - `system_files` applies the files in `sysusers.d`, `tmpfiles.d` and `sysctl.d`.
 //! - `sysctl` selects the kernel parameters to set and to restore.
@@ -10,7 +12,9 @@
 
 pub(super) mod defaults;
 pub(super) mod inventory;
+pub(super) mod owed_starts;
 pub(super) mod packages;
+pub(super) mod stall;
 mod sysctl;
 pub(super) mod system_files;
 
@@ -26,6 +30,7 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::SystemFile;
 use oxetcd_rollout::host::Progress;
 
+use super::deploy::apply::in_thread;
 use super::plan::StatePlan;
 use super::storage::record::RenderRecord;
 use crate::hook::command::{self, Input, Outcome};
@@ -43,7 +48,7 @@ pub(super) fn is_needed(hook: &Hook) -> bool {
 /// Applies the `changed` `sysctl.d` and `tmpfiles.d` files, and starts the unlisted daemons of new
 /// packages. Call this once the files of a change or a rollback are in place, before its command.
 pub(super) async fn finish(
-    plan: &StatePlan,
+    plan: &Arc<StatePlan>,
     changed: &BTreeSet<PathBuf>,
     input: &Input,
     stage: &watch::Receiver<Stage>,
@@ -57,10 +62,27 @@ pub(super) async fn finish(
     }
     applied?;
 
-    start_held_units(plan, plan.hook.site_units(), input, stage).await
+    start_owed_units(plan, plan.hook.site_units(), input, stage).await
 }
 
-/// Starts the daemons that an installation has held back, except for the `awaited` units and those
+/// Queues the daemons that installations have held back for the service's packages, and calls [`start_held_units`].
+pub(super) async fn start_owed_units(
+    plan: &Arc<StatePlan>,
+    awaited: &[String],
+    input: &Input,
+    stage: &watch::Receiver<Stage>,
+) -> Result<(), Outcome> {
+    if plan.hook.packages().is_empty() {
+        return Ok(());
+    }
+
+    let shared_plan = Arc::clone(plan);
+    let queued = in_thread(move || packages::queue_owed_starts(&shared_plan)).await;
+    queued.map_err(|error| Outcome::Lost(error.to_string()))?;
+    start_held_units(plan, awaited, input, stage).await
+}
+
+/// Starts the queued daemons, except for the `awaited` units and those
 /// that would start one of them. A rollback starts none.
 pub(super) async fn start_held_units(
     plan: &StatePlan,
@@ -74,7 +96,7 @@ pub(super) async fn start_held_units(
 
     let runner = Runner { plan, input, stage };
     let record = RenderRecord::peek(&plan.state);
-    match packages::to_release_command(plan, &record, awaited) {
+    match packages::to_release_command(plan, awaited) {
         Some(words) if !is_rollback(&record) => runner.run("packages", &words).await,
         Some(_) | None => Ok(()),
     }

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_system::host::atomic_file;
 
-use super::inventory::Inventory;
+use super::inventory::{Inventory, query};
+use super::owed_starts::{self, OwedStarts};
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
@@ -80,15 +81,29 @@ pub(crate) fn to_install_command(
     Ok(words)
 }
 
-/// Returns the command that starts the daemons which the installation has held back, if there are
-/// any. It starts neither the `awaited` units, nor a unit that would start one of them.
-pub(super) fn to_release_command(
-    plan: &StatePlan,
-    record: &RenderRecord,
-    awaited: &[String],
-) -> Option<Vec<String>> {
+/// Returns text that changes as an installation proceeds. `state` is the state file of any hook.
+pub(super) fn measure_progress(state: &Path) -> String {
+    let script = locate_directory(state).join(INSTALLER);
+    query("/bin/sh", &[&script.to_string_lossy(), "measure"])
+}
+
+/// Queues the daemons that this turn must start, whichever service has installed their packages.
+pub(super) fn queue_owed_starts(plan: &StatePlan) -> Result<(), WriteError> {
+    let units = Vec::from_iter(OwedStarts::read(plan)?.units);
     let held = locate_held(plan);
-    if !plan.has_untried_packages(record) || held.metadata().ok()?.len() == 0 {
+    let written = if units.is_empty() {
+        atomic_file::remove_if_exists(&held)
+    } else {
+        fs::write(&held, units.join("\n") + "\n")
+    };
+    written.map_err(|error| WriteError::new(&held, error))
+}
+
+/// Returns the command that starts the queued daemons, if there are any.
+/// It starts neither the `awaited` units, nor a unit that would start one of them.
+pub(super) fn to_release_command(plan: &StatePlan, awaited: &[String]) -> Option<Vec<String>> {
+    let held = locate_held(plan);
+    if held.metadata().ok()?.len() == 0 {
         return None;
     }
 
@@ -123,6 +138,7 @@ fn write_scripts(directory: &Path) -> io::Result<()> {
     let mut builder = DirBuilder::new();
     builder.recursive(true).mode(0o700);
     builder.create(directory.join("bin"))?;
+    owed_starts::create_directory(directory)?;
 
     for (name, text) in SCRIPTS {
         atomic_file::write(&directory.join(name), text.as_bytes(), 0o700)?;

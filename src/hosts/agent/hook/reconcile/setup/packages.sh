@@ -167,6 +167,7 @@ list_held_back() { sort -u "$directory/held" | grep -vxFf "$directory/running"; 
 begin_holding() {
   rm -f "$directory/released"
   : >>"$held"
+  echo $missing >"$directory/missing"
   ln -sfn "$held" "$directory/held"
   ln -sfn "$held.skipped" "$directory/skipped"
   ln -sfn "$(command -v systemctl)" "$directory/systemctl"
@@ -200,13 +201,31 @@ repair_dpkg() {
   retry_if_locked detach run_apt install --fix-broken
 }
 
+# refuse EFFECT COMMAND: say that the installation is forbidden because of this effect, and that the command would allow it.
+refuse() {
+  echo "error: oxetcd forbids this installation, because it would $1"
+  echo "to allow that, take $missing out of \`packages\`, and run \`$2 $missing\` in \`prepare\`; the host still gets requests then"
+}
+
+# Explains a failure that only our protections have caused. apt would blame held packages, or an option that the user has not set.
+explain_apt_refusal() {
+  ! run_apt install --simulate $(select_for_apt) >/dev/null 2>&1 || return 0
+  plan=$(run_apt install --simulate -o APT::Get::Remove=true $missing 2>/dev/null) || return 0
+
+  removed=$(echo "$plan" | awk '$1 == "Remv" || $1 == "Purg" { print $2 }' | xargs)
+  upgraded=$(echo "$plan" | awk '$1 == "Inst" && $3 ~ /^\[/ { print $2 }' | grep -xF "$(echo "$pinned" | cut -d: -f1)" | xargs)
+  effect=${removed:+remove $removed}
+  [ -z "$upgraded" ] || effect="${effect:+$effect and }upgrade $upgraded, which a service of this host lists or runs from"
+  [ -z "$effect" ] || refuse "$effect" "apt-get install -y"
+}
+
 install_with_apt() {
   begin_holding
   ! has_unfinished_dpkg || repair_dpkg
   [ -n "$missing" ] || return 0
 
   refresh_index
-  retry_if_locked download_with_apt || return
+  retry_if_locked download_with_apt || { explain_apt_refusal; return 1; }
   retry_if_locked unpack_with_apt && return
   has_unfinished_dpkg && lacks_wanted && [ -n "$(list_held_back)" ] || return
 
@@ -225,16 +244,25 @@ list_obsoleted() {
     $1 == "replacing" && $2 != new { sub(/\.[^.]*$/, "", $2); if ($2 != new) print $2 }' "$directory/output"
 }
 
+explain_dnf_refusal() {
+  excluded=$(sed -En 's/.*package ([^ ]+)-[^ -]+-[^ -]+ .*exclude filtering.*/\1/p' "$directory/output" | sort -u | grep -xF "$pinned" | xargs)
+  if [ -n "$excluded" ]; then
+    refuse "upgrade $excluded, which a service of this host lists or runs from" "dnf install -y"
+  elif grep -q -e --allowerasing "$directory/output"; then
+    refuse "remove a conflicting package" "dnf install -y --allowerasing"
+  fi
+}
+
 install_with_dnf() {
   [ -n "$missing" ] || return 0
 
   set -- --assumeyes --setopt=best=False --setopt=obsoletes=False --setopt=install_weak_deps=False
   for name in $pinned; do set -- "$@" "--exclude=$name"; done
-  retry_if_locked dnf "$@" --refresh install --downloadonly $missing || return
+  retry_if_locked dnf "$@" --refresh install --downloadonly $missing || { explain_dnf_refusal; return 1; }
 
-  obsoleted=$(list_obsoleted)
+  obsoleted=$(list_obsoleted | xargs)
   if [ -n "$obsoleted" ]; then
-    echo "error: the installation would remove" $obsoleted"; if you want that, run dnf in \`prepare\`"
+    refuse "remove $obsoleted" "dnf install -y"
     return 1
   fi
   retry_if_locked detach dnf "$@" install $missing
@@ -272,6 +300,15 @@ work() {
   result=$?
   record_generated
   echo $result >"$directory/result"
+}
+
+# measure: print the sizes of the downloads and of the transactions' logs. The output alone would not show a long download,
+# or the progress of another process that has the lock.
+measure() {
+  archives=/var/cache/apt/archives lists=/var/lib/apt/lists
+  eval "$(apt-config shell archives Dir::Cache::Archives/d lists Dir::State::Lists/d 2>/dev/null)"
+  du --summarize --bytes "$directory/log" "$archives" "$lists" /var/log/dpkg.log \
+    /var/cache/dnf /var/cache/libdnf5 /var/log/dnf.rpm.log 2>/dev/null | cut -f1
 }
 
 # release HELD UNIT...: start the units in the file HELD, except for the given ones. A unit that would start one of those stays in the file.

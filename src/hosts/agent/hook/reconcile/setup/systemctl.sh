@@ -59,7 +59,12 @@ for unit in $units; do
 
   # A new package may restart the daemon of another one, as a module does.
   if ! grep -qxF -- "$unit" "$directory/running" && ! "$systemctl" is-active --quiet -- "$unit"; then
-    echo "$unit" >>"$directory/held"
+    printf '%s\n' "$unit" >>"$directory/held"
+    # A script may have cleared its environment. Sync, because dpkg does not run a finished script again.
+    for package in ${DPKG_MAINTSCRIPT_PACKAGE:-$(cat "$directory/missing")}; do
+      printf '%s\n' "$unit" >>"$directory/owed/$package"
+      sync "$directory/owed/$package" "$directory/owed"
+    done
     [ -e "$directory/released" ] || continue
   fi
   "$systemctl" "$verb" -- "$unit" || status=$?

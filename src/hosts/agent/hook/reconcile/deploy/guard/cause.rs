@@ -18,8 +18,6 @@ use crate::journal::read_last_lines;
 use crate::services::to_unit;
 use crate::unit::UnitState;
 
-const NEVER_STARTED: &str = "note: the new package's daemon has never run; if `check` needs something that its first start creates, create that in `prepare`";
-
 /// The steps whose failure report includes the service's systemd journal. The other steps run
 /// before the service reads the new files, so its journal would not explain their failure.
 const STEPS_WITH_JOURNAL: [&str; 5] = [
@@ -55,9 +53,8 @@ impl Guard {
     /// journal, so call this before a rollback adds its own lines there.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
         let (step, mut text) = error.explain(&self.attempt.output);
-        let has_new_package = self.attempt.plan.has_untried_packages(&self.attempt.record);
-        if has_new_package && matches!(error, ApplyError::HookCheck(_)) {
-            text = format!("{}\n{NEVER_STARTED}\n", text.trim_end());
+        if let Some(note) = self.explain_held_daemons(error).await {
+            text = format!("{}\n{note}\n", text.trim_end());
         }
         self.report_failure(step, error.to_cause(), error.summary(), text)
             .await

@@ -1,4 +1,4 @@
-//! Installs the missing packages of a site's service.
+//! Installs the missing packages of a site's service, and accounts for their held daemons.
 
 use std::sync::Arc;
 
@@ -6,10 +6,17 @@ use tokio::sync::watch;
 
 use super::Guard;
 use crate::hook::command::Outcome;
+use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::deploy::apply::{ApplyError, in_thread};
 use crate::hook::reconcile::setup::inventory::Inventory;
+use crate::hook::reconcile::setup::owed_starts::OwedStarts;
 use crate::hook::reconcile::setup::packages::to_install_command;
+use crate::hook::reconcile::setup::stall::wait_for_stall;
+use crate::hook::reconcile::setup::start_owed_units;
 use crate::hook::shutdown::Stage;
+
+const NEVER_STARTED: &str = "note: the new package's daemon has never run; if `check` needs something that its first start creates, create that in `prepare`";
+const STARTS_LATER: &str = "note: a new package's daemon starts only after `prepare`; if `prepare` needs it, move the package to a service of its own, and name that service in `after`";
 
 impl Guard {
     /// Installs the missing packages, and finishes an earlier installation. Returns whether a
@@ -64,20 +71,80 @@ impl Guard {
 
     /// Runs the installer, and ends it as soon as the hook service stops. It may be waiting for the
     /// upgrade that causes the stop, and a transaction that it has begun continues without it.
+    ///
+    /// Unless the service sets `timeout`, only the time without progress is limited.
     async fn run_installer(&mut self, words: &[String]) -> Result<(), ApplyError> {
+        let plan = Arc::clone(&self.attempt.plan);
+        let mut spec = plan.to_spec(words);
+        spec.timeout = plan.hook.timeout;
+
         let mut service_stage = self.attempt.stage.clone();
         let (sender, stage) = watch::channel(Stage::Running);
-        let forwarding = async {
-            let _ = service_stage
-                .wait_for(|stage| *stage >= Stage::Stopping)
-                .await;
+        let ending = async {
+            tokio::select! {
+                _ = service_stage.wait_for(|stage| *stage >= Stage::Stopping) => {}
+                () = wait_for_stall(&plan, TIMEOUT), if plan.hook.timeout.is_none() => {}
+            }
             sender.send_replace(Stage::Terminating);
             std::future::pending().await
         };
+        let result = tokio::select! {
+            result = self.execute_early("packages", spec, stage) => result,
+            result = ending => result,
+        };
 
-        tokio::select! {
-            result = self.execute_early("packages", words, stage) => result,
-            result = forwarding => result,
+        // Only a stall has this outcome, because a stop of the hook service is an interruption.
+        let Err(ApplyError::PrepareCommand(name, Outcome::Stopped)) = result else {
+            return result;
+        };
+        let note = format!(
+            "note: the installation has made no progress for {} s\n",
+            TIMEOUT.as_secs()
+        );
+        self.attempt.output.push(note.as_bytes());
+        Err(ApplyError::PrepareCommand(name, Outcome::TimedOut(TIMEOUT)))
+    }
+
+    /// Starts the held daemons of the listed packages in a turn that runs no command.
+    pub(super) async fn start_held_daemons(&self) -> Result<(), ApplyError> {
+        let attempt = &self.attempt;
+        let input = attempt.begin_input();
+        let started = Box::pin(start_owed_units(&attempt.plan, &[], &input, &attempt.stage)).await;
+        started
+            .map_err(|outcome| ApplyError::Command("the start of the daemons".to_owned(), outcome))
+    }
+
+    /// Forgets the starts that the passing turn has made.
+    pub(super) async fn settle_owed_starts(&self) {
+        let plan = Arc::clone(&self.attempt.plan);
+        if !plan.hook.packages().is_empty()
+            && let Err(error) = in_thread(move || OwedStarts::read(&plan)?.settle()).await
+        {
+            self.print(&format!("warning: {error}"));
+        }
+    }
+
+    /// Returns a note if `error` may only mean that a new package's daemon is not running yet.
+    pub(super) async fn explain_held_daemons(&self, error: &ApplyError) -> Option<&'static str> {
+        let has_failed_check = matches!(error, ApplyError::HookCheck(_));
+        let note = if has_failed_check {
+            NEVER_STARTED
+        } else if matches!(error, ApplyError::PrepareCommand("prepare", _)) {
+            STARTS_LATER
+        } else {
+            return None;
+        };
+
+        // A new RPM's daemon has not run either, although nothing has held it back.
+        let plan = Arc::clone(&self.attempt.plan);
+        if has_failed_check && plan.has_untried_packages(&self.attempt.record) {
+            return Some(note);
+        }
+        let owed = in_thread(move || OwedStarts::read(&plan)).await.ok()?;
+        if owed.units.is_empty() {
+            None
+        } else {
+            Some(note)
         }
     }
 }

@@ -15,6 +15,7 @@ use oxetcd_rollout::host::deployer::Trial;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
 use super::Guard;
+use crate::hook::command::{self, CommandSpec};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::durability::sync_local;
@@ -23,7 +24,7 @@ use crate::hook::reconcile::setup::system_files::to_sysusers_command;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::shutdown::Stage;
-use crate::hook::{command, unconfined};
+use crate::hook::unconfined;
 
 /// The polling interval while another hook of this host runs its `prepare`.
 const LOCK_EVERY: Duration = Duration::from_millis(100);
@@ -70,8 +71,12 @@ impl Guard {
 
         let _lock = self.lock_preparation().await?;
         let stage = self.attempt.stage.clone();
-        self.execute_early("systemd-sysusers", &command.words, stage)
-            .await?;
+        self.execute_early(
+            "systemd-sysusers",
+            self.attempt.plan.to_spec(&command.words),
+            stage,
+        )
+        .await?;
         Ok(true)
     }
 
@@ -95,7 +100,8 @@ impl Guard {
             }
 
             let stage = self.attempt.stage.clone();
-            self.execute_early("prepare", words, stage).await?;
+            self.execute_early("prepare", plan.to_spec(words), stage)
+                .await?;
             self.attempt.record.preparation.note_run(&command);
             self.attempt.save().await?;
         } else if need == PrepareNeed::UnlessEarlier {
@@ -118,7 +124,7 @@ impl Guard {
     pub(super) async fn execute_early(
         &mut self,
         name: &'static str,
-        words: &[String],
+        spec: CommandSpec,
         stage: watch::Receiver<Stage>,
     ) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.attempt.plan);
@@ -130,7 +136,7 @@ impl Guard {
         let output = self.attempt.output.clone();
         output.begin_step(TurnStep::of_command(name).unwrap_or_default());
         self.attempt.output = output.fork();
-        let running = Box::pin(command::run(Arc::new(plan.to_spec(words)), input, stage));
+        let running = Box::pin(command::run(Arc::new(spec), input, stage));
         let outcome = self.follow_during(running).await;
         self.attempt.output = output;
 

@@ -133,7 +133,10 @@ impl Guard {
                     self.check(work).await?;
                 }
             }
-            Step::CheckInPlace => attempt.check_in_place().await?,
+            Step::CheckInPlace => {
+                attempt.check_in_place().await?;
+                self.start_held_daemons().await?;
+            }
 
             Step::Withdraw => {
                 Box::pin(self.plan_units(trial, work)).await?;
@@ -398,6 +401,7 @@ impl Guard {
         if let Some(command) = self.attempt.plan.digest_prepare() {
             self.attempt.record.preparation.note_pass(command);
         }
+        self.settle_owed_starts().await;
 
         let mut staged = work.staged.take().expect("the files are staged first");
         if self.attempt.balancer.is_some() {

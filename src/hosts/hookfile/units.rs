@@ -35,6 +35,9 @@ const UNIT_TYPES: [&str; 9] = [
     "timer",
 ];
 
+/// The types of units whose stop can affect other services. Only a site removes them, in this order.
+pub const SHARED_TYPES: [&str; 3] = ["target", "mount", "automount"];
+
 /// A file from which systemd or a generator reads the settings of a unit.
 #[derive(Debug, PartialEq, Eq)]
 pub struct UnitFile {
@@ -110,6 +113,11 @@ pub fn list_named_units(hook: &Hook) -> &[String] {
         Some(action) => &action.units,
         None => hook.site_units(),
     }
+}
+
+pub fn is_shared_type(unit: &str) -> bool {
+    unit.rsplit_once('.')
+        .is_some_and(|(_, kind)| SHARED_TYPES.contains(&kind))
 }
 
 /// Returns whether systemd notices a change of `path` only at a `daemon-reload`.

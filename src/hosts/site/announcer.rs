@@ -30,6 +30,7 @@ pub(super) fn format_announcer(
         .collect();
     let check = escape_for_unit(&words.join(" "));
     let timing = health.map(format_timing).unwrap_or_default();
+    let escaped_unit = escape_for_unit(unit);
 
     format!(
         r#"[Unit]
@@ -46,7 +47,7 @@ Environment=ETCDCTL_STATUS_SOCKET=/run/etcd/client.sock
 Environment=ETCD_HOST_ADDRESS={address}
 Environment=ETCD_ANNOUNCE_KEY={prefix}/{name}
 Environment=ETCD_ANNOUNCE_VALUE={value}
-Environment=ETCD_ANNOUNCE_UNIT={unit}
+Environment=ETCD_ANNOUNCE_UNIT={escaped_unit}
 Environment=ETCD_ANNOUNCE_STOP_DELAY=3
 Environment=ETCD_ANNOUNCE_TTL=10
 Environment=ETCD_ANNOUNCE_REDUNDANT=true
@@ -96,7 +97,7 @@ fn format_timing(health: &HealthSetting) -> String {
     lines
 }
 
-fn quote_for_shell(word: &str) -> String {
+pub(super) fn quote_for_shell(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.:@".contains(&byte);
     if word.bytes().all(is_plain) {
         return word.to_owned();

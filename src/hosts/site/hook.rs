@@ -10,7 +10,7 @@ use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::strict::needs_escape;
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 
-use super::announcer::format_announcer;
+use super::announcer::{format_announcer, quote_for_shell};
 use super::health::{self, HeaderFile, build_probe};
 use super::paths::Content;
 use super::resolve::{Resolved, Values};
@@ -150,7 +150,7 @@ fn add_units(hook: &mut Value, resolved: &Resolved<'_>, values: &Values<'_>) {
     } else {
         "restart"
     };
-    let names = units.join(" ");
+    let names = Vec::from_iter(units.iter().map(|unit| quote_for_shell(unit))).join(" ");
     hook["command"] = Value::from(format!(
         "systemctl enable {names} && systemctl {verb} {names}"
     ));

@@ -88,7 +88,7 @@ fn describe_scalar(kind: Kind) -> Value {
         Kind::HttpPath => or_template(&["string"], "^/"),
         Kind::HeaderValue => json!({"type": ["string", "number", "boolean"]}),
         Kind::Link => json!({"type": ["string", "number"]}),
-        Kind::Unit => or_template(&["string"], "^[A-Za-z0-9:_.@-]+$"),
+        Kind::Unit => or_template(&["string"], r"^[A-Za-z0-9:_.@\\-]+$"),
         Kind::Reload => or_template(&["string"], "^reload$"),
         Kind::Drift => or_template(&["string"], "^(restore|report)$"),
         Kind::Package => or_template(&["string"], "^[A-Za-z0-9+._-]+$"),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_fleet::rollout::HookResult;
 use oxetcd_fleet::rollout::advice::quote;
+use oxetcd_hookfile::units::is_shared_type;
 
 use super::report::ChangeReport;
 use crate::Exit;
@@ -61,6 +62,8 @@ pub(super) async fn report_running_units(
                 "where the undone change has started it; to stop it there: systemctl disable --now {}",
                 quote(unit)
             )
+        } else if is_shared_type(unit) {
+            String::from("because that unit is still in use, or the site did not create it")
         } else {
             String::from("because the site did not create that unit")
         };

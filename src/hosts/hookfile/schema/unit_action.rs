@@ -45,10 +45,11 @@ impl UnitAction {
 
 /// Returns the full name of the unit that a user means by `text`, or `None` if it is invalid.
 pub fn to_unit_name(text: &str) -> Option<String> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b":_.-@".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || br":_.-@\".contains(&byte);
     let is_flag = text.len() > 1 && parse_bool(text).is_some();
     let is_valid = text.len() <= UNIT_BYTES_MAX
-        && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '\\')
+        && text.split('\\').skip(1).all(begins_with_escape)
         && !text.ends_with('.')
         && text.bytes().all(is_allowed);
     if is_flag || !is_valid {
@@ -63,6 +64,11 @@ pub fn to_unit_name(text: &str) -> Option<String> {
     };
     let lacks_instance = unit.contains("@.");
     (!lacks_instance).then_some(unit)
+}
+
+/// Returns whether the text after a backslash is what `systemd-escape` writes there, such as `x2d`.
+fn begins_with_escape(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit())
 }
 
 /// Parses the name of a unit, or a list of names.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::units::{UNIT_DIRECTORIES, needs_daemon_reload};
+use oxetcd_hookfile::policy::Policy;
+use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
 
 use super::loading::SYSTEMD_MARKER;
 use crate::unit::reload_daemon;
@@ -15,8 +16,7 @@ const GENERATED_DIRECTORY: &str = "/run/systemd/generator";
 const ANNOUNCER_DIRECTORY: &str = "/etc/etcd/announce.d";
 pub(super) const ANNOUNCER: &str = "etcd-announce@";
 
-/// The types of units that are stopped, with the triggers of a service before the service. Mounts,
-/// slices and targets are left out, because stopping them also stops other hooks' services.
+/// The types of units that are stopped, with the triggers of a service before the service.
 const STOPPED_TYPES: [&str; 4] = ["timer", "path", "socket", "service"];
 
 pub(super) fn has_systemd() -> bool {
@@ -24,7 +24,7 @@ pub(super) fn has_systemd() -> bool {
 }
 
 /// Lists the units that cannot exist without the `pruned` files, in the order in which to stop them.
-pub(super) fn list_owned_units(pruned: &[PathBuf]) -> Vec<String> {
+pub(super) fn list_owned_units(policy: Policy, pruned: &[PathBuf]) -> Vec<String> {
     let is_alias = |file: &Path| {
         let target = file.read_link();
         target.is_ok_and(|target| target.file_name() != file.file_name())
@@ -32,6 +32,7 @@ pub(super) fn list_owned_units(pruned: &[PathBuf]) -> Vec<String> {
     let files = Vec::from_iter(pruned.iter().filter(|file| !is_alias(file)).cloned());
 
     let mut units = select_units(&files, Path::exists);
+    units.retain(|unit| policy.manages_units || !is_shared_type(unit));
     if files.iter().any(|file| needs_daemon_reload(file)) {
         units.extend(list_generated_services(&files));
     }
@@ -72,7 +73,10 @@ fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<Strin
             units.push((0, format!("{ANNOUNCER}{service}.service")));
         } else if UNIT_DIRECTORIES.contains(&directory)
             && let Some((_, kind)) = name.rsplit_once('.')
-            && let Some(rank) = STOPPED_TYPES.iter().position(|stopped| *stopped == kind)
+            && let Some(rank) = STOPPED_TYPES
+                .iter()
+                .chain(&SHARED_TYPES)
+                .position(|stopped| *stopped == kind)
         {
             // A file that only overrides a package's unit has not created that unit.
             let mut places = UNIT_DIRECTORIES
@@ -131,7 +135,8 @@ mod tests {
                 "etcd-announce@site.api.service",
                 "etcd-announce@web.service",
                 "api.timer",
-                "api.service"
+                "api.service",
+                "srv.mount"
             ]
         );
     }

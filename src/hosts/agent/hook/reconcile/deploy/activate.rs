@@ -90,6 +90,8 @@ pub(crate) struct Activation {
     ///
     /// Hooks use the same lock if their `check` runs the same program, such as `nginx`.
     pub(crate) service_lock: Option<Lock>,
+    /// The units whose files the turn has pruned.
+    pub(crate) obsolete_units: Vec<String>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
     has_newer_files: bool,
@@ -229,6 +231,7 @@ impl Attempt {
             process: TurnProcess::idle(),
             lock: None,
             service_lock: None,
+            obsolete_units: Vec::new(),
             failure: None,
             has_newer_files: false,
             durations: (!is_resumed).then(Durations::default),
@@ -476,6 +479,11 @@ impl Attempt {
         activation.service_lock = None;
         if activation.turn.phase() == TurnPhase::Command {
             self.load_announcer().await?;
+
+            // Stop a removed mount only now that the old process has left it, but before the health check.
+            let obsolete = std::mem::take(&mut activation.obsolete_units);
+            self.finish_unit_removal(&obsolete).await;
+            self.require_kept_parts().await;
         }
         self.follow_backends().await;
         Ok(())

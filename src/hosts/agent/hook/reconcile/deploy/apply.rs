@@ -452,7 +452,7 @@ impl Attempt {
                 removed.push(dest.to_path_buf());
             }
         }
-        list_owned_units(&removed)
+        list_owned_units(self.plan.policy(), &removed)
     }
 
     fn describe_removal(&self, dest: &Path) -> String {
@@ -485,7 +485,7 @@ impl Attempt {
         // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
         self.note_installed(Installed::Unusable);
-        Box::pin(self.stop_units(&change.obsolete_units)).await?;
+        Box::pin(self.begin_unit_removal(&change.obsolete_units)).await?;
 
         match change.installed.take() {
             Some(installed) => in_thread(move || installed.commit()).await?,

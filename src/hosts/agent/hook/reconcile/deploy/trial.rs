@@ -319,11 +319,11 @@ impl Attempt {
         let added = good.without_taken(&self.plan).list_added(&self.plan);
 
         // Keep the announcers, because the turn may wait for them. It stops a site's announcer itself.
-        let mut units = list_owned_units(&added);
+        let mut units = list_owned_units(self.plan.policy(), &added);
         units.retain(|unit| !unit.starts_with(ANNOUNCER));
 
         for unit in units {
-            match self.stop_units(&[unit]).await {
+            match self.remove_added_unit(&unit).await {
                 Ok(()) => {}
                 Err(error) if error.is_shutdown() => return Err(error),
                 // A unit that cannot be stopped must not prevent the rollback.

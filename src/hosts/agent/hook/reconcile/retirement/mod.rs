@@ -3,10 +3,12 @@
 //!
 //! - `withdrawal` withdraws the services.
 //! - `units` stops the units and announcers that the hook has created.
+//! - `shared_units` stops its targets and mounts, unless they are in use.
 //! - `reload` chooses what to reload.
 //! - `site` has the rules for a unit that outlasts the service of a site.
 
 mod reload;
+mod shared_units;
 mod site;
 pub(super) mod units;
 mod withdrawal;
@@ -109,7 +111,7 @@ impl Retirement {
         };
         Ok(Self {
             attempt,
-            reload: Reload::infer(&plan.hook.words, dests),
+            reload: Reload::choose(&plan.hook, dests),
             has_unit_files: dests.iter().flatten().any(|part| part == "systemd"),
             has_undone_restart: has_acted && plan.withholds(),
             has_restarted: false,
@@ -148,7 +150,7 @@ impl Retirement {
         if pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty() {
             return Ok(None);
         }
-        Ok(Some(list_owned_units(&pruned)))
+        Ok(Some(list_owned_units(self.plan.policy(), &pruned)))
     }
 
     /// Lists the services that may go down with `units` and the files. `None` means all services.
@@ -188,7 +190,7 @@ impl Retirement {
                 announcer.digest.clear();
             }
             self.attempt.save().await?;
-            self.attempt.stop_units(units).await?;
+            self.attempt.begin_unit_removal(units).await?;
         }
 
         // The check protects the reload. Without a reload, it would only miss the removed files.
@@ -245,6 +247,7 @@ impl Retirement {
             Ok(()) => {}
         }
 
+        self.attempt.finish_unit_removal(stopped).await;
         Box::pin(self.attempt.revive_announcers()).await?;
         if self.has_restarted {
             Box::pin(self.wait_for_startup()).await?;
@@ -313,7 +316,7 @@ impl Retirement {
             .reload
             .units
             .iter()
-            .filter(|unit| !unit.ends_with(".mount"))
+            .filter(|unit| !unit.ends_with(".mount") && !stopped.contains(unit))
         {
             let is_down = has_property(unit, "ActiveState=inactive").await?
                 || has_property(unit, "ActiveState=failed").await?;

@@ -6,6 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::units::list_named_units;
+
 /// The units that read all files of the directory `/etc/UNIT`, whatever the hook's command is.
 const PACKAGED_UNITS: [&str; 2] = ["nginx", "haproxy"];
 
@@ -18,7 +21,20 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    pub(super) fn infer(command: &[String], dests: &[PathBuf]) -> Self {
+    pub(super) fn choose(hook: &Hook, dests: &[PathBuf]) -> Self {
+        let named = list_named_units(hook);
+        if named.is_empty() {
+            return Self::infer(&hook.words, dests);
+        }
+
+        let units = named.iter().map(|unit| unit.trim_end_matches(".service"));
+        Self {
+            units: units.map(String::from).collect(),
+            is_command_safe: false,
+        }
+    }
+
+    fn infer(command: &[String], dests: &[PathBuf]) -> Self {
         let line = command.join(" ");
         let mut units = BTreeSet::new();
         let mut reloads = false;

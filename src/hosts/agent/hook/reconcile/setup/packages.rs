@@ -8,14 +8,13 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_system::host::atomic_file;
 
 use super::inventory::{Inventory, query};
 use super::owed_starts::{self, OwedStarts};
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::plan::StatePlan;
-use crate::hook::reconcile::storage::record::RenderRecord;
+use crate::hook::reconcile::storage::record::{RenderRecord, list_passed_hooks};
 use crate::hook::unconfined;
 
 /// The name and the text of each script. They cannot be in /run, which may be mounted with `noexec`.
@@ -144,20 +143,4 @@ fn write_scripts(directory: &Path) -> io::Result<()> {
         atomic_file::write(&directory.join(name), text.as_bytes(), 0o700)?;
     }
     Ok(())
-}
-
-/// Lists the hooks of this host, as each has last passed. `state` is the state file of any hook.
-fn list_passed_hooks(state: &Path) -> Vec<Hook> {
-    let mut hooks = Vec::new();
-
-    let entries = fs::read_dir(state.with_file_name(".")).into_iter();
-    for path in entries.flatten().flatten().map(|entry| entry.path()) {
-        if path.extension() == state.extension()
-            && let Some(source) = RenderRecord::peek(&path).hook
-            && let Ok(hook) = source.parse()
-        {
-            hooks.push(hook);
-        }
-    }
-    hooks
 }

@@ -145,7 +145,7 @@ impl Attempt {
                 continue;
             }
 
-            for unit in list_owned_units(std::slice::from_ref(dest)) {
+            for unit in list_owned_units(self.plan.policy(), std::slice::from_ref(dest)) {
                 let is_in_use = run_systemctl(&["is-active", "--", &unit]).await.is_some()
                     || run_systemctl(&["is-enabled", "--", &unit]).await.is_some();
                 if is_in_use {
@@ -160,7 +160,7 @@ impl Attempt {
         let stopped = self.record.site.stopped_announcers.iter();
         let restored = Vec::from_iter(stopped.filter(|file| file.exists()).cloned());
 
-        for unit in list_owned_units(&restored) {
+        for unit in list_owned_units(self.plan.policy(), &restored) {
             self.call_systemctl(&["enable", "--now", "--", &unit])
                 .await?;
             self.log(&format!("started {unit}"));

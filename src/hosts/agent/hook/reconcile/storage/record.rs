@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_fleet::rollout::Phase;
 use oxetcd_hookfile::schema::directory::check_private_file;
-use oxetcd_hookfile::schema::file::KeySource;
+use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_rollout::host::Progress;
 use oxetcd_rollout::host::evidence::Evidence;
 use oxetcd_rollout::host::preparation::Preparation;
@@ -341,6 +341,22 @@ impl RecordFile {
             saved => saved.map(drop),
         }
     }
+}
+
+/// Lists the hooks of this host, as each has last passed. `state` is the state file of any hook.
+pub(crate) fn list_passed_hooks(state: &Path) -> Vec<Hook> {
+    let mut hooks = Vec::new();
+
+    let entries = std::fs::read_dir(state.with_file_name(".")).into_iter();
+    for path in entries.flatten().flatten().map(|entry| entry.path()) {
+        if path.extension() == state.extension()
+            && let Some(source) = RenderRecord::peek(&path).hook
+            && let Ok(hook) = source.parse()
+        {
+            hooks.push(hook);
+        }
+    }
+    hooks
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::unit::{SLOW_TIMEOUT, run_systemctl_within};
 use crate::unit_properties::UnitProperties;
 
 const PROPERTIES: &str = "--property=Id,Names,LoadState,ActiveState,SubState,Result,UnitFileState,FragmentPath,SourcePath,DropInPaths,CanReload,Type,Accept,\
-    Triggers,TriggeredBy,Wants,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec,\
+    Triggers,TriggeredBy,Wants,WantedBy,Requires,BindsTo,PartOf,ConsistsOf,RequiredBy,BoundBy,TimeoutStartUSec,TimeoutStopUSec,TimeoutUSec,\
     InactiveExitTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic";
 
 /// The units of a time span as `systemctl show` prints it, in seconds: systemd.time(7).
@@ -66,6 +66,8 @@ pub(super) struct UnitFacts {
     pub(super) triggered_by: BTreeSet<String>,
     /// The units that a start of this unit also starts.
     pub(super) wants: BTreeSet<String>,
+    /// Whether any other unit starts this unit.
+    pub(super) is_wanted: bool,
     /// The units whose stop or restart systemd extends to this unit.
     pub(super) follows: BTreeSet<String>,
     /// The units that are `PartOf` this unit.
@@ -136,6 +138,7 @@ impl UnitFacts {
             triggers: list(&["Triggers"]),
             triggered_by: list(&["TriggeredBy"]),
             wants: list(&["Wants", "Requires", "BindsTo"]),
+            is_wanted: !list(&["WantedBy", "RequiredBy", "BoundBy", "TriggeredBy"]).is_empty(),
             follows: list(&["Requires", "BindsTo", "PartOf"]),
             parts: list(&["ConsistsOf"]),
             dependents: list(&["RequiredBy", "BoundBy"]),

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_hookfile::schema::file::Hook;
 
 use self::facts::{Activity, UnitFacts};
@@ -107,7 +108,8 @@ async fn confirm_survival(calls: &[Call], units: &[UnitFacts], watched: &[String
         let has_quit = must_stay_up && state.is_stopped() && !was_stopped_by_request(name).await;
         if state.has_failed() || state.has_restarted || has_quit {
             return Outcome::NotLoaded(format!(
-                "{name} has failed right after its start or reload; see journalctl -u {name}"
+                "{name} has failed right after its start or reload; see journalctl -u {}",
+                quote(name)
             ));
         }
     }
@@ -204,7 +206,8 @@ fn is_reload_futile(unit: &str, hook: &Hook) -> bool {
 
 fn describe_stopped(unit: &str) -> String {
     format!(
-        "{unit} is stopped, and the hook does not start it; to run it, use systemctl start {unit}"
+        "{unit} is stopped, and the hook does not start it; to run it, use systemctl start {}",
+        quote(unit)
     )
 }
 

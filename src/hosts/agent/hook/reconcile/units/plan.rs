@@ -21,6 +21,8 @@ pub(crate) struct UnitTurn {
     /// Whether all listed units are running, and keep running.
     pub(crate) only_reloads: bool,
     pub(crate) runs_before_start: bool,
+    /// The droppable parts that must pass the health check with their changed files, if they stay wanted.
+    pub(super) changed_parts: Vec<String>,
 }
 
 impl UnitTurn {
@@ -55,6 +57,8 @@ pub(crate) struct UnitChange {
     pub(super) confirms_survival: bool,
     /// The units that ran before the change, and that a failed attempt may have stopped.
     pub(super) ran_before: BTreeSet<String>,
+    /// The parts that a listed unit wanted before the change, and that it may no longer want afterwards.
+    pub(super) droppable: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +93,7 @@ impl Verb {
 impl UnitChange {
     /// Lists the units that are related to `units`, among which [`Self::concerns`] selects.
     pub(super) fn list_neighbors(&self, units: &[UnitFacts]) -> BTreeSet<String> {
-        let mut names = BTreeSet::from_iter(&self.ran_before);
+        let mut names = BTreeSet::from_iter(self.ran_before.union(&self.droppable));
         for unit in units {
             names.extend(&unit.parts);
             if unit.is_listed || self.ships(unit) {
@@ -123,11 +127,16 @@ impl UnitChange {
         let mut units = units.to_vec();
         units.retain(|unit| !self.leaves_stopped(unit));
 
+        // Stop the dropped parts first, because systemd would restart them with their owner.
+        let (dropped, units): (Vec<_>, Vec<_>) = units
+            .into_iter()
+            .partition(|unit| self.droppable.contains(&unit.name) && !unit.is_wanted);
+
         let enabled = units.iter().filter(|unit| self.needs_enabling(unit));
         let stopped = self.list_stops(&units);
         let mut calls = vec![
             to_call(Verb::Enable, enabled),
-            to_call(Verb::Stop, stopped.iter().copied()),
+            to_call(Verb::Stop, dropped.iter().chain(stopped.iter().copied())),
         ];
         calls.retain(|call| !call.units.is_empty());
 
@@ -163,6 +172,28 @@ impl UnitChange {
                 })
         };
         units.iter().filter(is_interrupted).collect()
+    }
+
+    /// Lists the unlisted parts that a listed unit wants, if the change may edit its dependencies.
+    pub(super) fn list_droppable(&self, units: &[UnitFacts]) -> BTreeSet<String> {
+        let mut parts = BTreeSet::new();
+        for owner in units.iter().filter(|unit| unit.is_listed) {
+            let mut directories = self
+                .changed
+                .iter()
+                .filter_map(|path| path.parent()?.file_stem());
+            let changes_links = directories.any(|stem| stem == owner.name.as_str());
+            if self.changes(owner) || changes_links {
+                parts.extend(owner.wants.intersection(&owner.parts).cloned());
+            }
+        }
+
+        parts.retain(|part| {
+            !units
+                .iter()
+                .any(|unit| unit.is_listed && unit.name == *part)
+        });
+        parts
     }
 
     /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.

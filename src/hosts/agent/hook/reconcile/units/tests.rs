@@ -41,6 +41,7 @@ fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
         enables: true,
         keeps_stopped: false,
         confirms_survival: false,
+        droppable: BTreeSet::new(),
         ran_before: BTreeSet::from(["lost.service", "lost.socket"].map(String::from)),
     };
 

@@ -100,10 +100,17 @@ impl Attempt {
             units = find_units(&change).await.unwrap_or_default();
         }
 
+        if self.plan.policy().manages_units {
+            change.droppable = change.list_droppable(&units);
+        }
+
         // Record the units that nothing else would start again, because a failed start or a crash
         // can leave them stopped.
         let mut running = change.ran_before.clone();
         for unit in &units {
+            if change.droppable.contains(&unit.name) {
+                continue;
+            }
             if !unit.is_listed && unit.activity == Activity::Active {
                 change.ran_before.insert(unit.name.clone());
                 running.insert(unit.name.clone());
@@ -149,6 +156,7 @@ impl Attempt {
             keeps_stopped: !manages_units,
             confirms_survival: !manages_units,
             ran_before,
+            droppable: BTreeSet::new(),
         }
     }
 
@@ -199,14 +207,17 @@ impl Attempt {
 
         let interrupted = change.list_interrupted(units);
 
-        // An unlisted unit that ran before must also run with its changed file.
+        // An unlisted unit that ran before must also run with its changed file, unless the turn drops it.
         let mut plan = StatePlan::clone(&self.plan);
-        if let (Some(verify), Some(_)) = (&mut plan.verify, index) {
-            for unit in &interrupted {
-                if !unit.is_listed && change.changes(unit) {
-                    let words = ["--unit", unit.name.as_str()];
-                    verify.words.extend(words.map(OsString::from));
-                }
+        let mut changed_parts = Vec::new();
+        for unit in &interrupted {
+            if index.is_none() || unit.is_listed || !change.changes(unit) {
+                continue;
+            }
+            if change.droppable.contains(&unit.name) {
+                changed_parts.push(unit.name.clone());
+            } else {
+                require_unit(&mut plan, &unit.name);
             }
         }
 
@@ -216,10 +227,25 @@ impl Attempt {
             withdraws,
             only_reloads: !withdraws && !units.is_empty() && !units.iter().any(must_start),
             runs_before_start,
+            changed_parts,
             change,
         }));
         self.plan = Arc::new(plan);
         Ok(())
+    }
+
+    /// Adds the changed parts that are still wanted to the health check. systemd must have read the new files.
+    pub(crate) async fn require_kept_parts(&mut self) {
+        let Some(turn) = self.plan.unit_turn.clone() else {
+            return;
+        };
+
+        for name in &turn.changed_parts {
+            let found = UnitFacts::query(&[name]).await.unwrap_or_default();
+            if found.iter().any(|part| part.is_wanted) {
+                require_unit(Arc::make_mut(&mut self.plan), name);
+            }
+        }
     }
 
     /// Restarts or reloads `units` outside a turn, so that they get the `changed` files. It enables none.
@@ -270,5 +296,12 @@ impl Attempt {
         Err(ApplyError::Postponed(format!(
             "cannot read the history to recognize an undo: {cause}"
         )))
+    }
+}
+
+/// Makes the health check of `plan` fail unless `unit` is active.
+fn require_unit(plan: &mut StatePlan, unit: &str) {
+    if let Some(verify) = &mut plan.verify {
+        verify.words.extend(["--unit", unit].map(OsString::from));
     }
 }

@@ -317,8 +317,10 @@ impl Guard {
         staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
 
         let service_lock = staged.change.service_lock.take();
+        let obsolete_units = staged.change.obsolete_units.clone();
         if let Some(activation) = &mut work.activation {
             activation.service_lock = service_lock;
+            activation.obsolete_units = obsolete_units;
         }
         Ok(())
     }

@@ -1,0 +1,131 @@
+//! Removes the targets and mounts that a site's service has created.
+//!
+//! Other services may rely on such a unit, and a mount may hold the files that are being pruned. So it
+//! is disabled with the other units, but stopped last, and only if nothing uses it any more.
+
+use std::path::Path;
+
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::units::is_shared_type;
+
+use super::units::{has_any_property, to_unit_call};
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd};
+use crate::hook::reconcile::storage::record::list_passed_hooks;
+use crate::unit::{SLOW_TIMEOUT, run_systemctl_within};
+use crate::unit_properties::UnitProperties;
+
+/// The properties that name the units which systemd would stop together with a unit.
+const DEPENDENTS: [&str; 3] = ["RequiredBy", "BoundBy", "ConsistsOf"];
+
+impl Attempt {
+    /// Disables `units`, and stops those that cannot be shared. Call this before their files are removed.
+    pub(in crate::hook::reconcile) async fn begin_unit_removal(
+        &self,
+        units: &[String],
+    ) -> Result<(), ApplyError> {
+        for unit in units {
+            if !is_shared_type(unit) {
+                self.stop_units(std::slice::from_ref(unit)).await?;
+            } else if has_systemd() {
+                // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
+                let _ = self.call_systemctl(&["disable", "--", unit]).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops the rest of `units`, once systemd has forgotten their files. A unit in use only causes a warning.
+    pub(in crate::hook::reconcile) async fn finish_unit_removal(&self, units: &[String]) {
+        for unit in units {
+            if is_shared_type(unit)
+                && has_systemd()
+                && let Err(reason) = Box::pin(self.stop_if_unused(unit)).await
+            {
+                self.log(&format!("warning: {unit} stays active: {reason}"));
+            }
+        }
+    }
+
+    /// Removes a unit that a failed change has added. A mount may hide the files that the rollback needs,
+    /// so it is stopped at once, even with the units that the rollback starts again.
+    pub(in crate::hook::reconcile) async fn remove_added_unit(
+        &self,
+        unit: &str,
+    ) -> Result<(), ApplyError> {
+        let units = [unit.to_owned()];
+        self.begin_unit_removal(&units).await?;
+        if !is_shared_type(unit) || !has_systemd() {
+            return Ok(());
+        }
+
+        let is_restarted = |name: &String| {
+            let is_listed = self.plan.hook.site_units().contains(name);
+            is_listed
+                || self.record.site.running_units.contains(name)
+                || name.starts_with(ANNOUNCER)
+        };
+        let checking =
+            async { check_dependents(UnitProperties(&show(unit).await?), is_restarted).await };
+        if let Err(reason) = checking.await {
+            self.log(&format!("warning: {unit} stays active: {reason}"));
+            return Ok(());
+        }
+        self.stop_units(&units).await
+    }
+
+    async fn stop_if_unused(&self, unit: &str) -> Result<(), String> {
+        let shown = show(unit).await?;
+        let properties = UnitProperties(&shown);
+
+        // Another file may define the unit now, such as /etc/fstab.
+        if !properties.is_active() || !properties.text("FragmentPath").is_empty() {
+            return Ok(());
+        }
+        check_dependents(properties, |_| false).await?;
+        if let Some(mount_point) = properties.get("Where")
+            && self.has_files_below(Path::new(mount_point))
+        {
+            return Err(format!("a service still has files in {mount_point}"));
+        }
+
+        let stopped = self.run_call(to_unit_call("stop", &[unit]).await).await;
+        stopped.map_err(|error| error.to_string())?;
+        self.log(&format!("stopped {unit}"));
+        Ok(())
+    }
+
+    fn has_files_below(&self, mount_point: &Path) -> bool {
+        let passed = list_passed_hooks(&self.plan.state);
+        let hooks = passed.iter().chain([&*self.plan.hook]);
+        let mut dests = hooks.flat_map(Hook::list_dests);
+        dests.any(|dest| dest != mount_point && dest.starts_with(mount_point) && dest.exists())
+    }
+}
+
+async fn show(unit: &str) -> Result<String, String> {
+    let names = format!(
+        "--property=ActiveState,FragmentPath,Where,{}",
+        DEPENDENTS.join(",")
+    );
+    let shown = run_systemctl_within(SLOW_TIMEOUT, &["show", &names, "--", unit]).await;
+    shown.ok_or_else(|| String::from("systemctl does not show its state"))
+}
+
+/// Fails if the unit's stop would interrupt a unit that `may_stop` does not accept.
+async fn check_dependents(
+    properties: UnitProperties<'_>,
+    may_stop: impl Fn(&String) -> bool,
+) -> Result<(), String> {
+    let stopped = ["ActiveState=inactive", "ActiveState=failed"];
+    for dependent in DEPENDENTS.iter().flat_map(|name| properties.list(name)) {
+        if !may_stop(&dependent)
+            && !has_any_property(&dependent, &stopped)
+                .await
+                .unwrap_or(false)
+        {
+            return Err(format!("{dependent} depends on it"));
+        }
+    }
+    Ok(())
+}

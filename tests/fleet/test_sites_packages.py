@@ -1,5 +1,6 @@
 """A service's packages, users and defaults, with the real apt, dpkg and systemd-sysusers. Needs root."""
 
+import os
 import shutil
 
 import pytest
@@ -48,6 +49,81 @@ def test_daemons_start_after_the_files_and_only_a_missing_package_restarts(site)
     write(["web", "base", "tool", "plugin"])
     assert "error: `packages` failed on w1" in site.ctl("apply", ".", status=FAILED)
     assert list_installed(host) == ["base=1 installed", "helper=1 installed", "tool=1 installed", "web=1 installed"]
+
+
+def test_a_held_daemon_starts_once_after_an_undo_if_its_package_is_still_needed(site):
+    host = site.hosts["w1"]
+    site.publish_daemon("helper")
+    site.publish_daemon("cron", depends="absent | helper (>= 1)")
+    site.publish_daemon("dropped")
+    site.write_service("web", {"/srv/page": "1"}, packages=["cron", "dropped"], check="exit 1")
+    assert "was undone" in site.ctl("apply", ".", status=FAILED)
+    assert host.take_steps() == []
+
+    site.write_service("web", {}, packages="cron")
+    site.apply()
+    assert host.take_steps() == ["cron restart", "helper restart"]
+
+    host.run("systemctl", "stop", "cron")
+    site.write_service("web", {"/srv/page": "2"}, packages="cron")
+    site.apply()
+    assert host.take_steps() == ["cron stop"]
+
+
+@pytest.mark.parametrize("is_state_of_0_6", [False, True])
+def test_a_held_daemon_follows_its_package_to_another_service(site, is_state_of_0_6):
+    host = site.hosts["w1"]
+    site.publish_daemon("redis")
+    site.write_service("web", {}, packages="redis", prepare="systemctl is-active redis")
+    printed = site.ctl("apply", ".", status=FAILED)
+    if is_state_of_0_6:
+        host.run("sh", "-ec", "cd /var/lib/etcd-hooks/.packages; rm -rf owed; echo redis.service >web.held")
+
+    site.write_service("cache", {}, packages="redis")
+    site.write_service("web", {}, after=["cache"], prepare="systemctl is-active redis")
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "cache"]}})
+    site.apply()
+    assert host.take_steps() == ["redis restart"]
+    assert "move the package to a service of its own" in printed
+
+
+def test_a_refusal_names_its_cause_and_a_way_that_works(site):
+    site.publish("timesyncd")
+    site.publish("chrony", conflicts="timesyncd")
+    site.publish("base", version=2)
+    site.publish("plugin", depends="base (= 2)")
+    site.publish("orphan", depends="absent")
+    site.hosts["w1"].run("dpkg", "--install", site.repository / "timesyncd_1.deb")
+
+    site.write_service("web", {}, packages=["base", "orphan"])
+    assert "forbids" not in site.ctl("apply", ".", status=FAILED)
+
+    for package, effect in [("chrony", "remove timesyncd"), ("plugin", "upgrade base")]:
+        site.write_service("web", {}, packages=["base", package])
+        printed = site.ctl("apply", ".", status=FAILED)
+        assert f"oxetcd forbids this installation, because it would {effect}" in printed
+        assert f"run `apt-get install -y {package}` in `prepare`" in printed
+
+        site.write_service("web", {}, packages="base", prepare=f"apt-get install -y {package}")
+        site.apply()
+        assert f"{package}=1 installed" in list_installed(site.hosts["w1"])
+
+
+@pytest.mark.skipif(not os.environ.get("SLOW_TESTS"), reason="outlasts the default limit of 300 s; set SLOW_TESTS=1")
+@pytest.mark.parametrize("obstacle", ["slow", "silent", "locked"])
+def test_the_default_limit_counts_only_time_without_progress(site, processes, obstacle):
+    host = site.hosts["w1"]
+    step = "echo working" if obstacle == "slow" else "test ! -e /run/gate || break"
+    site.publish("web", postinst=f"for step in $(seq 72); do {step}; sleep 5; done")
+    if obstacle == "locked":
+        holder = "import fcntl, signal; lock = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(lock, fcntl.LOCK_EX); signal.pause()"
+        processes.start("holder", *host.enter, "python3", "-c", holder)
+
+    site.write_service("web", {}, packages="web")
+    site.timeout = 480
+    printed = site.ctl("apply", ".", status=0 if obstacle == "slow" else FAILED)
+    assert ("no progress for 300 s" in printed) == (obstacle != "slow")
+    host.run("sh", "-c", "touch /run/gate; flock /var/lib/etcd-hooks/.packages/lock true")
 
 
 def test_a_package_that_needs_its_daemon_gets_it_until_it_is_configured(site):

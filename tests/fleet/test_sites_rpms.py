@@ -70,8 +70,13 @@ def test_dnf_installs_what_is_missing_and_neither_upgrades_a_listed_package_nor_
     assert list_installed() == ["base=1", "library=2", "tool=1", "web=1"]
     assert host.read("/etc/base.conf") == host.read("/etc/web.conf") == "from git\n"
 
-    for package, cause in [("plugin", "base >= 2"), ("rival", "conflicts with library"), ("successor", "would remove tool")]:
+    for package, cause, effect in [
+        ("plugin", "base >= 2", "upgrade base"),
+        ("rival", "conflicts with library", "remove a conflicting package"),
+        ("successor", "would remove tool", "remove tool"),
+    ]:
         site.write_service("web", {}, packages=["base", "web", package])
         printed = site.ctl("apply", ".", status=FAILED)
         assert "error: `packages` failed on w1" in printed and cause in printed
+        assert f"oxetcd forbids this installation, because it would {effect}" in printed
         assert list_installed() == ["base=1", "library=2", "tool=1", "web=1"]

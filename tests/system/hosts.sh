@@ -145,6 +145,13 @@ host_make() {
   host_plug "$name"
 }
 
+# host_use_ext4 NAME: move its disk to an ext4 image, for host_cut_power. Only the host mounts that image, so that no other
+# test syncs it. From now on, use host_run to reach its files.
+host_use_ext4() {
+  truncate --size=900M "$HOSTS_STATE/$1/image"
+  mkfs.ext4 -q -d "$(host_disk "$1")" "$HOSTS_STATE/$1/image"
+}
+
 # host_save NAME FOLDER: save the changes to its disk, unless those of another host get there first.
 host_save() {
   cp -a "$HOSTS_STATE/$1/upper" "$2.$HOSTS_BRIDGE-$1"
@@ -191,7 +198,9 @@ host_start() {
 # host_container NAME: run its container, again after exit status 133, which means reboot. The optional file `environment`
 # beside its disk has variables for systemd-nspawn.
 host_container() {
-  local name=$1 group status=133 variables=()
+  local name=$1 group status=133 variables=() mounting=() image=$HOSTS_STATE/$1/image
+  # shellcheck disable=SC2016 # The inner shell expands them.
+  [ ! -e "$image" ] || mounting=(unshare --mount sh -ec 'mount -o loop "$0" "$1"; shift; exec "$@"' "$image" "$(host_disk "$name")")
   [ ! -e "$HOSTS_STATE/$name/environment" ] || mapfile -t variables <"$HOSTS_STATE/$name/environment"
   while [ "$status" = 133 ]; do
     status=0
@@ -200,7 +209,7 @@ host_container() {
         mkdir -p "$group" && echo "$BASHPID" >"$group/cgroup.procs"
       done
       echo "$BASHPID" >"$HOSTS_STATE/$name/container"
-      exec env -i PATH="$PATH" "${variables[@]}" \
+      exec env -i PATH="$PATH" "${variables[@]}" "${mounting[@]}" \
         systemd-nspawn --quiet --directory="$(host_disk "$name")" --machine="$HOSTS_BRIDGE-$name" --hostname="$name" \
         --register=no --keep-unit --link-journal=no --resolv-conf=off --timezone=off --console=pipe \
         --network-namespace-path="/run/netns/$HOSTS_BRIDGE-$name" --capability=CAP_NET_ADMIN --boot
@@ -266,7 +275,7 @@ host_reboot() {
   wait_gone "$init" && host_wait "$1"
 }
 
-# host_crash NAME: simulate a power failure. Its disk is kept.
+# host_crash NAME: kill all its processes. Its disk keeps even what was not synced.
 host_crash() {
   local init runner
   init=$(host_init "$1")
@@ -275,6 +284,28 @@ host_crash() {
   [ -z "$init" ] || wait_gone "$init"
   [ -z "$runner" ] || wait_gone "$runner"
   rm -f "$HOSTS_STATE/$1/container" "$HOSTS_STATE/$1/runner"
+}
+
+# host_cut_power NAME: crash a host of host_use_ext4, which loses its page cache. It fails if an unsynced control file survives.
+host_cut_power() {
+  local image=$HOSTS_STATE/$1/image control=power-control-$EPOCHREALTIME
+  [[ -e $image && -n $(host_init "$1") ]] || { echo "$1 does not run on an ext4 image" >&2; return 1; }
+  host_cut "$1"
+  # EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH ends all writes at one instant, so that the copy is consistent.
+  python3 -IS - "/proc/$(host_init "$1")/root/$control" <<'END' || return
+import fcntl, os, struct, sys
+control = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
+assert os.major(os.fstat(control).st_dev) == 7, "the root is not on a loop device"
+os.write(control, b"unsynced")
+fcntl.ioctl(control, 0x8004587D, struct.pack("I", 2))
+END
+  host_crash "$1"
+  cp --sparse=always "$image" "$image.new" && mv "$image.new" "$image" || return
+  host_heal "$1"
+
+  # shellcheck disable=SC2016 # The inner shell expands them.
+  unshare --mount sh -ec 'mount -o loop "$0" "$1"; ! grep -qs unsynced "$1/$2"' "$image" "$(host_disk "$1")" "$control" ||
+    { echo "the disk of $1 cannot be mounted, or has kept the unsynced control file" >&2; return 1; }
 }
 
 # host_cut NAME, host_heal NAME: cut and restore its network without a link event.

@@ -1,0 +1,92 @@
+# Scenarios of the case `units` for targets, mounts and escaped names.
+#
+# shellcheck shell=bash
+
+units_print_workers() { host_run h1 "systemctl list-units --plain --no-legend --state=active 'crew@*' | cut -d. -f1 | xargs"; }
+
+# The version is the number of workers. The versions 2 and 4 fail after the units have changed.
+scenario_units_target() { # optional
+  local said
+  units_service crew 'restart: crew.target' 'after-start: test {{ version % 2 }} = 1'
+  units_unit crew crew.target '[Unit]' '{% for number in range(version) %}' 'Wants=crew@{{ number }}.service' '{% endfor %}' \
+    '[Install]' WantedBy=multi-user.target
+  units_daemon crew crew@.service '[Unit]' PartOf=crew.target
+  units_apply 0 crew 3 >/dev/null
+  host_run h1 systemctl start crew@manual
+
+  units_apply 5 crew 2 >/dev/null
+  is 'crew@0 crew@1 crew@2 crew@manual' units_print_workers
+  units_apply 0 crew 1 >/dev/null
+  is 'crew@0 crew@manual' units_print_workers
+  units_apply 5 crew 4 >/dev/null
+  is 'crew@0 crew@manual' units_print_workers
+
+  said=$(units_apply 0 '' 1)
+  [[ $said != *warning* ]] || fail "the removal warns: $said"
+  is '' units_print_workers
+  is inactive print_property h1 crew.target ActiveState
+  is '' host_run h1 find /etc/systemd -name 'crew*' '!' -type d
+}
+
+units_check_escaped() { says "$(host_run h1 findmnt -n /srv/my-data)" "size=$(($1 * 1024))k"; }
+
+units_check_unmounted() {
+  host_run h1 '! mountpoint -q /srv/my-data' || fail "/srv/my-data is still mounted"
+  is '' host_run h1 find /etc/systemd -name 'srv-my*' '!' -type d
+}
+
+scenario_units_mount() { # optional
+  local mount='srv-my\x2ddata.mount'
+  units_service volume "restart: '$mount'"
+  units_unit volume "$mount" '[Mount]' What=tmpfs Where=/srv/my-data Type=tmpfs 'Options=size={{ version }}m' \
+    '[Install]' WantedBy=multi-user.target
+  units_cycle volume units_check_escaped
+  units_apply 0 '' 1 >/dev/null
+  units_check_unmounted
+
+  # The undo of a first version unmounts too.
+  units_apply 5 volume 3 >/dev/null
+  units_check_unmounted
+
+  # A unit outside the site needs the mount.
+  units_apply 0 volume 1 >/dev/null
+  host_run h1 systemd-run --quiet --unit=tenant --property=RequiresMountsFor=/srv/my-data sleep infinity
+  says "$(units_apply 0 '' 1)" 'still in use'
+  is_active h1 tenant
+  units_check_escaped 1
+  host_run h1 systemctl stop tenant
+
+  # The mount leaves a service that stays.
+  units_apply 0 volume 1 >/dev/null
+  units_run 'rm -r services/volume/files'
+  units_service volume "restart: 'reader@a\\x2db'"
+  units_daemon volume reader@.service '[Install]' WantedBy=multi-user.target
+  units_apply 0 volume 1 >/dev/null
+  units_check_unmounted
+  is_active h1 'reader@a\x2db'
+  units_apply 0 '' 1 >/dev/null
+  is inactive print_property h1 'reader@a\x2db' ActiveState
+}
+
+# The health check needs a file that first a new mount hides, and that is later on a mount that leaves.
+scenario_units_mount_rollback() { # optional
+  local volume=(files srv-files.mount '[Mount]' What=/srv/volume Where=/srv/files Options=bind)
+  host_run h1 'mkdir -p /srv/files /srv/volume; touch /srv/files/data'
+  units_service files 'restart: files' 'health: test -e /srv/files/data' 'health-timeout: 10'
+  units_daemon files files.service WorkingDirectory=/srv/files '[Install]' WantedBy=multi-user.target
+  units_apply 0 files 1 >/dev/null
+
+  units_unit "${volume[@]}"
+  says "$(units_apply 5 files 2)" 'was undone'
+  is data host_run h1 ls /srv/files
+  is 1 units_print_version files
+
+  host_run h1 cp /srv/files/data /srv/volume
+  units_apply 0 files 2 >/dev/null
+  host_run h1 "unshare --mount sh -c 'umount /srv/files && rm /srv/files/data'"
+  units_run 'rm services/files/files/etc/systemd/system/srv-files.mount.j2'
+  units_daemon files files.service '[Install]' WantedBy=multi-user.target
+  says "$(units_apply 5 files 3)" 'was undone'
+  is data host_run h1 ls /srv/files
+  units_apply 0 '' 1 >/dev/null
+}

@@ -440,8 +440,12 @@ impl Attempt {
                         self.recovery.postponed_by =
                             activation.observer.find_failing_follower().await;
                     }
-                    self.conclude(end, activation)?;
-                    return Box::pin(activation.contact.confirm(self)).await;
+
+                    // Check a failed first run too, because it may get no rollback, and its undo needs contact.
+                    if end == TurnEnd::Passed || self.record.has_never_passed() {
+                        Box::pin(activation.contact.confirm(self)).await?;
+                    }
+                    return self.conclude(end, activation);
                 }
                 TurnAction::Confirm => {
                     let response = self.confirm(&mut activation.terms, None).await;

@@ -78,7 +78,7 @@ impl ContactWatch {
         Ok(())
     }
 
-    /// Waits for the verdict on a turn that has passed otherwise. It makes a new survey, because a
+    /// Waits for the verdict at the end of the turn of a change. It makes a new survey, because a
     /// unit may load its rules some time after its start.
     pub(super) async fn confirm(&mut self, attempt: &mut Attempt) -> Result<(), ApplyError> {
         let Self::Change { check, surveys } = self else {

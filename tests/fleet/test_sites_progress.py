@@ -98,21 +98,29 @@ def test_a_terminal_shows_the_step_its_clock_and_its_last_line(site):
     assert b"\x1b]" not in shown and b"\x1b[31m" not in shown and b"\x07" not in shown
 
 
-def test_waits_scroll_by_only_in_a_log(site):
-    site.write_service("web", {"/srv/web.conf": "six\n"}, restart="web", **{"before-start": to_gate("step")})
-    site.write_service("db", {"/srv/db.env.j2": "{{ password | quote }}\n"}, secrets=["password"], after=["web"])
-    logged_wait = rb"\[\d/\d\] w1: waiting"
+def test_waits_scroll_by_only_in_a_log(programs, processes, tmp_path):
+    site = SiteFleet(programs, processes)
+    site.start_site(["w1", "w2"])
+    site.write_groups({"web": {"hosts": ["w1", "w2"], "services": ["web"]}})
+    site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web", **{"before-start": to_gate("step")})
+    site.apply()
+    site.write("services/web/files/srv/web.conf", "two\n")
+    logged_wait = rb"\[\d/2\] w2: waiting"
+    log = tmp_path / "log"
+    log.touch()
 
-    with closed_gate(site):
-        applying = Terminal(site, "apply", ".", "--yes")
-        wait_for(lambda: applying.has_shown(rb"before-start, [2-9] s"), "db has waited for web")
-        assert re.search(logged_wait, site.attempt("rollout", "wait", "db", "--timeout", "2s").stderr.encode())
+    with ThreadPoolExecutor() as pool, closed_gate(site):
+        applying = Terminal(site, "apply", ".", "--yes", "--first", "w1")
+        wait_for(lambda: applying.has_shown(rb"w1: web: before-start"), "w1 has the turn")
+        logging = pool.submit(site.ctl, "rollout", "wait", "web", wrapper=["sh", "-c", f'"$@" 2>{log}', "sh"])
+        wait_for(lambda: re.search(logged_wait, log.read_bytes()), "a log has the wait")
 
-        watching = Terminal(site, "rollout", "wait", "db")
-        wait_for(lambda: watching.has_shown(rb"w1: waiting \("), "a terminal without steps shows the reason")
+        watching = Terminal(site, "rollout", "wait", "web")
+        wait_for(lambda: watching.has_shown(rb"w2: waiting \("), "a terminal without steps shows the reason")
 
+    logging.result()
     for shown in applying.finish(), watching.finish():
-        assert b"[1/1] w1: applied" in shown
+        assert b"[2/2] w2: applied" in shown
         assert not re.search(logged_wait, shown)
 
 

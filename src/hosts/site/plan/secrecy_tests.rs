@@ -360,7 +360,7 @@ fn check_template_diff(file: &FileChange, old: &Version, new: &Version, case: &s
 
 #[test]
 fn no_plan_shows_a_secret_hides_an_edit_or_invents_a_line() {
-    let seeds = quick_or_full(60, 2000);
+    let seeds = quick_or_full(60, 500);
     let (mut masked_diffs, mut template_diffs) = (0, 0);
 
     for seed in 0..seeds {

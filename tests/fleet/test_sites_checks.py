@@ -44,7 +44,7 @@ EDITS = {
         ("shop", "true"), ("shop", "[shop, shop]"),
         ("shop", "Shop"), ("shop", "shop."),
         ("shop", ""), ("8000", "80:8000"), ("8000", "8000/tcp"), ("8000", "4001"), ("port", "ports"),
-        ("port", "  port"), ("/index.html", "http://localhost:8000/"), ("/index.html", "{path: /}"),
+        ("port", "  port"), ("/index.html", "http://localhost:8000/"), ("/index.html", "{url: /}"),
         ("port", "health_timeout: 5\nport"), ("port", "health-timeout: -1\nport"), ("port", "secrets: key\nport"),
         ("port", "secrets: [db-password]\nport"), ("port", "secrets: {key: a}\nport"), ("port", "vars: {a: 1}\nport"),
     ],

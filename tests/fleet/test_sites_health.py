@@ -145,7 +145,7 @@ def test_only_a_new_change_must_work_behind_its_redirect(site):
     write_release(site, "second", "/")
     change = site.read_json("apply", ".")["change"]["id"]
     site.ctl("undo", str(change), "--wait")
-    site.ctl("restart", "shop", "--wait")
+    site.ctl("restart", "shop")
     assert site.host.read("/srv/shop") == "first"
     assert "write `health: {path: /}`" in site.ctl("status", ".")
 

@@ -12,7 +12,12 @@ webapps_base() {
 webapps_prepare() {
   local base host
   base=$(webapps_base)
-  for host in h1 h2 h3 h4 h6; do shop_make_host "$host" "$base"; done
+  for host in h1 h2 h3 h4 h6; do
+    shop_make_host "$host" "$base"
+    # The first boot would enable these units again.
+    printf 'disable %s*\n' apache nginx mariadb |
+      command install -D -m 644 /dev/stdin "$(host_disk "$host")/etc/systemd/system-preset/10-webapps.preset"
+  done
   shop_make_laptop
   for host in h1 h2 h3 h4 h6; do host_start "$host"; done
   for host in h1 h2 h3 h4 h6; do host_wait "$host"; done

@@ -1,6 +1,6 @@
 packages: [apache2, libapache2-mod-php, wordpress]
 after: [db]
-before-start: php /srv/blog/install.php
+before-start: php /srv/blog/setup.php
 restart: apache2
 port: 80
 health: /

@@ -2,10 +2,6 @@
 
 /// Returns the first line of `value` that has ciphertext, and the tool that has encrypted it.
 pub fn find_ciphertext(value: &[u8]) -> Option<(usize, &'static str)> {
-    if is_from_git_crypt(value) {
-        return Some((1, "git-crypt"));
-    }
-
     for (index, line) in str::from_utf8(value).ok()?.lines().enumerate() {
         if line.trim_start().starts_with('#') {
             continue;

@@ -441,8 +441,12 @@ impl Attempt {
                             activation.observer.find_failing_follower().await;
                     }
 
-                    // Check a failed first run too, because it may get no rollback, and its undo needs contact.
-                    if end == TurnEnd::Passed || self.record.has_never_passed() {
+                    // Check a failure that may get no rollback too, because its remedy needs contact.
+                    let granted = &activation.terms.granted;
+                    let may_keep_files = self.record.has_never_passed()
+                        || granted.is_repair
+                        || granted.forbids_rollback;
+                    if end == TurnEnd::Passed || may_keep_files {
                         Box::pin(activation.contact.confirm(self)).await?;
                     }
                     return self.conclude(end, activation);

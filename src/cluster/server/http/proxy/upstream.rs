@@ -14,6 +14,7 @@ use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_fleet::contact::MemberPort;
 use oxetcd_lifecycle::membership::contact::RegisteredPort;
 use oxetcd_system::net::tls::Connector;
 
@@ -79,11 +80,18 @@ pub(crate) struct Upstream {
 
 impl Upstream {
     pub(crate) fn new(route: Route, tls: Connector, time_limit: Duration) -> Self {
+        // Begin with the saved client addresses, because a host that boots cut off gets no member list.
+        let saved_ports = Vec::from_iter(route.members.iter().map(|address| RegisteredPort {
+            member: String::new(),
+            port: MemberPort::Client,
+            address: address.clone(),
+        }));
+
         let disturbed = Arc::new(Notify::new());
         Self {
             route: watch::Sender::new(route),
             quorum: watch::Sender::new(None),
-            member_ports: watch::Sender::default(),
+            member_ports: watch::Sender::new(saved_ports),
             dialer: Dialer::new(tls, time_limit, Arc::clone(&disturbed)),
             requests: Arc::default(),
             disturbed,

@@ -4,11 +4,14 @@
 //! once contact is back. It keeps its turn meanwhile, because the change may have closed a port in a
 //! way that no rollback reverses.
 
+use std::time::Instant;
+
 use oxetcd_fleet::contact::ContactSurvey;
 use oxetcd_fleet::rollout::View;
 
 use super::{Deployer, HostFacts, Trial};
-use crate::host::contact::{ContactPath, PathState};
+use crate::host::Status;
+use crate::host::contact::{ContactCheck, ContactPath, ContactVerdict, PathState};
 
 /// A loss of contact whose cause is not known yet.
 #[derive(Debug)]
@@ -21,11 +24,28 @@ pub(super) struct Cutoff {
 }
 
 impl Deployer {
+    /// Continues the check of a change that a restart has interrupted. Resuming that change needs
+    /// the cluster, so a host that it has cut off would otherwise keep it for good.
+    pub fn resume_contact_check(&mut self, check: ContactCheck) {
+        if self.settings.definition.rolls_back {
+            self.interrupted_check = Some(check);
+        }
+    }
+
+    /// Returns whether the host tests new connections instead of sleeping.
+    pub(super) fn needs_survey(&self, facts: &HostFacts) -> bool {
+        if self.interrupted_check.is_some() && self.machine.is_interrupted() {
+            return facts.has_outage || matches!(self.machine.status(), Status::Unreachable(_));
+        }
+        self.cutoff.is_some()
+    }
+
     /// Records the result of [`Task::SurveyContact`](super::Task::SurveyContact), which is `None` if
     /// the local daemon has not responded. Returns whether the wait for contact has ended.
-    pub fn surveyed(&mut self, survey: Option<&ContactSurvey>) -> bool {
+    pub fn surveyed(&mut self, survey: Option<&ContactSurvey>, now: Instant) -> bool {
         let Some(cutoff) = self.cutoff.take() else {
-            return true;
+            self.judge_interrupted(survey, now);
+            return false;
         };
 
         // Do not wait for a sole member's workers, because they may be gone for good.
@@ -57,13 +77,32 @@ impl Deployer {
         if self.settings.definition.rolls_back
             && let Some((view, _)) = &self.rendering
         {
-            self.machine.doubt_failure();
-            self.cutoff = Some(Cutoff {
-                path,
-                view: view.clone(),
-                has_outlasted_rollback: false,
-            });
+            let view = view.clone();
+            self.doubt_change(path, view);
         }
+    }
+
+    fn judge_interrupted(&mut self, survey: Option<&ContactSurvey>, now: Instant) {
+        let (Some(check), Some(survey)) = (&mut self.interrupted_check, survey) else {
+            return;
+        };
+
+        check.observe(survey, now);
+        let verdict = check.judge(now);
+        if let ContactVerdict::Lost(path) = verdict
+            && let Some(view) = self.machine.fail_interrupted(path.describe_loss())
+        {
+            self.doubt_change(path, view);
+        }
+    }
+
+    fn doubt_change(&mut self, path: ContactPath, view: View) {
+        self.machine.doubt_failure();
+        self.cutoff = Some(Cutoff {
+            path,
+            view,
+            has_outlasted_rollback: false,
+        });
     }
 
     /// Blames the change if `rollback` has restored contact, even if it has failed in another respect.

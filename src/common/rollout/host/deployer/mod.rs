@@ -41,6 +41,7 @@ pub use self::reports::end_attempt;
 pub use self::succession::{Stop, Succession};
 use self::trial::TrialHistory;
 pub use self::trial::{Step, Trial, TrialKind};
+use super::contact::ContactCheck;
 use super::evidence::Evidence;
 use super::{Action, Machine, Progress, Status, Target};
 
@@ -100,6 +101,8 @@ pub struct Deployer {
     edited_verify: Option<EditedVerify>,
     repair: Repair,
     cutoff: Option<Cutoff>,
+    /// The check of contact for a change from before this start, until the next trial begins.
+    interrupted_check: Option<ContactCheck>,
     drift: DriftRepair,
     history: TrialHistory,
 }
@@ -124,6 +127,7 @@ impl Deployer {
             first_run: FirstRun::default(),
             repair: Repair::new(facts),
             cutoff: None,
+            interrupted_check: None,
             drift: DriftRepair::default(),
             history: TrialHistory::default(),
         }
@@ -278,6 +282,8 @@ impl Deployer {
             }
             _ if is_ending => Task::Exit,
 
+            Action::Send(_) if facts.has_outage && self.needs_survey(facts) => Task::SurveyContact,
+
             // Ask for no turn with keys from before an outage. The cluster might have been restored
             // from a backup, which can erase the halt that was keeping those keys from being applied.
             Action::Send(_) if facts.has_outage || facts.is_stale => {
@@ -288,7 +294,7 @@ impl Deployer {
 
             Action::Apply => self.begin_turn(),
             Action::RollBack => self.begin_trial(TrialKind::Rollback),
-            Action::Wait(_) if self.cutoff.is_some() => Task::SurveyContact,
+            Action::Wait(_) if self.needs_survey(facts) => Task::SurveyContact,
             Action::Wait(until) => {
                 let recheck = self.has_interrupted_version().then(|| now + STRANDED_PAUSE);
                 Task::Wait([until, wake, recheck].into_iter().flatten().min())

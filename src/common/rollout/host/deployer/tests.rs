@@ -116,10 +116,11 @@ impl Host {
             port: MemberPort::Peer,
             state,
         };
-        self.deployer.surveyed(Some(&ContactSurvey {
+        let survey = ContactSurvey {
             outbound: vec![probe],
             ..ContactSurvey::default()
-        }));
+        };
+        self.deployer.surveyed(Some(&survey), self.now);
     }
 
     fn run_unasked(
@@ -292,6 +293,36 @@ fn a_loss_of_contact_that_outlasts_the_rollback_is_excused_once() {
 
     let step = host.answer(Verdict::Accepted, false);
     assert!(matches!(step, RolloutStep::Failed { .. }));
+}
+
+#[test]
+fn a_change_that_a_restart_has_interrupted_is_rolled_back_only_without_contact() {
+    let mut host = Host::start("present", false);
+    host.answer(Verdict::Accepted, false);
+    let Task::Save(progress) = host.deployer.next(&host.facts, host.now) else {
+        panic!("no save");
+    };
+
+    host.facts.is_command_pending = true;
+    host.facts.has_outage = true;
+    let settings = host.deployer.settings.clone();
+    let evidence = host.deployer.evidence().clone();
+    host.deployer = Deployer::new(settings, progress, evidence, &host.facts);
+    let path = ContactPath::Outbound(MemberPort::Peer);
+    let limit = Duration::from_secs(30);
+    host.deployer
+        .resume_contact_check(ContactCheck::new(&[path], limit));
+
+    // Members without a quorum still accept connections.
+    for state in [PortState::Open, PortState::Unreachable] {
+        host.survey(state);
+        host.now += limit;
+        host.survey(state);
+    }
+
+    let (rollback, _) = host.run_unasked(Findings::default(), None);
+    assert_eq!(rollback.kind, TrialKind::Rollback);
+    assert_eq!(rollback.terms.lost_contact, Some(path));
 }
 
 #[test]

@@ -308,6 +308,7 @@ impl Deployer {
 
     pub(super) fn begin_trial(&mut self, kind: TrialKind) -> Task {
         self.repair.began_without_files = false;
+        self.interrupted_check = None;
 
         let queue_status = self.machine.queue_status();
         let granted = queue_status

@@ -1,8 +1,23 @@
 //! Withholds a failure from the cluster while it is not known whether the change has caused it.
 
+use oxetcd_fleet::rollout::View;
+
 use super::{Machine, Progress};
 
 impl Machine {
+    /// Returns whether an unfinished change is waiting to be resumed, as after a restart.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        matches!(self.progress, Progress::Changing(_)) && self.before.is_none()
+    }
+
+    /// Fails the unfinished change, and returns the version of its keys.
+    pub(crate) fn fail_interrupted(&mut self, reason: &str) -> Option<View> {
+        let attempt = self.progress.unfinished()?.clone();
+        let view = attempt.view.clone();
+        self.fail(attempt, reason.to_owned());
+        Some(view)
+    }
+
     /// Makes the host roll back the change that has just failed, and send no request until the
     /// failure is upheld or dismissed.
     pub(crate) fn doubt_failure(&mut self) {

@@ -116,11 +116,11 @@ pub(super) async fn note_baseline(attempt: &mut Attempt) {
     attempt.record.site.contact = ContactPath::list_open(&survey);
 }
 
-/// Tells `deployer` whether the contact that a rollback has not restored is back.
-pub(super) async fn survey_after_rollback(deployer: &mut Deployer, attempt: &mut Attempt) {
+/// Tells `deployer` whether the host has contact, after a rollback or an interrupted change.
+pub(super) async fn survey_between_trials(deployer: &mut Deployer, attempt: &mut Attempt) {
     sleep(SURVEY_PAUSE).await;
     let survey = survey_contact(&attempt.client).await.ok();
-    if deployer.surveyed(survey.as_ref()) {
+    if deployer.surveyed(survey.as_ref(), Instant::now()) {
         // Give the next try a new baseline, even if the rollback has failed.
         attempt.record.site.contact.clear();
     }

@@ -1,5 +1,6 @@
 //! Gathers the facts from which the hook's deployer decides.
 
+use oxetcd_rollout::host::contact::ContactCheck;
 use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings, Stop};
 
 use super::Guard;
@@ -37,7 +38,12 @@ impl Attempt {
         };
 
         let progress = record.progress.clone().unwrap_or_default();
-        Deployer::new(settings, progress, record.evidence.clone(), &facts)
+        let mut deployer = Deployer::new(settings, progress, record.evidence.clone(), &facts);
+        if record.is_command_pending && !record.site.contact.is_empty() {
+            let check = ContactCheck::new(&record.site.contact, plan.verify_timeout());
+            deployer.resume_contact_check(check);
+        }
+        deployer
     }
 
     /// Returns the facts that the state file has. Trials and reports depend on no others.

@@ -34,7 +34,7 @@ use self::cause::CauseContext;
 use self::order::OrderContext;
 use self::turn::TurnContext;
 use super::apply::{ApplyError, Attempt};
-use super::contact::survey_after_rollback;
+use super::contact::survey_between_trials;
 use crate::hook::notify::Notify;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::output::Signature;
@@ -166,7 +166,7 @@ impl Guard {
                 Task::TestVerify => Box::pin(self.try_edited_verify()).await,
                 Task::SurveyContact => {
                     self.show(false);
-                    Box::pin(survey_after_rollback(&mut self.deployer, &mut self.attempt)).await;
+                    Box::pin(survey_between_trials(&mut self.deployer, &mut self.attempt)).await;
                 }
                 Task::ProbeService => {
                     let probe = Box::pin(self.probe_liveness()).await;

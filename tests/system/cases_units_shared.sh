@@ -90,3 +90,19 @@ scenario_units_mount_rollback() { # optional
   is data host_run h1 ls /srv/files
   units_apply 0 '' 1 >/dev/null
 }
+
+# The failed release keeps the new mount busy, but systemd knows of no dependency between them.
+scenario_units_mount_busy() { # optional
+  local health=('health: test -e /srv/busy/data' 'health-timeout: 10')
+  host_run h1 'mkdir -p /srv/busy; touch /srv/busy/data'
+  units_service busy 'restart: busy' "${health[@]}"
+  units_unit busy busy.service '[Service]' 'ExecStart=/bin/sh -c "cd /srv/busy; exec sleep infinity"' \
+    '[Install]' WantedBy=multi-user.target
+  units_apply 0 busy 1 >/dev/null
+
+  units_service busy 'restart: [srv-busy.mount, busy]' "${health[@]}"
+  units_unit busy srv-busy.mount '[Mount]' What=tmpfs Where=/srv/busy Type=tmpfs '[Install]' WantedBy=multi-user.target
+  says "$(units_apply 5 busy 2)" 'was undone'
+  is data host_run h1 ls "/proc/$(units_print_pid busy)/cwd/"
+  units_apply 0 '' 1 >/dev/null
+}

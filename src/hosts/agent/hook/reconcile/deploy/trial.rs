@@ -12,6 +12,7 @@ use crate::hook::environment::hook_variables;
 use crate::hook::reconcile::output::{is_in_place, open_file};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::reconcile::rendering::prepare::Prepared;
+use crate::hook::reconcile::retirement::units::to_unit_call;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::in_place::classify_update;
 use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone};
@@ -323,7 +324,14 @@ impl Attempt {
         units.retain(|unit| !unit.starts_with(ANNOUNCER));
 
         for unit in units {
-            match self.remove_added_unit(&unit).await {
+            let mut removed = self.remove_added_unit(&unit).await;
+            let will_restart = self.plan.restarts_units() && !self.record.has_never_passed();
+            let has_failed = removed.as_ref().is_err_and(|error| !error.is_shutdown());
+            if has_failed && unit.ends_with(".mount") && will_restart {
+                removed = Box::pin(self.remove_busy_mount(&unit)).await;
+            }
+
+            match removed {
                 Ok(()) => {}
                 Err(error) if error.is_shutdown() => return Err(error),
                 // A unit that cannot be stopped must not prevent the rollback.
@@ -331,6 +339,18 @@ impl Attempt {
             }
         }
         Ok(())
+    }
+
+    /// Removes an added mount on which the failed release may have open files. Stops the listed
+    /// service units first, because they would otherwise restart while the mount still hides their data.
+    async fn remove_busy_mount(&self, mount: &str) -> Result<(), ApplyError> {
+        for unit in self.plan.hook.site_units() {
+            if unit.ends_with(".service") {
+                let stop = to_unit_call("stop", &[unit.as_str()]).await;
+                self.run_call(stop).await?;
+            }
+        }
+        self.remove_added_unit(mount).await
     }
 
     /// Restores the last good files, without running the hook's command.

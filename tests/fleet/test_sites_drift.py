@@ -122,6 +122,17 @@ def test_reported_drift_stays_until_the_setting_is_removed(site):
     assert w1.take_steps() == []
 
 
+def test_committing_a_reported_edit_makes_the_service_load_it(site):
+    [w1] = deploy(site, ["w1"], restart="db", drift="report")
+    write(w1, "edited\n")
+    wait_for_screen(site, f"{FILE} on w1 .* is not restored")
+
+    site.write(f"services/db/files{FILE}", "edited\n")
+    assert site.apply() == {"w1": "changed"}
+    assert w1.take_steps() == ["db restart"]
+    wait_for_screen(site, r"w1 healthy\n$")
+
+
 def test_an_edit_by_the_turn_itself_is_named_and_left(site):
     w1, _ = deploy(site, ["w1", "w2"], {"/srv/seed": "seed"}, restart="db", **{"after-start": f"echo more >>{FILE}; rm /srv/seed"})
     assert "/srv/seed differed" in site.transcript[-1]

@@ -13,7 +13,7 @@ use crate::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::hook::reconcile::site::modes::apply_default_modes;
 use crate::hook::reconcile::storage::backup;
 use crate::hook::reconcile::storage::claim::check_tree_path;
-use crate::hook::reconcile::storage::drift::is_left_alone;
+use crate::hook::reconcile::storage::drift::{is_left_alone, may_commit_edit};
 use crate::hook::reconcile::storage::owned::{OwnedPaths, Removals};
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::unchecked::{locate_old, restore_old_files};
@@ -91,8 +91,10 @@ pub(crate) fn stage(
 
     let mut staging = Staging::default();
     for path in paths {
-        let Some(difference) = staging.compare(&path)? else {
-            continue;
+        let difference = match staging.compare(&path)? {
+            _ if may_commit_edit(plan, record, &path) => Difference::Content,
+            Some(difference) => difference,
+            None => continue,
         };
         if difference == Difference::Content && is_left_alone(plan, record, &path) {
             output::correct_attributes(&path.dest, path.mode, path.owner)?;

@@ -15,7 +15,7 @@ use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::retirement::units::to_unit_call;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::in_place::classify_update;
-use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone};
+use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone, may_commit_edit};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::reconcile::storage::owned::OwnedPaths;
 use crate::hook::reconcile::storage::unchecked::{
@@ -52,7 +52,10 @@ impl Attempt {
             }
 
             let mut differing = Vec::from_iter(files.iter().flatten());
-            differing.retain(|file| !is_in_place(file) && !is_left_alone(&plan, &record, file));
+            differing.retain(|file| {
+                let needs_write = !is_in_place(file) && !is_left_alone(&plan, &record, file);
+                needs_write || may_commit_edit(&plan, &record, file)
+            });
             let is_comparable = files.is_some() && !has_unchecked_files(&plan);
             let is_same = is_comparable && differing.is_empty();
             let update = if is_comparable {

@@ -190,6 +190,16 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .is_ok_and(|found| found.is_file())
 }
 
+/// Returns whether a site with `drift: report` renders new content for `file`. That takes a turn even if
+/// a hand edit has already put the content in place, because the service may not have loaded it.
+pub(crate) fn may_commit_edit(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
+    let written = record.find_written(&file.dest);
+    plan.hook.site.is_some()
+        && plan.leaves_edits()
+        && matches!(file.content, Content::File(_))
+        && written.is_some_and(|digest| digest != file.content.to_digest())
+}
+
 fn has_edit_of_turn(plan: &StatePlan, record: &RenderRecord, dest: &Path) -> bool {
     let change = record.drift.get(dest);
     change.is_some_and(|change| change.is_left_by_turn(plan) && change.has_content_of(dest))

@@ -1,26 +1,18 @@
 //! Checks a service's `health`, and translates it for the hook and the announcer.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_base::yaml::node::Node;
 use oxetcd_hookfile::schema::health::{HealthOptions, HealthSetting, HealthTest};
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 
 use super::checks::Check;
-use super::document::{Document, is_table, read_pairs};
 use super::findings::Findings;
-use super::resolve::Values;
-use super::service::{Field, Service};
+use super::service::{HEALTH_HEADERS_FIELD, HEALTH_INTERVAL_FIELD, HEALTH_TIMEOUT_FIELD, Service};
 use super::settings::Kind;
-
-/// The names of the fields of a mapping. Its path or command is the field `health`, as in the short form.
-const HEADERS: &str = "health.headers";
-const TIMEOUT: &str = "health.timeout";
-const INTERVAL: &str = "health.interval";
+use super::values::Values;
 
 /// The private file with the value of a header that depends on a secret. Stored hooks, units and
 /// command lines are not secret, so the host renders that value like a template of the service.
@@ -37,70 +29,6 @@ impl HeaderFile {
             key: layout::file_key(site, service, &format!("{path}.j2")),
         }
     }
-}
-
-/// Returns the fields of a `health` that is a mapping, and refuses settings that do not fit together.
-pub(super) fn read_mapping(document: &Document, findings: &mut Findings) -> Vec<Field> {
-    let Some(health) = document.root.get("health").filter(|node| is_table(node)) else {
-        return Vec::new();
-    };
-    let mut refuse = |node: &Node, message: &str| {
-        findings.error(&document.file, node.position.line, message);
-    };
-
-    let has_unit = document
-        .root
-        .get("restart")
-        .or(document.root.get("reload"))
-        .is_some();
-    if health.get("path").is_some() == health.get("command").is_some() {
-        refuse(health, "`health` needs either `path` or `command`");
-    }
-    if let (Some(headers), Some(_)) = (health.get("headers"), health.get("command")) {
-        refuse(
-            headers,
-            "a `command` sends no `headers`; remove them, or use `path`",
-        );
-    }
-    if let (Some(interval), false) = (health.get("interval"), has_unit) {
-        refuse(
-            interval,
-            "without a unit, `health` runs only during a change; remove `interval`, or add `restart` or `reload`",
-        );
-    }
-
-    let mut fields = Vec::new();
-    for (key, name, kind) in [
-        ("path", "health", Kind::HttpPath),
-        ("command", "health", Kind::Command),
-        ("timeout", TIMEOUT, Kind::Seconds),
-        ("interval", INTERVAL, Kind::Seconds),
-    ] {
-        fields.extend(
-            health
-                .get(key)
-                .map(|node| Field::new(document, "", name, kind, node)),
-        );
-    }
-
-    let mut seen = BTreeSet::new();
-    for (key, value) in read_pairs(health, "headers") {
-        let header = key.scalar().unwrap_or_default();
-        if !seen.insert(header.to_ascii_lowercase()) {
-            refuse(
-                key,
-                "this header is repeated, because case does not matter; keep only one",
-            );
-        }
-        fields.push(Field::new(
-            document,
-            header,
-            HEADERS,
-            Kind::HeaderValue,
-            value,
-        ));
-    }
-    fields
 }
 
 /// Returns the `health` of the target that has `values`.
@@ -120,13 +48,13 @@ pub(super) fn to_setting(service: &Service<'_>, values: &Values<'_>) -> Option<H
     }
 
     let headers = service.list_headers().map(|field| {
-        let value = values.get_for_path(&field.path, HEADERS);
+        let value = values.get_for_path(&field.path, HEALTH_HEADERS_FIELD);
         (field.path.clone(), value.map(String::from))
     });
     let options = Some(HealthOptions {
         headers: headers.collect(),
-        timeout: read_time(values, TIMEOUT),
-        interval: read_time(values, INTERVAL),
+        timeout: read_time(values, HEALTH_TIMEOUT_FIELD),
+        interval: read_time(values, HEALTH_INTERVAL_FIELD),
     });
     Some(HealthSetting { test, options })
 }
@@ -159,12 +87,12 @@ pub(super) fn check(service: &Service<'_>, values: &Values<'_>, findings: &mut F
     }
 
     let limit = read_time(values, "health-timeout").unwrap_or(DEFAULT_HEALTH_TIMEOUT);
-    if read_time(values, TIMEOUT) > Some(limit) {
+    if read_time(values, HEALTH_TIMEOUT_FIELD) > Some(limit) {
         let message = format!(
             "one check may take longer than the {} s in which the service must become healthy; lower `timeout`, or raise `health-timeout`",
             limit.as_secs_f64()
         );
-        service.refuse(TIMEOUT, message, findings);
+        service.refuse(HEALTH_TIMEOUT_FIELD, message, findings);
     }
 }
 
@@ -195,7 +123,7 @@ pub(super) fn build_probe(site: &str, service: &Service<'_>, values: &Values<'_>
             }
         }
     }
-    if let Some(seconds) = values.get(TIMEOUT) {
+    if let Some(seconds) = values.get(HEALTH_TIMEOUT_FIELD) {
         add(&["--port-timeout", seconds]);
     }
 

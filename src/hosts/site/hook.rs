@@ -13,7 +13,8 @@ use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use super::announcer::{format_announcer, quote_for_shell};
 use super::health::{self, HeaderFile, build_probe};
 use super::paths::Content;
-use super::resolve::{Resolved, Values};
+use super::resolve::Resolved;
+use super::values::Values;
 
 /// Returns the text of a service's hook, or `None` if no host runs the service.
 ///

@@ -49,6 +49,7 @@ mod syntax;
 mod tags;
 mod undefined;
 mod unread;
+mod values;
 mod variables;
 
 #[cfg(test)]

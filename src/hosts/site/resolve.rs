@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_fleet::rollout::MinHealthy;
-use oxetcd_hookfile::schema::site::find_main_unit;
 use oxetcd_template::engine::RenderError;
 use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan};
 
@@ -14,6 +13,7 @@ use super::inventory::Inventory;
 use super::paths::Content;
 use super::service::{Field, Service};
 use super::syntax::explain_template;
+use super::values::Values;
 use super::variables::Variables;
 use super::{addresses, health, loops, tags};
 
@@ -36,10 +36,6 @@ pub(super) struct Resolved<'a> {
     pub(super) usage: Usage<'a>,
 }
 
-/// The canonical values of each setting, by its path and its name.
-#[derive(Default, PartialEq, Eq)]
-pub(super) struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'static str, Vec<String>>>);
-
 /// The inputs that a service's templates use.
 #[derive(Default)]
 pub(super) struct Usage<'a> {
@@ -51,33 +47,6 @@ pub(super) struct Usage<'a> {
     pub(super) secret_headers: BTreeMap<&'a str, &'a str>,
     /// The arguments of `backends()`, each with the file and the line of a call.
     pub(super) backends: BTreeMap<String, (&'a str, usize)>,
-}
-
-impl Values<'_> {
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.get_for_path("", name)
-    }
-
-    pub(super) fn get_for_path(&self, path: &str, name: &str) -> Option<&str> {
-        self.0.get(path)?.get(name)?.first().map(String::as_str)
-    }
-
-    /// Returns all values of a setting of the service, in their written order.
-    pub(super) fn list(&self, name: &str) -> &[String] {
-        let values = self.0.get("").and_then(|settings| settings.get(name));
-        values.map(Vec::as_slice).unwrap_or_default()
-    }
-
-    pub(super) fn units(&self) -> &[String] {
-        match self.list("restart") {
-            [] => self.list("reload"),
-            units => units,
-        }
-    }
-
-    pub(super) fn unit(&self) -> Option<&str> {
-        find_main_unit(self.units())
-    }
 }
 
 impl Scope<'_> {

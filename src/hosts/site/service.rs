@@ -10,9 +10,10 @@ use oxetcd_base::yaml::report::{Position, suggestion};
 use oxetcd_template::site::Layer;
 
 use super::checks::{Check, Extent};
-use super::document::{Document, Names, list_values, read_exemptions, read_names, read_pairs};
+use super::document::{
+    Document, Names, is_table, list_values, read_exemptions, read_names, read_pairs,
+};
 use super::findings::Findings;
-use super::health;
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
 use super::sources::{Sources, is_ignored};
@@ -20,6 +21,11 @@ use super::spelling::{count_mentions, is_misspelling};
 use super::variables::read_file;
 
 const ENTRIES: [&str; 4] = ["service.yaml", "files", "defaults.yml", "vars.yml"];
+
+/// The names of the fields of a mapping in `health`. Its path or command is the field `health`, as in the short form.
+pub(super) const HEALTH_HEADERS_FIELD: &str = "health.headers";
+pub(super) const HEALTH_TIMEOUT_FIELD: &str = "health.timeout";
+pub(super) const HEALTH_INTERVAL_FIELD: &str = "health.interval";
 
 pub(super) struct Service<'s> {
     pub(super) name: &'s str,
@@ -116,7 +122,7 @@ impl<'s> Service<'s> {
         );
 
         let mut fields = list_fields(&document, "", &document.root, SERVICE);
-        fields.extend(health::read_mapping(&document, findings));
+        fields.extend(read_health_mapping(&document, findings));
         for (key, section) in read_pairs(&document.root, "files") {
             fields.extend(list_fields(
                 &document,
@@ -324,6 +330,70 @@ impl<'s> Service<'s> {
             self.report(Check::UnwrittenScript, "prepare", message, findings);
         }
     }
+}
+
+/// Returns the fields of a `health` that is a mapping, and refuses settings that do not fit together.
+fn read_health_mapping(document: &Document, findings: &mut Findings) -> Vec<Field> {
+    let Some(health) = document.root.get("health").filter(|node| is_table(node)) else {
+        return Vec::new();
+    };
+    let mut refuse = |node: &Node, message: &str| {
+        findings.error(&document.file, node.position.line, message);
+    };
+
+    let has_unit = document
+        .root
+        .get("restart")
+        .or(document.root.get("reload"))
+        .is_some();
+    if health.get("path").is_some() == health.get("command").is_some() {
+        refuse(health, "`health` needs either `path` or `command`");
+    }
+    if let (Some(headers), Some(_)) = (health.get("headers"), health.get("command")) {
+        refuse(
+            headers,
+            "a `command` sends no `headers`; remove them, or use `path`",
+        );
+    }
+    if let (Some(interval), false) = (health.get("interval"), has_unit) {
+        refuse(
+            interval,
+            "without a unit, `health` runs only during a change; remove `interval`, or add `restart` or `reload`",
+        );
+    }
+
+    let mut fields = Vec::new();
+    for (key, name, kind) in [
+        ("path", "health", Kind::HttpPath),
+        ("command", "health", Kind::Command),
+        ("timeout", HEALTH_TIMEOUT_FIELD, Kind::Seconds),
+        ("interval", HEALTH_INTERVAL_FIELD, Kind::Seconds),
+    ] {
+        fields.extend(
+            health
+                .get(key)
+                .map(|node| Field::new(document, "", name, kind, node)),
+        );
+    }
+
+    let mut seen = BTreeSet::new();
+    for (key, value) in read_pairs(health, "headers") {
+        let header = key.scalar().unwrap_or_default();
+        if !seen.insert(header.to_ascii_lowercase()) {
+            refuse(
+                key,
+                "this header is repeated, because case does not matter; keep only one",
+            );
+        }
+        fields.push(Field::new(
+            document,
+            header,
+            HEALTH_HEADERS_FIELD,
+            Kind::HeaderValue,
+            value,
+        ));
+    }
+    fields
 }
 
 fn list_fields(document: &Document, path: &str, section: &Node, table: &[Setting]) -> Vec<Field> {

@@ -17,6 +17,10 @@ pub const DEFAULT_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that an HTTP check gets beyond its timeout, to query the units and to name its failure.
 const HTTP_MARGIN: Duration = Duration::from_secs(1);
 
+/// The expectation in the error for an unknown setting of a stored service.
+pub(super) const KNOWN_SETTINGS: &str =
+    "only the settings that this release knows (upgrade this host)";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthSetting {
     pub test: HealthTest,
@@ -96,11 +100,7 @@ pub(super) fn read(hook: &Node, site: &Node) -> Result<Option<HealthSetting>, Ex
 }
 
 fn read_options(node: &Node) -> Result<HealthOptions, Expected> {
-    check_names(
-        node,
-        &["headers", "timeout", "interval"],
-        super::site::KNOWN_SETTINGS,
-    )?;
+    check_names(node, &["headers", "timeout", "interval"], KNOWN_SETTINGS)?;
 
     let mut headers = BTreeMap::new();
     for (name, value) in node.get("headers").map(Node::pairs).unwrap_or_default() {

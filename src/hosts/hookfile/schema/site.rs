@@ -11,14 +11,11 @@ use oxetcd_fleet::rollout::{AtOnce, Pace};
 use oxetcd_template::quote::is_name;
 
 use super::field::{self, Expected, as_integer, as_name, expected, require};
-use super::health::{self, HealthSetting};
+use super::health::{self, HealthSetting, KNOWN_SETTINGS};
 use super::template::{self, optional};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
 pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
-
-pub(super) const KNOWN_SETTINGS: &str =
-    "only the settings that this release knows (upgrade this host)";
 
 /// The settings of a hook that implements one service of a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

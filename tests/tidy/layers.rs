@@ -259,6 +259,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/common/fleet/rollout/",
     "src/common/rollout/coordinator/",
     "src/hosts/hookfile/",
+    "src/common/fleet/contact.rs",
     "src/common/fleet/history.rs",
     "src/common/fleet/renewal.rs",
     "src/common/fleet/hook_keys.rs",

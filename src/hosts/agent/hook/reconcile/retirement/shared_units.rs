@@ -105,7 +105,7 @@ impl Attempt {
 
 async fn show(unit: &str) -> Result<String, String> {
     let names = format!(
-        "--property=ActiveState,FragmentPath,Where,{}",
+        "--property=ActiveState,FragmentPath,Where,Before,{}",
         DEPENDENTS.join(",")
     );
     let shown = run_systemctl_within(SLOW_TIMEOUT, &["show", &names, "--", unit]).await;
@@ -117,8 +117,15 @@ async fn check_dependents(
     properties: UnitProperties<'_>,
     may_stop: impl Fn(&String) -> bool,
 ) -> Result<(), String> {
+    let mut dependents = Vec::from_iter(DEPENDENTS.iter().flat_map(|name| properties.list(name)));
+    if properties.get("Where").is_some() {
+        // Once a mount has no unit file, `RequiresMountsFor=` only orders its users after it.
+        let later = properties.list("Before").into_iter();
+        dependents.extend(later.filter(|name| !name.ends_with(".target")));
+    }
+
     let stopped = ["ActiveState=inactive", "ActiveState=failed"];
-    for dependent in DEPENDENTS.iter().flat_map(|name| properties.list(name)) {
+    for dependent in dependents {
         if !may_stop(&dependent)
             && !has_any_property(&dependent, &stopped)
                 .await

@@ -200,7 +200,8 @@ pub(crate) fn may_commit_edit(plan: &StatePlan, record: &RenderRecord, file: &Re
         && written.is_some_and(|digest| digest != file.content.to_digest())
 }
 
-fn has_edit_of_turn(plan: &StatePlan, record: &RenderRecord, dest: &Path) -> bool {
+/// Returns whether `dest` still has the edit with which its own turn has ended.
+pub(super) fn has_edit_of_turn(plan: &StatePlan, record: &RenderRecord, dest: &Path) -> bool {
     let change = record.drift.get(dest);
     change.is_some_and(|change| change.is_left_by_turn(plan) && change.has_content_of(dest))
 }

@@ -21,6 +21,7 @@ use oxetcd_template::text::TEXT_BYTES_MAX;
 
 use super::backup;
 use super::claim::check_tree_path;
+use super::drift::has_edit_of_turn;
 use super::lineage::{Contents, Lineage};
 use super::owned::OwnedPaths;
 use super::record::RenderRecord;
@@ -220,8 +221,13 @@ impl FileSet {
     }
 
     /// Excludes files from the rollback if another program has edited them, so that the edits are
-    /// preserved. Applies only to a hook with `drift: report`.
+    /// preserved. Applies to `drift: report`, and to the edits of a turn if no command would make them again.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
+        if !record.is_command_pending {
+            self.files
+                .retain(|dest, _| !has_edit_of_turn(plan, record, dest));
+        }
+
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
                 // Preserve an edit only if the hook's last write matches the rollback copy. If the

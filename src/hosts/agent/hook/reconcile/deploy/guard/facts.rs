@@ -7,6 +7,7 @@ use super::Guard;
 use crate::hook::reconcile::deploy::apply::Attempt;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::setup;
+use crate::hook::reconcile::storage::drift::has_loss_of_turn;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitBaseline;
 use crate::hook::shutdown::Stage;
@@ -79,7 +80,9 @@ impl Guard {
         HostFacts {
             lacks_claims: self.claims.get().is_none(),
             // Spare other hooks the system calls, because only a guarded hook repairs files.
-            has_missing_file: plan.is_guarded() && plan.signature_of_files().contains(&None),
+            has_missing_file: plan.is_guarded()
+                && !has_loss_of_turn(plan, record)
+                && plan.signature_of_files().contains(&None),
             has_intact_files: self.find_intact().is_some(),
             has_outage: feed.outage.is_some(),
             is_stale: latest.is_some_and(|prepared| prepared.index < feed.start)

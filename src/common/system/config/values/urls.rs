@@ -81,8 +81,8 @@ pub fn is_same_place(one: &Address, other: &Address) -> bool {
     compare_places(one, other) == Ok(true)
 }
 
-/// Does the same as [`is_same_place`], but fails with the host name that it needs and cannot resolve.
-pub(crate) fn compare_places(one: &Address, other: &Address) -> Result<bool, String> {
+/// Does the same as [`is_same_place`], but fails with the address whose name it needs and cannot resolve.
+pub(crate) fn compare_places(one: &Address, other: &Address) -> Result<bool, Address> {
     if one.is_same_endpoint(other) {
         return Ok(true);
     }
@@ -90,10 +90,10 @@ pub(crate) fn compare_places(one: &Address, other: &Address) -> Result<bool, Str
         return Ok(false);
     }
 
-    let resolve = |address: &Address| -> Result<Vec<IpAddr>, String> {
+    let resolve = |address: &Address| -> Result<Vec<IpAddr>, Address> {
         match (address.host.as_str(), address.port).to_socket_addrs() {
             Ok(sockets) => Ok(sockets.map(|socket| socket.ip()).collect()),
-            Err(_) => Err(address.host.clone()),
+            Err(_) => Err(address.clone()),
         }
     };
     let others = resolve(other)?;

@@ -186,8 +186,8 @@ impl Translation {
 
         let unresolved = Cell::new(None);
         let is_same = |own: &Address, listed: &Address| {
-            compare_places(own, listed).unwrap_or_else(|host| {
-                unresolved.set(Some(host));
+            compare_places(own, listed).unwrap_or_else(|address| {
+                unresolved.set(Some(address.host));
                 false
             })
         };

@@ -173,7 +173,7 @@ step_book() { counted tests/docs/book --check; }
 pytest_tools="$fleet_tools postgresql prometheus faketime dnf rpm createrepo-c"
 
 define v3 full 'root release' "$pytest_tools" 'pytest outside tests/fleet: the v3 API with real clients and under faults'
-step_v3() { run_pytest "$release" --ignore=fleet; }
+step_v3() { run_pytest "$release" v3 faults soak; }
 
 define fleet full 'root release' "$pytest_tools" 'pytest in tests/fleet: hooks, rollouts, sites and managed TLS'
 step_fleet() { run_pytest "$release" fleet; }

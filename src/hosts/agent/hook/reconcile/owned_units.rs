@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
 
-use super::loading::SYSTEMD_MARKER;
 use crate::unit::reload_daemon;
+
+/// The directory that exists only if systemd has booted the host.
+const SYSTEMD_MARKER: &str = "/run/systemd/system";
 
 /// The directory in which generators normally put their units.
 const GENERATED_DIRECTORY: &str = "/run/systemd/generator";

@@ -11,7 +11,7 @@ mod master;
 mod reload;
 mod units;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,15 +23,13 @@ use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
 pub(super) use self::units::UnitFiles;
+use super::owned_units::has_systemd;
 use super::plan::StatePlan;
 use super::setup::{self, Runner};
 use super::units::{UnitTurn, activate};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
 use crate::unit::run_systemctl;
-
-/// The directory that exists only if systemd has booted the host.
-pub(super) const SYSTEMD_MARKER: &str = "/run/systemd/system";
 
 /// The reason why a program still uses its old configuration.
 struct NotLoaded {
@@ -115,7 +113,7 @@ async fn load(
     }
 
     let timeout = turn.and(plan.spec.timeout);
-    if !Path::new(SYSTEMD_MARKER).exists() {
+    if !has_systemd() {
         let spec = CommandSpec {
             timeout,
             ..CommandSpec::clone(&spec)

@@ -18,6 +18,19 @@ use crate::unit_properties::UnitProperties;
 /// The properties that name the units which systemd would stop together with a unit.
 const DEPENDENTS: [&str; 3] = ["RequiredBy", "BoundBy", "ConsistsOf"];
 
+/// The reason why a unit stays active.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error("{0} depends on it")]
+    Dependent(String),
+    #[error("a service still has files in {0}")]
+    Files(String),
+    #[error("systemctl does not show its state")]
+    UnknownState,
+    #[error(transparent)]
+    Stop(#[from] ApplyError),
+}
+
 impl Attempt {
     /// Disables `units`, and stops those that cannot be shared. Call this before their files are removed.
     pub(in crate::hook::reconcile) async fn begin_unit_removal(
@@ -74,7 +87,7 @@ impl Attempt {
         self.stop_units(&units).await
     }
 
-    async fn stop_if_unused(&self, unit: &str) -> Result<(), String> {
+    async fn stop_if_unused(&self, unit: &str) -> Result<(), Obstacle> {
         let shown = show(unit).await?;
         let properties = UnitProperties(&shown);
 
@@ -86,11 +99,10 @@ impl Attempt {
         if let Some(mount_point) = properties.get("Where")
             && self.has_files_below(Path::new(mount_point))
         {
-            return Err(format!("a service still has files in {mount_point}"));
+            return Err(Obstacle::Files(mount_point.to_owned()));
         }
 
-        let stopped = self.run_call(to_unit_call("stop", &[unit]).await).await;
-        stopped.map_err(|error| error.to_string())?;
+        self.run_call(to_unit_call("stop", &[unit]).await).await?;
         self.log(&format!("stopped {unit}"));
         Ok(())
     }
@@ -103,20 +115,20 @@ impl Attempt {
     }
 }
 
-async fn show(unit: &str) -> Result<String, String> {
+async fn show(unit: &str) -> Result<String, Obstacle> {
     let names = format!(
         "--property=ActiveState,FragmentPath,Where,Before,{}",
         DEPENDENTS.join(",")
     );
     let shown = run_systemctl_within(SLOW_TIMEOUT, &["show", &names, "--", unit]).await;
-    shown.ok_or_else(|| String::from("systemctl does not show its state"))
+    shown.ok_or(Obstacle::UnknownState)
 }
 
 /// Fails if the unit's stop would interrupt a unit that `may_stop` does not accept.
 async fn check_dependents(
     properties: UnitProperties<'_>,
     may_stop: impl Fn(&String) -> bool,
-) -> Result<(), String> {
+) -> Result<(), Obstacle> {
     let mut dependents = Vec::from_iter(DEPENDENTS.iter().flat_map(|name| properties.list(name)));
     if properties.get("Where").is_some() {
         // Once a mount has no unit file, `RequiresMountsFor=` only orders its users after it.
@@ -131,7 +143,7 @@ async fn check_dependents(
                 .await
                 .unwrap_or(false)
         {
-            return Err(format!("{dependent} depends on it"));
+            return Err(Obstacle::Dependent(dependent));
         }
     }
     Ok(())

@@ -10,8 +10,8 @@ use ring::digest::{SHA256, digest};
 
 use oxetcd_hookfile::wanted::Content;
 
+use super::directory::locate_directory;
 use super::inventory::query;
-use super::packages::locate_directory;
 
 /// The digests of the files that ucf manages for packages, in the format of md5sum.
 const UCF_DIGESTS: &str = "/var/lib/ucf/hashfile";

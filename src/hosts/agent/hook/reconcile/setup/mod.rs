@@ -11,6 +11,7 @@
 //! except for the daemons that [`start_held_units`] starts after the service's units.
 
 pub(super) mod defaults;
+mod directory;
 pub(super) mod inventory;
 pub(super) mod owed_starts;
 pub(super) mod packages;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
+use super::directory::locate_directory;
 use super::inventory::{find_unit_package, list_with_dependencies};
-use super::packages::locate_directory;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::plan::StatePlan;
 

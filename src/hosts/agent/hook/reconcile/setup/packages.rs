@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use oxetcd_system::host::atomic_file;
 
+use super::directory::locate_directory;
 use super::inventory::{Inventory, query};
 use super::owed_starts::{self, OwedStarts};
 use crate::hook::reconcile::output::WriteError;
@@ -110,12 +111,6 @@ pub(super) fn to_release_command(plan: &StatePlan, awaited: &[String]) -> Option
     words.push(held.display().to_string());
     words.extend_from_slice(awaited);
     Some(words)
-}
-
-/// Returns the shared directory, which is beside the state file of any hook.
-pub(super) fn locate_directory(state: &Path) -> PathBuf {
-    let directory = state.with_file_name(".packages");
-    std::path::absolute(&directory).unwrap_or(directory)
 }
 
 fn locate_held(plan: &StatePlan) -> PathBuf {

@@ -13,7 +13,6 @@ use oxetcd_fleet::report::Drift;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
 use super::backup::{self, is_in_memory};
-use super::good::FileSet;
 use super::record::{Deviation, ForeignChange, RenderRecord};
 use crate::hook::reconcile::output::{self, Signature, WriteError};
 use crate::hook::reconcile::plan::{FilePlan, StatePlan};
@@ -150,7 +149,7 @@ impl DriftDetector {
 }
 
 /// Returns the settings of each path that the hook has written and still names.
-fn list_written(plan: &StatePlan, record: &RenderRecord) -> Vec<FilePlan> {
+pub(super) fn list_written(plan: &StatePlan, record: &RenderRecord) -> Vec<FilePlan> {
     let mut written = Vec::new();
     for (dest, digest) in &record.files {
         let Some(item) = plan.find_item(dest) else {
@@ -262,41 +261,6 @@ pub(crate) fn save_edits(plan: &StatePlan, record: &RenderRecord) -> Result<(), 
         }
     }
     Ok(())
-}
-
-/// Restores the configured `mode` and `owner` of output files after another program has changed
-/// them.
-///
-/// Does not wait for a rollout turn. Wrong permissions may expose a secret, and must be corrected
-/// even while the rollout is halted.
-pub(crate) fn correct_attributes(
-    plan: &StatePlan,
-    record: &RenderRecord,
-) -> Result<(), WriteError> {
-    let mut result = Ok(());
-    for file in &list_written(plan, record) {
-        let Some(change) = record.drift.get(&file.dest) else {
-            continue;
-        };
-        let keeps_content = match change.deviation {
-            Deviation::Attributes => true,
-            Deviation::Content(_) => plan.leaves_edits(),
-            Deviation::Removed => false,
-        };
-        if change.is_restored || !keeps_content {
-            continue;
-        }
-
-        // If the hook uses rollback, apply the configured `mode` and `owner` only if the file's
-        // last good copy has them too. Otherwise, this could reapply a setting that was rolled
-        // back.
-        if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
-            result = result.and(output::correct_attributes(
-                &file.dest, file.mode, file.owner,
-            ));
-        }
-    }
-    result
 }
 
 /// Lists the recorded changes that other programs made to the rendered files, for the hook's

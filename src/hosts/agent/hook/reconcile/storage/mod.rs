@@ -9,8 +9,9 @@
 //! - `claim` prevents two hooks from writing the same file, and `declared` knows whose file it is.
 //! - `inheritance` carries over the state of a renamed hook.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
-//! - `drift` detects edits by other programs.
+//! - `drift` detects edits by other programs, and `attributes` restores modes and owners.
 
+pub(crate) mod attributes;
 pub(crate) mod backup;
 pub(crate) mod claim;
 pub(crate) mod declared;

@@ -125,8 +125,8 @@ case_package() {
   host_run h1 'journalctl -u etcd -o json | grep "serving clients" | grep -q "\"PRIORITY\":\"6\""'
   host_run h1 'journalctl -u etcd ETCD_TERM=2 -o cat | grep -q "became leader"'
   is "" host_run h1 journalctl -u etcd -p warning -o cat --quiet
-  # A template is verified as the instance "i", and etcd-announce@i needs the service that it announces.
-  printf '[Service]\nExecStart=/bin/true\n' | host_run h1 'cat >/run/systemd/system/i.service'
+  # A template is verified as the instance "i", or "test_instance" on Debian 13, and an announcer needs the service that it announces.
+  printf '[Service]\nExecStart=/bin/true\n' | host_run h1 'tee /run/systemd/system/i.service >/run/systemd/system/test_instance.service'
   is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1'
   host_run h1 'systemd-analyze security etcd.service' | awk '/Overall exposure/ { exit !($(NF-2) < 2.0) }'
 
@@ -763,8 +763,8 @@ case_rpm() {
   host_run h1 systemctl enable --now --quiet etcd
   is configured host_run h1 curl -s http://127.0.0.1:7001/name
   host_run h1 etcdctl set /message hello
-  # A template is verified as the instance "i", and etcd-announce@i needs the service that it announces.
-  printf '[Service]\nExecStart=/bin/true\n' | host_run h1 'cat >/run/systemd/system/i.service'
+  # A template is verified as the instance "i", or "test_instance" on Debian 13, and an announcer needs the service that it announces.
+  printf '[Service]\nExecStart=/bin/true\n' | host_run h1 'tee /run/systemd/system/i.service >/run/systemd/system/test_instance.service'
   is "" host_run h1 'systemd-analyze verify --man=no /usr/lib/systemd/system/etcd* 2>&1'
   before=$(host_run h1 systemctl show -P MainPID etcd)
   host_run h1 'echo "# mine" >>/etc/etcd/etcd.conf && rpm -U --nodeps --replacepkgs /root/oxetcd.rpm'

@@ -56,7 +56,7 @@ scenario_shop_main_crash_loop() { # optional
   within 60 host_run h1 'systemctl show shop | grep -qx NRestarts=2'
 
   shop_set shop healthy-for 12
-  shop_edit page 's/^shop/steady shop/'
+  shop_edit page 's/shop /steady shop /'
   said=$(print_failure 5 shop_run 'etcdctl apply .')
   [[ ! $said =~ [0-9]' was undone' ]] || fail "the good change was undone: $said"
   says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'steady shop .* on h2' 'steady shop .* on h3'

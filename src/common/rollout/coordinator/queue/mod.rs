@@ -252,7 +252,8 @@ impl<'a> Queue<'a> {
             name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.view))
         });
         Some(TurnTerms {
-            forbids_rollback: self.is_undoing(group?, participant)
+            forbids_rollback: rollout.is_known_good(&participant.view)
+                && self.is_undoing(group?, participant)
                 && replaceable.iter().any(|key| self.has_balancer(key)),
             replaceable,
             is_degraded: match participant.state.turn()?.availability {

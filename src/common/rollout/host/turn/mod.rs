@@ -757,11 +757,17 @@ impl Turn {
     }
 
     fn find_missing(&self) -> Option<String> {
+        let is_late_rollback =
+            self.is_judged_by_verify() && self.clock.spent >= ROLLBACK_RETURN_MAX;
         self.services
             .iter()
             .find_map(|service| match service.rate_return() {
                 ReturnProgress::Missing(status) => {
                     Some(format!("{} is {status}", service.planned.key))
+                }
+                // An announcer that exits after each start would otherwise be settling for ever.
+                ReturnProgress::Settling if is_late_rollback && service.lacks_announcer() => {
+                    Some(format!("{} is not running", service.planned.key))
                 }
                 ReturnProgress::Complete | ReturnProgress::Settling => None,
             })

@@ -156,6 +156,12 @@ impl TrackedService {
         )
     }
 
+    pub(super) fn lacks_announcer(&self) -> bool {
+        self.status.announcement == Announcement::NotRunning
+            && self.status.unit != UnitProgress::Starting
+            && self.rate_return() == ReturnProgress::Settling
+    }
+
     pub(super) fn rate_return(&self) -> ReturnProgress {
         let missing = |status: &str| ReturnProgress::Missing(status.to_owned());
 

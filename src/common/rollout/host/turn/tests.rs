@@ -453,3 +453,21 @@ fn a_turn_is_polled_sooner_at_its_beginning_and_at_the_end_of_its_hold() {
         assert_eq!(host.turn.choose_pause(), Duration::from_millis(pause));
     }
 }
+
+#[test]
+fn a_rollback_ends_although_its_announcer_exits_after_each_start() {
+    let mut host = Host::new(TurnPlan {
+        is_rollback: true,
+        hold: Duration::ZERO,
+        ..plain()
+    });
+    host.service().unit = UnitProgress::Running;
+
+    let end = (0..30).find_map(|_| {
+        host.service().announcement = Announcement::Disconnected;
+        assert_eq!(host.run(1), None);
+        host.service().announcement = Announcement::NotRunning;
+        host.run(5)
+    });
+    assert!(matches!(end, Some(TurnEnd::PassedWithout(_))), "{end:?}");
+}

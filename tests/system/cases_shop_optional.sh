@@ -84,10 +84,10 @@ scenario_shop_crash_loop() { # optional
   host_run h1 touch /srv/outage
   within 90 shop_serves h4 h2 h3
   shop_edit shop /^healthy-for/d
-  shop_edit page 's/^shop/new shop/'
+  shop_edit page 's/shop /calm shop /'
   said=$(print_failure 5 shop_run 'etcdctl apply .')
   [[ ! $said =~ [0-9]' was undone' ]] || fail "the good change was undone: $said"
-  says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'new shop .* on h2' 'new shop .* on h3'
+  says "$(host_run h6 curl http://h2:8000/ http://h3:8000/)" 'calm shop .* on h2' 'calm shop .* on h3'
 
   host_run h1 rm /srv/outage
   within 180 shop_run 'etcdctl status .'

@@ -176,7 +176,7 @@ define v3 full 'root release' "$pytest_tools" 'pytest outside tests/fleet: the v
 step_v3() { run_pytest "$release" v3 faults soak; }
 
 define fleet full 'root release' "$pytest_tools" 'pytest in tests/fleet: hooks, rollouts, sites and managed TLS'
-step_fleet() { run_pytest "$release" fleet; }
+step_fleet() { SLOW_TESTS=1 run_pytest "$release" fleet; }
 
 define cloudinit full 'root release' "$host_tools" 'etcd-cloudinit on a booted host'
 step_cloudinit() { counted tests/system/cloudinit "$release/etcd-cloudinit"; }

@@ -3,6 +3,7 @@
 //! The text does not follow `units/etcd-announce@.service`, because an edit would change the hook of every service.
 
 use oxetcd_hookfile::schema::health::HealthSetting;
+use oxetcd_hookfile::schema::probe::quote_for_shell;
 
 /// The host's address as it is written before a port.
 const BRACKETED_ADDRESS: &str =
@@ -95,14 +96,6 @@ fn format_timing(health: &HealthSetting) -> String {
         }
     }
     lines
-}
-
-pub(super) fn quote_for_shell(word: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.:@".contains(&byte);
-    if word.bytes().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Escapes text for double quotes in `Environment=`. It also escapes `{`, so that the result has no tag of Jinja.

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_hookfile::schema::health::{HealthOptions, HealthSetting, HealthTest};
+use oxetcd_hookfile::schema::probe::{Probe, to_header_path};
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 
 use super::checks::Check;
@@ -23,11 +24,9 @@ pub(super) struct HeaderFile {
 
 impl HeaderFile {
     pub(super) fn new(site: &str, service: &str, header: &str) -> Self {
-        let path = format!("etc/etcd/health.{site}.{service}.{header}");
-        Self {
-            dest: format!("/{path}"),
-            key: layout::file_key(site, service, &format!("{path}.j2")),
-        }
+        let dest = to_header_path(site, service, header);
+        let key = layout::file_key(site, service, &format!("{}.j2", &dest[1..]));
+        Self { dest, key }
     }
 }
 
@@ -98,41 +97,10 @@ pub(super) fn check(service: &Service<'_>, values: &Values<'_>, findings: &mut F
 
 /// Returns the words of the health check, which the hook and the announcer share.
 pub(super) fn build_probe(site: &str, service: &Service<'_>, values: &Values<'_>) -> Vec<String> {
-    let mut words = Vec::from(["etcdctl", "site", "probe"].map(String::from));
-    let mut add = |more: &[&str]| words.extend(more.iter().copied().map(String::from));
-
-    for unit in values.units() {
-        add(&["--unit", unit]);
-    }
-    if let Some(port) = values.get("port") {
-        add(&["--port", port]);
-    }
-    let Some(health) = to_setting(service, values) else {
-        return words;
-    };
-
-    if let Some(options) = &health.options {
-        if !health.is_command() {
-            add(&["--require-success"]);
-        }
-        for (name, value) in &options.headers {
-            let file = HeaderFile::new(site, service.name, name);
-            match value {
-                Some(value) => add(&["--header", &format!("{name}:{value}")]),
-                None => add(&["--header-file", &format!("{name}:{}", file.dest)]),
-            }
-        }
-    }
-    if let Some(seconds) = values.get(HEALTH_TIMEOUT_FIELD) {
-        add(&["--port-timeout", seconds]);
-    }
-
-    // Readers of a stored hook expect these two words at the end.
-    match &health.test {
-        HealthTest::Path(path) => add(&["--path", path]),
-        HealthTest::Command(command) => add(&["--command", command]),
-    }
-    words
+    let units = values.units().to_vec();
+    let port = values.get("port").and_then(|port| port.parse().ok());
+    let health = to_setting(service, values);
+    Probe::new((site, service.name), units, port, health.as_ref()).to_words()
 }
 
 /// Returns the value of `site.health` in the stored hook.

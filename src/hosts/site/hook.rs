@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::strict::needs_escape;
+use oxetcd_hookfile::schema::probe::quote_for_shell;
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 
-use super::announcer::{format_announcer, quote_for_shell};
+use super::announcer::format_announcer;
 use super::health::{self, HeaderFile, build_probe};
 use super::paths::Content;
 use super::resolve::Resolved;

@@ -12,6 +12,7 @@ pub mod key_hook;
 pub mod keys;
 pub mod opt_in;
 pub mod path_item;
+pub mod probe;
 pub mod settings;
 pub mod site;
 pub mod stored;

@@ -12,6 +12,7 @@ use oxetcd_template::quote::is_name;
 
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::health::{self, HealthSetting, KNOWN_SETTINGS};
+use super::probe::Probe;
 use super::template::{self, optional};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
@@ -29,6 +30,8 @@ pub struct SiteSettings {
     pub after_start: Option<String>,
     pub port: Option<u16>,
     pub health: Option<HealthSetting>,
+    /// The check that follows from the units, the port and `health`.
+    pub probe: Probe,
     pub at_once: Option<AtOnce>,
     pub canary_healthy_for: Option<Duration>,
     /// The services whose instances the templates list.
@@ -109,7 +112,7 @@ pub(super) fn extract(
     target: Option<&str>,
 ) -> Result<Option<SiteSettings>, Expected> {
     let segments = Vec::from_iter(key.split('/'));
-    let ["", "sites", name, "hooks", _] = segments[..] else {
+    let ["", "sites", name, "hooks", service] = segments[..] else {
         return Ok(None);
     };
     if hook.get("site").is_none() {
@@ -125,6 +128,12 @@ pub(super) fn extract(
 
     let mut settings = read_settings(&node, name)?;
     settings.health = health::read(hook, &node)?;
+    settings.probe = Probe::new(
+        (name, service),
+        settings.units.clone(),
+        settings.port,
+        settings.health.as_ref(),
+    );
     settings.default_modes = take_default_modes(hook)?;
     Ok(Some(settings))
 }
@@ -190,6 +199,7 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         after_start: optional(node, "after-start", script)?,
         port: optional(node, "port", port)?,
         health: None,
+        probe: Probe::default(),
         at_once: optional(node, "at-once", at_once)?,
         canary_healthy_for: optional(node, "canary-healthy-for", field::duration)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),

@@ -1,7 +1,6 @@
 //! The meaning of a hook, apart from running it.
 //!
 //! - `schema` parses and validates hook definitions.
-//! - `policy` names the ways in which a site's service differs from a hand-written hook.
 //! - `wanted` describes what each path of a hook should be.
 //! - `render` passes a hook's templates to the sandbox, and `copies` adds the paths that are not templates.
 //! - `site` finds the variables and secrets of a site's service.
@@ -15,7 +14,6 @@ pub mod compat;
 pub mod copies;
 pub mod leftovers;
 pub mod offline;
-pub mod policy;
 pub mod render;
 pub mod schema;
 pub mod site;

@@ -2,7 +2,6 @@
 
 use super::file::Hook;
 use super::warnings::SettingWarning;
-use crate::policy::Policy;
 
 /// Returns the warnings about fragile commands. Many working hooks have such commands, so these
 /// warnings never fail a check, even with `--strict`.
@@ -19,7 +18,7 @@ pub fn list_advice(hook: &Hook) -> Vec<SettingWarning> {
             });
     }
 
-    if !Policy::of(hook).has_strict_scripts {
+    if hook.site.is_none() {
         advice.extend(warn_of_ignored_failures(hook));
     }
     advice

@@ -4,7 +4,6 @@
 //! must therefore belong to root or the current user, and be writable by nobody else. An ancestor
 //! with the sticky bit may be writable by others.
 
-use crate::policy::Policy;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{File, Metadata};
@@ -106,9 +105,7 @@ impl HookDirectory {
 
     /// Adds hooks defined in cluster keys. A local hook file with the same name takes precedence.
     pub fn add_key_hooks(&mut self, mut hooks: BTreeMap<String, Hook>) {
-        hooks.retain(|name, hook| {
-            Policy::of(hook).supersedes_local_hooks || !self.names.contains(name)
-        });
+        hooks.retain(|name, hook| hook.site.is_some() || !self.names.contains(name));
         self.names.extend(hooks.keys().cloned());
         self.names.sort();
         self.names.dedup();

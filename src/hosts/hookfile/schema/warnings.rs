@@ -3,7 +3,6 @@
 use super::file::Hook;
 use super::path_item::{PathItem, PathKind};
 use super::settings::HOST;
-use crate::policy::Policy;
 
 /// A warning about one setting of a hook. Its text quotes no value.
 pub struct SettingWarning {
@@ -196,7 +195,7 @@ impl Hook {
     /// Omits a service whose unit file this hook writes, because it may not exist yet.
     pub fn list_expected_services(&self) -> Vec<String> {
         // A site generates the announcer of its unit, so the two cannot disagree.
-        if self.at_once.is_none() || Policy::of(self).owns_announcer {
+        if self.at_once.is_none() || self.site.is_some() {
             return Vec::new();
         }
 

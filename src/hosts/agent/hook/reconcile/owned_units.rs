@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
 
 use crate::unit::reload_daemon;
@@ -26,7 +25,7 @@ pub(super) fn has_systemd() -> bool {
 }
 
 /// Lists the units that cannot exist without the `pruned` files, in the order in which to stop them.
-pub(super) fn list_owned_units(policy: Policy, pruned: &[PathBuf]) -> Vec<String> {
+pub(super) fn list_owned_units(is_service: bool, pruned: &[PathBuf]) -> Vec<String> {
     let is_alias = |file: &Path| {
         let target = file.read_link();
         target.is_ok_and(|target| target.file_name() != file.file_name())
@@ -34,7 +33,7 @@ pub(super) fn list_owned_units(policy: Policy, pruned: &[PathBuf]) -> Vec<String
     let files = Vec::from_iter(pruned.iter().filter(|file| !is_alias(file)).cloned());
 
     let mut units = select_units(&files, Path::exists);
-    units.retain(|unit| policy.manages_units || !is_shared_type(unit));
+    units.retain(|unit| is_service || !is_shared_type(unit));
     if files.iter().any(|file| needs_daemon_reload(file)) {
         units.extend(list_generated_services(&files));
     }

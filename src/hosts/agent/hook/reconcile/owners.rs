@@ -6,7 +6,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::file::Hook;
 
 use super::plan::StatePlan;
@@ -28,7 +27,7 @@ impl StatePlan {
             complete,
             Err(UserError::NotFound(_) | UserError::GroupNotFound(_))
         );
-        let follows_service = Policy::of(hook).creates_users && !hook.after.is_empty();
+        let follows_service = hook.site.is_some() && !hook.after.is_empty();
         let may_get_owner = hook.prepare.is_some() || setup::is_needed(hook) || follows_service;
         if !lacks_owner || !may_get_owner {
             return complete;

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use oxetcd_hookfile::copies::list_implied_directories;
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
@@ -188,8 +187,10 @@ impl StatePlan {
         !self.files.is_empty() || self.prunes()
     }
 
-    pub(crate) fn policy(&self) -> Policy {
-        Policy::of(&self.hook)
+    /// Returns whether the hook is a site's service. A site declares more than a hand-written hook,
+    /// so the host can do more for it. Hand-written hooks keep their released behaviour.
+    pub(crate) fn is_service(&self) -> bool {
+        self.hook.site.is_some()
     }
 
     pub(super) fn prunes(&self) -> bool {
@@ -324,7 +325,7 @@ impl StatePlan {
     pub(super) fn to_spec(&self, words: &[String]) -> CommandSpec {
         let is_script = matches!(words, [shell, flag, _] if shell == "/bin/sh" && flag == "-c");
         let mut words = Vec::from_iter(words.iter().map(OsString::from));
-        if is_script && self.policy().has_strict_scripts {
+        if is_script && self.is_service() {
             words.insert(1, OsString::from("-e"));
         }
 

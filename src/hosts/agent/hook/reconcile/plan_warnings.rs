@@ -57,7 +57,7 @@ impl StatePlan {
             .metadata()
             .is_ok_and(|found| found.mode() & 0o004 == 0);
         // A site knows which of its files use a secret, and makes those private.
-        let may_have_secret = !self.more_keys.is_empty() && !self.policy().declares_inputs;
+        let may_have_secret = !self.more_keys.is_empty() && !self.is_service();
         if may_have_secret && file.mode.is_none() && !is_private {
             warnings.push(format!(
                 "all users can read {dest}, which combines several keys; set `mode`, such as \"0640\" if it has a password"

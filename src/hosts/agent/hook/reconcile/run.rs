@@ -100,7 +100,7 @@ pub(in crate::hook) async fn run(
     print: PrintLine,
 ) -> Result<u8, RunError> {
     // A site's templates cannot list keys, so a directory that appears without an event alters no file.
-    let relisting = if plan.policy().declares_inputs {
+    let relisting = if plan.is_service() {
         Relisting::IfChanged
     } else {
         Relisting::Always
@@ -109,7 +109,7 @@ pub(in crate::hook) async fn run(
 
     notify.update(&plan.name, |status| {
         // An edited or renamed balancer stays a follower throughout, or a backend could stop unnoticed.
-        if !plan.policy().always_follows_backends || plan.list_instance_prefixes(true).is_empty() {
+        if !plan.is_service() || plan.list_instance_prefixes(true).is_empty() {
             status.follower = to_follower(&plan);
             status.following = None;
         } else if status.follower.is_none() && !plan.hook.backends().is_empty() {

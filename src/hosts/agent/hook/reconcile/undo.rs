@@ -103,7 +103,7 @@ pub(in crate::hook) async fn find_undo_in_site(
 /// Returns the undo that has last changed a running hook, if the cluster confirms one.
 pub(super) async fn find_for_hook(client: &Client, plan: &StatePlan, index: u64) -> Option<Undo> {
     // The undo of an adoption brings a hand-written hook back without touching its keys.
-    if !plan.policy().supersedes_local_hooks
+    if !plan.is_service()
         && let Some(passed) = RenderRecord::peek(&plan.state).hook
         && passed.target.is_some()
         && let Some((site, service)) = layout::parse_hook_key(&passed.key)

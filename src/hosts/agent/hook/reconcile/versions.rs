@@ -13,7 +13,6 @@ use oxetcd_base::access::site_layout::instances_prefix;
 use oxetcd_client::Client;
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_fleet::rollout::order::HookOrder;
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::steps::{compare, compare_in_site, has_checks};
 use oxetcd_template::watched::coverage::Coverage;
@@ -241,9 +240,7 @@ impl StatePlan {
 
         match record.hook.as_ref().map(|passed| passed.parse()) {
             // A plan cannot know how long the steps took here, so a time limit restarts nothing.
-            Some(Ok(passed))
-                if Policy::of(&passed).follows_plans || self.policy().follows_plans =>
-            {
+            Some(Ok(passed)) if passed.site.is_some() || self.is_service() => {
                 compare_in_site(&passed, &self.hook)
             }
             Some(Ok(passed)) => {
@@ -253,7 +250,7 @@ impl StatePlan {
             Some(Err(_)) => UntriedSteps::Command,
             // No definition of this hook has succeeded here yet, so force only its checks. Forcing
             // its command could restart a service whose files are already up to date.
-            None if has_checks(&self.hook) || self.policy().follows_plans => UntriedSteps::Checks,
+            None if has_checks(&self.hook) || self.is_service() => UntriedSteps::Checks,
             // The files may be left from an undone attempt whose announcement was refused.
             None if !self.named_services().is_empty() => UntriedSteps::Checks,
             None => UntriedSteps::None,

@@ -27,7 +27,6 @@ use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::Client;
 use oxetcd_fleet::report::Leftover;
 use oxetcd_hookfile::leftovers::{LEFTOVER_INTERVAL, describe_paths};
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::stored::StoredHook;
@@ -203,7 +202,7 @@ impl Removals {
         let Ok(hook) = stored.parse() else {
             return;
         };
-        let is_listed = Policy::of(&hook).retires_when_unlisted;
+        let is_listed = hook.site.is_some();
         if !(hook.has_files() || is_listed) || self.is_pending(name) {
             return;
         }

@@ -18,7 +18,6 @@ use oxetcd_client::{Client, HistoryError, RecordError};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::order::{HookOrder, OrderQuery, OrderWait, RetirementQuery};
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 
@@ -120,8 +119,7 @@ impl RemovalTask {
     /// Lets a balancer follow its backends while it waits, because it still gets requests.
     fn follow_backends(&mut self) {
         let has_begun = matches!(self.note.state, State::Retiring { units: Some(_), .. });
-        if !Policy::of(&self.hook).always_follows_backends || self.following.is_some() || has_begun
-        {
+        if self.hook.site.is_none() || self.following.is_some() || has_begun {
             return;
         }
 
@@ -160,8 +158,7 @@ impl RemovalTask {
         let backends = self.hook.backends().iter();
         let backends =
             Vec::from_iter(backends.map(|service| layout::instances_prefix(site, service)));
-        let keeps_following =
-            Policy::of(&self.hook).always_follows_backends && self.retirement.is_none();
+        let keeps_following = self.hook.site.is_some() && self.retirement.is_none();
 
         self.notify.update(&self.name, |status| {
             let progress = HookProgress {
@@ -274,7 +271,7 @@ impl RemovalTask {
         let Some(retirement) = &mut self.retirement else {
             return Ok(());
         };
-        if Policy::of(&self.hook).follows_plans {
+        if self.hook.site.is_some() {
             retirement.note_remaining_files()?;
         }
 
@@ -286,7 +283,7 @@ impl RemovalTask {
         }
         let Some(units) = begun.or_else(|| stopping.clone()) else {
             // A plan takes a service that returns to a host for a new one.
-            if Policy::of(&self.hook).follows_plans {
+            if self.hook.site.is_some() {
                 retirement.leave_paths()?;
                 retirement.forget()?;
             }
@@ -423,7 +420,7 @@ impl RemovalTask {
         hook.once = true;
         hook.prepare = None;
         hook.retire_command.clone_from(&self.hook.retire_command);
-        hook.prunes = undone_since.is_none() || Policy::of(&hook).retires_when_unlisted;
+        hook.prunes = undone_since.is_none() || hook.site.is_some();
 
         let plan = HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)?;
         let HookPlan::State(plan) = plan else {
@@ -469,7 +466,7 @@ impl RemovalTask {
                 status.queued = Some(reason);
             }
 
-            if Policy::of(&self.hook).follows_plans
+            if self.hook.site.is_some()
                 && let Some(progress) = &mut status.progress
             {
                 progress.order.wait = wait;

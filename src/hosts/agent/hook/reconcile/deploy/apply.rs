@@ -452,7 +452,7 @@ impl Attempt {
                 removed.push(dest.to_path_buf());
             }
         }
-        list_owned_units(self.plan.policy(), &removed)
+        list_owned_units(self.plan.is_service(), &removed)
     }
 
     fn describe_removal(&self, dest: &Path) -> String {

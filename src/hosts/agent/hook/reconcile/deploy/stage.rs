@@ -105,10 +105,7 @@ pub(crate) fn stage(
         let new = staging.add(&path)?;
         check_replacement(plan, &owned, new, &staged.digests).map_err(|error| new.error(error))?;
         // Staging a removal writes nothing, so it would fail only once the change has begun.
-        if plan.policy().blames_broken_disk
-            && path.content == Content::Absent
-            && is_read_only(&path.dest)
-        {
+        if plan.is_service() && path.content == Content::Absent && is_read_only(&path.dest) {
             return Err(new.error(io::Error::from(nix::Error::EROFS)));
         }
         if let Some(copy) = copies.get(&path.dest) {

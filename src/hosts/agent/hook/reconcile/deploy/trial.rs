@@ -323,7 +323,7 @@ impl Attempt {
         let added = good.without_taken(&self.plan).list_added(&self.plan);
 
         // Keep the announcers, because the turn may wait for them. It stops a site's announcer itself.
-        let mut units = list_owned_units(self.plan.policy(), &added);
+        let mut units = list_owned_units(self.plan.is_service(), &added);
         units.retain(|unit| !unit.starts_with(ANNOUNCER));
 
         for unit in units {
@@ -423,7 +423,7 @@ impl Attempt {
     pub(crate) fn refresh_context(&mut self) {
         self.context = hook_variables(&self.plan.name, &self.client);
 
-        if self.plan.policy().is_host_specific
+        if self.plan.is_service()
             && let Some(address) = self.plan.host.facts().address
         {
             self.record.site.address = Some(address);

@@ -324,7 +324,7 @@ pub(crate) async fn look_up_host(
         .flatten()
         .any(|template| has_host_read(&template.text));
 
-    if has_host_vars || reads_host || plan.policy().is_host_specific {
+    if has_host_vars || reads_host || plan.is_service() {
         plan.host.refresh(client).await?;
     }
     Ok(())

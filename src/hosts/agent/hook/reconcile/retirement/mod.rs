@@ -150,7 +150,7 @@ impl Retirement {
         if pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty() {
             return Ok(None);
         }
-        Ok(Some(list_owned_units(self.plan.policy(), &pruned)))
+        Ok(Some(list_owned_units(self.plan.is_service(), &pruned)))
     }
 
     /// Lists the services that may go down with `units` and the files. `None` means all services.
@@ -302,8 +302,7 @@ impl Retirement {
             if self.reload.is_command_safe && !has_stopped_program {
                 return Ok(Some(Arc::clone(&self.plan.spec)));
             }
-            let has_program =
-                !self.plan.policy().manages_units || self.plan.hook.site_unit().is_some();
+            let has_program = !self.plan.is_service() || self.plan.hook.site_unit().is_some();
             if !has_stopped_program && has_program && !self.plan.hook.words.is_empty() {
                 self.missed_reload = Some(String::from("it had no `retire-command`"));
             }
@@ -331,7 +330,7 @@ impl Retirement {
 
             if has_property(unit, "CanReload=yes").await? {
                 reloaded.push(unit.as_str());
-                if self.plan.policy().manages_units && self.plan.withholds() {
+                if self.plan.is_service() && self.plan.withholds() {
                     self.missed_reload = Some(format!("{unit} needs a restart"));
                 }
             } else {

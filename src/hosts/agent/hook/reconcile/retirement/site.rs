@@ -171,12 +171,12 @@ impl Retirement {
     }
 
     pub(super) fn is_undone_in_site(&self) -> bool {
-        self.plan.policy().retires_when_unlisted && self.target.removals.undone_since.is_some()
+        self.plan.is_service() && self.target.removals.undone_since.is_some()
     }
 
     /// Returns whether a site's service keeps all of its own files, as after an adoption or a rename.
     pub(super) fn changes_only_announcers(&self) -> bool {
-        if !self.plan.policy().owns_announcer {
+        if !self.plan.is_service() {
             return false;
         }
         let mut changed = owned::list_prunable(&self.plan, &self.target);

@@ -89,7 +89,7 @@ impl Attempt {
                 disabled?;
                 // Ignore an error, because nothing starts a disabled announcer.
                 let _ = announcer_copy::remove(unit);
-                if self.plan.policy().owns_announcer
+                if self.plan.is_service()
                     && let Some(service) = to_service(unit)
                 {
                     // Ignore an error, which only leaves a warning in the host's report for an hour.

@@ -26,7 +26,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use oxetcd_fleet::report::TurnStep;
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::SystemFile;
 use oxetcd_rollout::host::Progress;
@@ -41,8 +40,7 @@ use crate::hook::unconfined;
 /// Returns whether each change of `hook` begins by looking for missing packages or users.
 pub(super) fn is_needed(hook: &Hook) -> bool {
     let mut kinds = hook.list_dests().map(SystemFile::from_path);
-    let has_users =
-        Policy::of(hook).creates_users && kinds.any(|kind| kind == Some(SystemFile::Sysusers));
+    let has_users = hook.site.is_some() && kinds.any(|kind| kind == Some(SystemFile::Sysusers));
     has_users || !hook.packages().is_empty()
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn to_sysusers_command(
     }));
     let is_new = |file: &&Rendered| record.files.get(&file.dest) != Some(&file.content.to_digest());
     let is_due = plan.lacks_owner || sources.iter().any(is_new);
-    if !plan.policy().creates_users || sources.is_empty() || !is_due {
+    if !plan.is_service() || sources.is_empty() || !is_due {
         return Ok(None);
     }
 

@@ -21,7 +21,7 @@ impl StatePlan {
     /// Returns whether a change of `dest` concerns only an announcer, and so needs no command.
     pub(crate) fn is_announcer_file(&self, record: &RenderRecord, dest: &Path) -> bool {
         // A hand-written hook that returns after an undo removes the site's announcer.
-        (self.policy().owns_announcer || record.site.announcer.is_some()) && is_announcer_path(dest)
+        (self.is_service() || record.site.announcer.is_some()) && is_announcer_path(dest)
     }
 
     /// Returns whether the announcer has to be started, restarted or stopped.
@@ -145,7 +145,7 @@ impl Attempt {
                 continue;
             }
 
-            for unit in list_owned_units(self.plan.policy(), std::slice::from_ref(dest)) {
+            for unit in list_owned_units(self.plan.is_service(), std::slice::from_ref(dest)) {
                 let is_in_use = run_systemctl(&["is-active", "--", &unit]).await.is_some()
                     || run_systemctl(&["is-enabled", "--", &unit]).await.is_some();
                 if is_in_use {
@@ -160,7 +160,7 @@ impl Attempt {
         let stopped = self.record.site.stopped_announcers.iter();
         let restored = Vec::from_iter(stopped.filter(|file| file.exists()).cloned());
 
-        for unit in list_owned_units(self.plan.policy(), &restored) {
+        for unit in list_owned_units(self.plan.is_service(), &restored) {
             self.call_systemctl(&["enable", "--now", "--", &unit])
                 .await?;
             self.log(&format!("started {unit}"));

@@ -59,7 +59,7 @@ impl Attempt {
 
     /// Records the files that `prepare` has installed, even if it has failed.
     pub(crate) async fn note_prepared_files(&self) -> Result<(), ApplyError> {
-        if !self.plan.policy().guards_foreign_files {
+        if !self.plan.is_service() {
             return Ok(());
         }
         let state = self.plan.state.clone();

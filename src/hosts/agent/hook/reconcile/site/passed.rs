@@ -15,7 +15,7 @@ impl Attempt {
         inputs: Option<Arc<BalancerInputs>>,
         is_repetition: bool,
     ) {
-        if !self.plan.policy().follows_plans && self.record.site.is_empty() {
+        if !self.plan.is_service() && self.record.site.is_empty() {
             return;
         }
         if self.record.is_command_pending {
@@ -40,7 +40,7 @@ impl Attempt {
             .retain(|file| self.plan.hook.wants_absent(file));
         site.new_packages
             .retain(|package| !self.plan.hook.packages().contains(package));
-        if !self.plan.policy().follows_plans {
+        if !self.plan.is_service() {
             *site = SiteRecord::default();
         }
         if let Some(balancer) = &mut self.balancer {

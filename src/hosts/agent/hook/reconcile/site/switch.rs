@@ -1,6 +1,5 @@
 //! Reverses a service's failed switch to another unit, which could otherwise keep the service's port.
 
-use oxetcd_hookfile::policy::Policy;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,9 +20,7 @@ impl Attempt {
         let units = plan.hook.site_units();
         let main = Vec::from_iter(plan.hook.site_unit().map(String::from));
         let known = match plan.find_previous(&self.record) {
-            Some(previous) if Policy::of(&previous.hook).manages_units => {
-                previous.hook.site_units()
-            }
+            Some(previous) if previous.hook.site.is_some() => previous.hook.site_units(),
             // The main unit of a new service has a baseline instead.
             _ if self.record.has_never_passed() => &main,
             Some(_) | None => units,

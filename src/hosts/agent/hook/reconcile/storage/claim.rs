@@ -70,7 +70,7 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<FileLock>, ClaimError> {
 /// Waits for the files that a change moves to a site's service. The former version of another
 /// service keeps their locks until its turn has ended.
 pub(in crate::hook) async fn wait_for_release(plan: &StatePlan, stage: &watch::Receiver<Stage>) {
-    if !plan.policy().guards_foreign_files || !plan.is_from_change {
+    if !plan.is_service() || !plan.is_from_change {
         return;
     }
 

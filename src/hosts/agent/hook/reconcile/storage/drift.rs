@@ -193,7 +193,7 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
 /// a hand edit has already put the content in place, because the service may not have loaded it.
 pub(crate) fn may_commit_edit(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
     let written = record.find_written(&file.dest);
-    plan.hook.site.is_some()
+    plan.is_service()
         && plan.leaves_edits()
         && matches!(file.content, Content::File(_))
         && written.is_some_and(|digest| digest != file.content.to_digest())
@@ -216,7 +216,7 @@ impl ForeignChange {
     fn is_left_by_turn(&self, plan: &StatePlan) -> bool {
         // Assume so for an edit that an earlier release has left, so that an upgrade restarts nothing.
         let is_from_turn = self.is_from_turn.unwrap_or(true);
-        is_from_turn && !self.is_restored && plan.policy().manages_units
+        is_from_turn && !self.is_restored && plan.is_service()
     }
 
     fn is_loss_of_turn(&self, plan: &StatePlan) -> bool {

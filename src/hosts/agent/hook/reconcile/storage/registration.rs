@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use oxetcd_base::util::digest::digest;
 use oxetcd_client::Client;
 use oxetcd_fleet::rollout::Group;
-use oxetcd_hookfile::policy::Policy;
 use oxetcd_hookfile::schema::directory::{HookDirectory, PrintLine};
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
@@ -109,9 +108,7 @@ impl Note {
 
         // A site's hook supersedes a local hook, and inherits no rollout.
         if let Ok(hooks) = read_key_hooks(&self.directory, state)
-            && let Some(hook) = hooks
-                .get(name)
-                .filter(|hook| Policy::of(hook).supersedes_local_hooks)
+            && let Some(hook) = hooks.get(name).filter(|hook| hook.site.is_some())
         {
             return !self.is_rollout_of(hook);
         }
@@ -139,9 +136,7 @@ impl Note {
         let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
         let passed = passed.and_then(|source| source.parse().ok());
         let is_inherited = present.is_by_state()
-            && passed.is_some_and(|hook| {
-                !Policy::of(&hook).supersedes_local_hooks && self.is_rollout_of(&hook)
-            });
+            && passed.is_some_and(|hook| hook.site.is_none() && self.is_rollout_of(&hook));
         !self.is_rollout_of(present) && !is_inherited
     }
 

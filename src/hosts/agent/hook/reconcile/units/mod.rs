@@ -78,7 +78,7 @@ pub(super) async fn activate(
         }
     }
 
-    if change.confirms_survival {
+    if change.is_hand_written {
         return Box::pin(confirm_survival(&calls, &units, watched)).await;
     }
     Outcome::Exited(0)

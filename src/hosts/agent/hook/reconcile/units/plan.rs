@@ -51,10 +51,9 @@ pub(crate) struct UnitChange {
     pub(super) reloads: bool,
     /// Whether the listed units must also start at boot.
     pub(super) enables: bool,
-    /// Whether a unit that is turned off stays so, even if it is listed.
-    pub(super) keeps_stopped: bool,
-    /// Whether the activation checks that the listed units survive. A site's health check does that itself.
-    pub(super) confirms_survival: bool,
+    /// Whether a hand-written hook names the units. A unit that is turned off then stays so, and the
+    /// activation checks that the others survive, because no health check follows.
+    pub(super) is_hand_written: bool,
     /// The units that ran before the change, and that a failed attempt may have stopped.
     pub(super) ran_before: BTreeSet<String>,
     /// The parts that a listed unit wanted before the change, and that it may no longer want afterwards.
@@ -198,7 +197,7 @@ impl UnitChange {
 
     /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.
     pub(super) fn leaves_stopped(&self, unit: &UnitFacts) -> bool {
-        self.keeps_stopped && unit.is_turned_off && !self.ran_before.contains(&unit.name)
+        self.is_hand_written && unit.is_turned_off && !self.ran_before.contains(&unit.name)
     }
 
     /// Returns whether a changed file has settings of `unit`.

@@ -39,8 +39,7 @@ fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
             .collect(),
         reloads,
         enables: true,
-        keeps_stopped: false,
-        confirms_survival: false,
+        is_hand_written: false,
         droppable: BTreeSet::new(),
         ran_before: BTreeSet::from(["lost.service", "lost.socket"].map(String::from)),
     };
@@ -272,7 +271,7 @@ fn the_implicit_dependencies_of_a_service_are_not_queried() {
 #[test]
 fn a_hook_starts_only_a_unit_that_has_failed_or_that_it_has_stopped() {
     let change = UnitChange {
-        keeps_stopped: true,
+        is_hand_written: true,
         ran_before: BTreeSet::from([String::from("lost.service")]),
         ..UnitChange::default()
     };

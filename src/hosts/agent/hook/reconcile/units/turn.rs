@@ -25,7 +25,7 @@ use crate::hook::reconcile::undo;
 impl Attempt {
     /// Returns whether the unit planner takes the place of the hook's command.
     fn plans_units(&self) -> bool {
-        self.plan.policy().manages_units || self.plan.hook.turn.unit_action.is_some()
+        self.plan.is_service() || self.plan.hook.turn.unit_action.is_some()
     }
 
     /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
@@ -50,7 +50,7 @@ impl Attempt {
 
     /// Predicts whether a turn of a site's service with `files` would interrupt no unit.
     pub(crate) async fn would_only_reload(&self, files: &[Rendered]) -> bool {
-        if !self.plan.policy().manages_units || !has_systemd() || self.plan.owes_restart() {
+        if !self.plan.is_service() || !has_systemd() || self.plan.owes_restart() {
             return false;
         }
 
@@ -100,7 +100,7 @@ impl Attempt {
             units = find_units(&change).await.unwrap_or_default();
         }
 
-        if self.plan.policy().manages_units {
+        if self.plan.is_service() {
             change.droppable = change.list_droppable(&units);
         }
 
@@ -116,13 +116,13 @@ impl Attempt {
                 running.insert(unit.name.clone());
             } else if unit.is_listed && change.leaves_stopped(unit) {
                 self.log(&describe_stopped(&unit.name));
-            } else if unit.is_listed && change.keeps_stopped && !unit.is_missing {
+            } else if unit.is_listed && change.is_hand_written && !unit.is_missing {
                 running.insert(unit.name.clone());
             }
         }
         self.record.site.running_units = running;
 
-        if self.plan.policy().manages_units {
+        if self.plan.is_service() {
             return self.plan_service_turn(change, &units, index).await;
         }
         let turn = UnitTurn {
@@ -146,15 +146,13 @@ impl Attempt {
             BTreeSet::new()
         };
 
-        let manages_units = self.plan.policy().manages_units;
         UnitChange {
             listed: list_named_units(hook).to_vec(),
             shipped: hook.list_dests().map(PathBuf::from).collect(),
             changed: self.record.site.changed_paths.clone(),
             reloads: may_reload && !self.plan.owes_restart(),
-            enables: manages_units,
-            keeps_stopped: !manages_units,
-            confirms_survival: !manages_units,
+            enables: self.plan.is_service(),
+            is_hand_written: !self.plan.is_service(),
             ran_before,
             droppable: BTreeSet::new(),
         }
@@ -164,9 +162,9 @@ impl Attempt {
     /// stopped, the operator has stopped it.
     pub(crate) async fn forget_surviving_units(&mut self) {
         let turn = self.plan.unit_turn.as_ref();
-        let keeps_stopped = turn.is_some_and(|turn| turn.change.keeps_stopped);
+        let is_hand_written = turn.is_some_and(|turn| turn.change.is_hand_written);
         let recorded = &mut self.record.site.running_units;
-        if !keeps_stopped || recorded.is_empty() {
+        if !is_hand_written || recorded.is_empty() {
             return;
         }
 

@@ -77,7 +77,7 @@ impl Guard {
 
         self.update(|status| status.failure = Some(failure.clone()));
         // A client asks for the cause as soon as the change has failed.
-        if self.attempt.plan.policy().follows_plans {
+        if self.attempt.plan.is_service() {
             self.notify.report_soon();
         }
         failure

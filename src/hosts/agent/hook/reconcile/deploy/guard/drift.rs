@@ -41,7 +41,7 @@ impl Guard {
     /// Compares the files of a site's service with the rendered ones, once `trial` has passed.
     pub(super) async fn compare_after_turn(&mut self, trial: &Trial) {
         let plan = Arc::clone(&self.attempt.plan);
-        if !plan.policy().manages_units || trial.kind == TrialKind::Checks {
+        if !plan.is_service() || trial.kind == TrialKind::Checks {
             return;
         }
 

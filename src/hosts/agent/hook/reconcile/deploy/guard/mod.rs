@@ -262,7 +262,7 @@ impl Guard {
     ///   discarded.
     fn accept(&mut self, latest: Prepared) {
         // The rendering has looked up the host's address, which a site's probe needs.
-        if self.attempt.plan.policy().is_host_specific {
+        if self.attempt.plan.is_service() {
             self.attempt.refresh_context();
         }
 
@@ -302,7 +302,7 @@ impl Guard {
 
         // A site's files contain the host's name. Identify them by their keys, so that only the
         // first host has to stay healthy for the default time.
-        let version = if self.attempt.plan.policy().is_host_specific && prepared.files.is_ok() {
+        let version = if self.attempt.plan.is_service() && prepared.files.is_ok() {
             &prepared.state
         } else {
             &prepared.digest
@@ -372,7 +372,7 @@ impl Guard {
     /// Prints `error`, records the failure in the hook's status, and returns the error's summary.
     fn fail(&self, error: &ApplyError) -> String {
         let mut text = error.to_string();
-        if let Some(setting) = error.find_expired_limit(self.attempt.plan.hook.site.is_some()) {
+        if let Some(setting) = error.find_expired_limit(self.attempt.plan.is_service()) {
             text += &format!("; `{setting}` sets that limit");
         }
 

@@ -220,8 +220,7 @@ impl Guard {
             }),
             has_removals: !list_prunable(plan, prepared).is_empty(),
             can_await_backends: self.can_await_backends(),
-            awaits_survey: plan.policy().guards_foreign_files
-                && self.deployer.machine().can_reject(),
+            awaits_survey: plan.is_service() && self.deployer.machine().can_reject(),
             ..OrderQuery::default()
         };
 

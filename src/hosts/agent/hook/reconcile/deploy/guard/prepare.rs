@@ -147,7 +147,7 @@ impl Guard {
         } else if *self.attempt.stage.borrow() >= Stage::Stopping {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
-        } else if plan.policy().blames_broken_disk
+        } else if plan.is_service()
             && let Some(path) = find_read_only(&plan, &self.attempt.record)
         {
             // Report the fault of the disk, which probably has failed the command too.

@@ -20,7 +20,7 @@ impl Guard {
     }
 
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {
-        let follows_plans = self.attempt.plan.policy().follows_plans;
+        let is_service = self.attempt.plan.is_service();
         self.update(|status| {
             // Send the modes in the report that ends a change, so that `apply` can warn of them.
             // Until the hook has passed, they may be those of its previous version.
@@ -30,13 +30,13 @@ impl Guard {
 
             if let Some(progress) = &mut status.progress {
                 let applied_before = progress.applied;
-                if follows_plans {
+                if is_service {
                     self.show_effect(progress);
                 }
                 change(progress);
 
                 // A site's change ends only once the reports say which hosts it has altered.
-                if follows_plans && progress.applied > applied_before {
+                if is_service && progress.applied > applied_before {
                     self.notify.report_soon();
                 }
             }
@@ -65,7 +65,7 @@ impl Guard {
         let clusters = self
             .find_rendered_cluster()
             .zip(self.attempt.client.cluster_id());
-        self.attempt.plan.policy().follows_plans
+        self.attempt.plan.is_service()
             && clusters.is_some_and(|(rendered, present)| rendered != present)
     }
 

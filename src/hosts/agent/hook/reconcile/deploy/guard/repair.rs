@@ -14,7 +14,7 @@ impl Guard {
     pub(super) async fn restore_files(&mut self) {
         let plan = Arc::clone(&self.attempt.plan);
         let record = self.attempt.record.clone();
-        if plan.policy().manages_units
+        if plan.is_service()
             && let Err(error) = in_thread(move || save_edits(&plan, &record)).await
         {
             self.print(&format!("warning: {error}"));

@@ -57,9 +57,7 @@ impl Guard {
             self.attempt.forget_ending_announcements(&[]);
         } else if matches!(step, Step::Commit | Step::CommitRollback) {
             self.sync_turn().await?;
-        } else if matches!(step, Step::Prepare | Step::Stage)
-            && self.attempt.plan.policy().follows_plans
-        {
+        } else if matches!(step, Step::Prepare | Step::Stage) && self.attempt.plan.is_service() {
             if self.find_following().is_some() {
                 self.attempt.follow_backends().await;
             }
@@ -103,7 +101,7 @@ impl Guard {
     /// its turn, because the other hosts take that as a sign that it has found none.
     pub(super) async fn survey_paths(&mut self, feed: &watch::Receiver<FeedState>) {
         let index = self.prepared.as_ref().map(|prepared| prepared.index);
-        let is_due = self.attempt.plan.policy().guards_foreign_files
+        let is_due = self.attempt.plan.is_service()
             && self.surveyed != index
             && self.turn.deferred.is_none()
             && self.deployer.machine().can_reject();
@@ -151,7 +149,7 @@ impl Guard {
     /// Forgets the last refusal if the hook has now passed with its path.
     pub(super) fn forget_refusal(&self) {
         let plan = &self.attempt.plan;
-        if plan.policy().guards_foreign_files
+        if plan.is_service()
             && let Some(refusal) = Refusal::load(&plan.state)
             && plan.find_item(&refusal.path).is_some()
         {

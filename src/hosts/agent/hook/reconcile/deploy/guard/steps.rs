@@ -54,7 +54,7 @@ impl Guard {
 
         self.attempt.output.begin_trial(TrialStyle {
             is_rollback: trial.kind == TrialKind::Rollback,
-            keeps_ended: present.policy().follows_plans,
+            keeps_ended: present.is_service(),
         });
 
         let mut work = Work::default();
@@ -123,7 +123,8 @@ impl Guard {
             }
             Step::Check => {
                 work.staged().change.is_forced = trial.terms.is_forced;
-                work.is_check_deferred = attempt.plan.policy().withdraws_before_check
+                // Withdraw a site's instance first, because it may read its files for each request.
+                work.is_check_deferred = attempt.plan.is_service()
                     && attempt.plan.withholds()
                     && !trial.terms.is_resumed;
                 if work.is_check_deferred {

@@ -59,7 +59,7 @@ impl Guard {
                     self.update_progress(|progress| progress.reannounced_at = Some(index));
                 }
                 self.turn.has_only_checked =
-                    self.attempt.plan.policy().follows_plans && trial.kind == TrialKind::Checks;
+                    self.attempt.plan.is_service() && trial.kind == TrialKind::Checks;
                 self.update(|status| {
                     if trial.has_acted || status.failing.is_some() {
                         status.succeed(status::now());
@@ -99,7 +99,7 @@ impl Guard {
             return fault;
         }
 
-        if self.attempt.plan.policy().blames_broken_disk && self.is_of_broken_disk(error) {
+        if self.attempt.plan.is_service() && self.is_of_broken_disk(error) {
             fault.kind = FaultKind::Disk;
         }
 

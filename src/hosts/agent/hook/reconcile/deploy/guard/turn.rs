@@ -181,7 +181,7 @@ impl Guard {
 
         let mut passes = self.attempt.probe_service().await;
         let is_site_repair =
-            self.attempt.plan.policy().manages_units && !self.attempt.record.has_never_passed();
+            self.attempt.plan.is_service() && !self.attempt.record.has_never_passed();
         if is_site_repair && passes == Some(false) {
             passes = Some(!stays_down(&mut self.attempt).await);
         }

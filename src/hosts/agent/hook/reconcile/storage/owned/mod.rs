@@ -403,8 +403,7 @@ impl OwnedPaths {
 
     /// Keeps a site from pruning the other paths of the hand-written hook that it supersedes.
     fn release_superseded(&mut self, plan: &StatePlan) {
-        let was_of_site =
-            std::mem::replace(&mut self.is_of_site, plan.policy().supersedes_local_hooks);
+        let was_of_site = std::mem::replace(&mut self.is_of_site, plan.is_service());
         if was_of_site || !self.is_of_site {
             return;
         }

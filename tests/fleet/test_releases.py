@@ -357,6 +357,10 @@ def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, 
         assert site.apply() == dict.fromkeys(WORKERS, "unchanged")
         site.member.ctl("cluster-version", "raise")
 
+    for name, host in site.hosts.items():
+        assert "BindsTo" not in host.read("/etc/systemd/system/etcd-announce@production.web.service")
+        assert "etcd-announce@" not in processes.read_log(f"{name}-hooks")
+
     # The stored secret is still there, and `prepare` has run already.
     site.replace("site.yaml", '"two"', '"three"')
     site.apply()
@@ -380,4 +384,5 @@ def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, p
         assert list(host.root.glob("srv/web/*")) == []
         assert host.read("/srv/cache.conf") == "size 1\n"
         assert host.read("/etc/systemd/system/web.service") is None
+        assert list(host.root.glob("etc/systemd/*/etcd-announce@*")) == []
         assert host.read("/etc/systemd/system/cache.service") is not None

@@ -251,16 +251,17 @@ scenario_shop_new_address() { # optional
   shop_serves h4 h2 h3
 }
 
-# The announcer for the new address fails too. It loses its wrong check only if the host repeats the turn, and so restarts it.
+# The announcer for the new address fails too. `status` says so until the operator has repaired it.
 scenario_shop_failed_move() { # optional
   local old new started=$EPOCHSECONDS folder=/run/systemd/system/etcd-announce@production.edge.service.d
   old=$(host_address h4) new=$(host_address h14)
   host_run h4 "mkdir $folder; printf '[Service]\nEnvironment=ETCD_ANNOUNCE_CHECK=false\n' >$folder/wrong.conf"
   shop_move_host h4 "$old" "$new"
-  within 180 host_run h4 "journalctl -u etcd-hooks --since @$started | grep 'edge: not announced'"
+  within 180 host_run h4 "journalctl -u etcd-hooks --since @$started | grep 'edge: moved etcd-announce@'"
+  within 60 host_run h1 '! etcdctl get /services/production.edge/h4'
   print_failure 5 shop_run 'etcdctl status .' >/dev/null
 
-  host_run h4 "rm -r $folder; systemctl daemon-reload"
+  host_run h4 "rm -r $folder; systemctl daemon-reload; systemctl restart etcd-announce@production.edge"
   within 180 shop_is_edge_at "$new"
   shop_move_host h4 "$new" "$old"
   within 180 shop_is_edge_at "$old"

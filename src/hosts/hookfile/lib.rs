@@ -8,7 +8,7 @@
 //! - `steps` finds the commands that an edit of a hook makes necessary.
 //! - `units` relates paths to the units of systemd.
 //! - `leftovers` describes the files that stay when no hook names them any more.
-//! - `compat` has the released lists of a hook's settings.
+//! - `compat` has the released lists of a hook's settings, and the announcer for older hosts.
 
 pub mod compat;
 pub mod copies;

@@ -1,4 +1,4 @@
-//! Finds the inputs of a site's templates. Hosts and plans both use this.
+//! Finds the announcer of a site's service, and the inputs of its templates. Hosts and plans both use this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,17 @@ use oxetcd_template::engine::RenderError;
 use oxetcd_template::site::{Backend, SiteInput};
 use oxetcd_template::watched::tree::Tree;
 
+use crate::schema::announcer::Announcer;
 use crate::schema::file::Hook;
 
 /// The part of a service's variables that is needed outside the sandbox.
 #[derive(Default, Deserialize)]
 struct SecretNames {
     secrets: BTreeSet<String>,
+}
+
+pub fn find_announcer(hook: &Hook) -> Option<&Announcer> {
+    hook.site.as_ref()?.announcer.as_ref()
 }
 
 /// Returns the site's part of a rendering job, or `None` for a hook that belongs to no site.

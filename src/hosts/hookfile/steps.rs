@@ -6,8 +6,8 @@ use oxetcd_fleet::rollout::UntriedSteps;
 
 use crate::schema::file::Hook;
 use crate::schema::path_item::PathItem;
-use crate::schema::site::is_announcer_path;
 use crate::schema::template::Template;
+use crate::site::find_announcer;
 
 /// The commands that a host runs for a change of a site's hook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,6 +20,7 @@ pub struct Steps {
 }
 
 /// Returns the commands that a host runs to go from `old` to `new`, which is a site's hook.
+/// `changed_paths` must not include the files of announcers.
 pub fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) -> Steps {
     let prepare = new.prepare.is_some() && old.is_none_or(|old| old.prepare != new.prepare);
     let untried = old.map_or(UntriedSteps::Checks, |old| compare_in_site(old, new));
@@ -27,7 +28,7 @@ pub fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) 
     let changes_service = prepare
         || has_new_start_command(old, new)
         || untried == UntriedSteps::Command
-        || changed_paths.iter().any(|path| !is_announcer_path(path));
+        || !changed_paths.is_empty();
     let takes_turn = prepare || untried != UntriedSteps::None || !changed_paths.is_empty();
     Steps {
         packages: !new.list_added_packages(old).is_empty(),
@@ -70,7 +71,8 @@ pub fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
 
     // Only the host knows whether it lacks a new package, and so whether the command must run.
     let steps = compare(old, new);
-    if new.list_added_packages(Some(old)).is_empty() {
+    let has_same_announcer = find_announcer(old) == find_announcer(new);
+    if has_same_announcer && new.list_added_packages(Some(old)).is_empty() {
         steps
     } else {
         steps.max(UntriedSteps::Checks)

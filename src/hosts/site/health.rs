@@ -95,12 +95,12 @@ pub(super) fn check(service: &Service<'_>, values: &Values<'_>, findings: &mut F
     }
 }
 
-/// Returns the words of the health check, which the hook and the announcer share.
-pub(super) fn build_probe(site: &str, service: &Service<'_>, values: &Values<'_>) -> Vec<String> {
+/// Returns the health check, which the hook and the announcer share.
+pub(super) fn build_probe(site: &str, service: &Service<'_>, values: &Values<'_>) -> Probe {
     let units = values.units().to_vec();
     let port = values.get("port").and_then(|port| port.parse().ok());
     let health = to_setting(service, values);
-    Probe::new((site, service.name), units, port, health.as_ref()).to_words()
+    Probe::new((site, service.name), units, port, health.as_ref())
 }
 
 /// Returns the value of `site.health` in the stored hook.

@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::strict::needs_escape;
+use oxetcd_hookfile::compat::to_announcer_item;
+use oxetcd_hookfile::schema::announcer::Announcer;
 use oxetcd_hookfile::schema::probe::quote_for_shell;
-use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
+use oxetcd_hookfile::schema::site::{DEFAULT_HEALTH_TIMEOUT, WRITTEN_DEFAULT_TIMEOUT};
 
-use super::announcer::format_announcer;
 use super::health::{self, HeaderFile, build_probe};
 use super::paths::Content;
 use super::resolve::Resolved;
@@ -101,10 +102,12 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
     }
 
     if values.unit().is_some() || values.get("health").is_some() {
-        hook["verify"] = json!(build_probe(site, resolved.service, values));
-        hook["verify-timeout"] = match values.get("health-timeout") {
-            Some(seconds) => to_number(seconds),
-            None => json!(DEFAULT_HEALTH_TIMEOUT.as_secs()),
+        hook["verify"] = json!(build_probe(site, resolved.service, values).to_words());
+        let default = json!(DEFAULT_HEALTH_TIMEOUT.as_secs());
+        hook["verify-timeout"] = match values.get("health-timeout").map(to_number) {
+            Some(seconds) if seconds == default => json!(WRITTEN_DEFAULT_TIMEOUT),
+            Some(seconds) => seconds,
+            None => default,
         };
         hook["on-failure"] = json!("rollback");
     }
@@ -210,16 +213,10 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
     }
 
     if let Some(unit) = values.unit() {
-        let dest = format!(
-            "{}/{}",
-            layout::UNIT_DIRECTORY,
-            layout::announcer_unit(site, service.name)
-        );
-        let prefix = layout::instances_prefix(site, service.name);
         let probe = build_probe(site, service, values);
         let health = health::to_setting(service, values);
-        let text = format_announcer(&prefix, unit, values.get("port"), &probe, health.as_ref());
-        items.push(json!({"dest": dest, "inline": text, "mode": "0644"}));
+        let announcer = Announcer::new((site, service.name), unit, probe, health.as_ref());
+        items.push(to_announcer_item(&announcer));
     }
     items
 }

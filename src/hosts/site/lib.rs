@@ -9,7 +9,6 @@
 //! Equal sources must give equal keys in every later release, or an upgrade of `etcdctl` would restart services.
 
 mod addresses;
-mod announcer;
 mod ansible_config;
 mod checks;
 mod compile;

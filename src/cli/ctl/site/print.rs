@@ -145,7 +145,7 @@ fn format_files<'a>(change: &'a ServiceChange, shown: &mut ShownFiles<'a>) -> St
     let host = change.hosts.first().map_or("", String::as_str);
     let mut text = String::new();
 
-    for file in &change.effect.files {
+    for file in change.effect.list_all_files() {
         let first = *shown.entry((change.service.as_str(), file)).or_insert(host);
         text += &format_file(file);
         match &file.diff {
@@ -226,7 +226,7 @@ fn change_to_json(change: &ServiceChange) -> Value {
         Action::Remove => removal,
     };
 
-    let files = effect.files.iter().map(|file| {
+    let files = effect.list_all_files().into_iter().map(|file| {
         json!({
             "path": file.path.to_string_lossy(),
             "action": name_action(file.action, "remove"),

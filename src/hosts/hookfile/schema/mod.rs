@@ -1,6 +1,7 @@
 //! Loads, parses and validates YAML hook definitions, from local files or from cluster keys.
 
 pub mod advice;
+pub mod announcer;
 pub mod directory;
 pub mod field;
 pub mod file;

@@ -10,6 +10,7 @@ use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_fleet::rollout::{AtOnce, Pace};
 use oxetcd_template::quote::is_name;
 
+use super::announcer::Announcer;
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::health::{self, HealthSetting, KNOWN_SETTINGS};
 use super::probe::Probe;
@@ -17,6 +18,10 @@ use super::template::{self, optional};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
 pub const DEFAULT_HEALTH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The `verify-timeout` of a service that sets `health-timeout` to the default. Every release reads this
+/// text, whereas older hosts would refuse a new setting.
+pub const WRITTEN_DEFAULT_TIMEOUT: &str = "30s";
 
 /// The settings of a hook that implements one service of a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +37,10 @@ pub struct SiteSettings {
     pub health: Option<HealthSetting>,
     /// The check that follows from the units, the port and `health`.
     pub probe: Probe,
+    /// Whether the service sets `health-timeout`, which then applies to reloads too.
+    pub has_health_timeout: bool,
+    /// The announcer, if the service has a unit.
+    pub announcer: Option<Announcer>,
     pub at_once: Option<AtOnce>,
     pub canary_healthy_for: Option<Duration>,
     /// The services whose instances the templates list.
@@ -95,6 +104,7 @@ pub fn find_main_unit(units: &[String]) -> Option<&str> {
 }
 
 /// Returns whether `path` configures only an announcer, so that a change of it restarts no service.
+/// A service names such a path to keep or to remove a hand-written announcer.
 pub fn is_announcer_path(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_in = |directory: &str| path.parent() == Some(Path::new(directory));
@@ -134,7 +144,15 @@ pub(super) fn extract(
         settings.port,
         settings.health.as_ref(),
     );
-    settings.default_modes = take_default_modes(hook)?;
+    settings.announcer = settings.unit().map(|unit| {
+        let probe = settings.probe.clone();
+        Announcer::new((name, service), unit, probe, settings.health.as_ref())
+    });
+
+    let timeout = hook.get("verify-timeout");
+    settings.has_health_timeout =
+        timeout.and_then(as_integer) != Some(DEFAULT_HEALTH_TIMEOUT.as_secs());
+    extract_from_files(hook, &mut settings)?;
     Ok(Some(settings))
 }
 
@@ -198,14 +216,12 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         before_start: optional(node, "before-start", script)?,
         after_start: optional(node, "after-start", script)?,
         port: optional(node, "port", port)?,
-        health: None,
-        probe: Probe::default(),
         at_once: optional(node, "at-once", at_once)?,
         canary_healthy_for: optional(node, "canary-healthy-for", field::duration)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),
         overwrites: optional(node, "overwrite", field::boolean)?.unwrap_or(false),
         packages: optional(node, "packages", packages)?.unwrap_or_default(),
-        default_modes: BTreeMap::new(),
+        ..SiteSettings::default()
     })
 }
 
@@ -255,27 +271,31 @@ fn packages(node: &Node) -> Result<Vec<String>, Expected> {
     names.collect()
 }
 
-fn take_default_modes(hook: &mut Node) -> Result<BTreeMap<PathBuf, u32>, Expected> {
-    let mut modes = BTreeMap::new();
+/// Takes the default modes out of `files`, and drops the announcer's template, which only older hosts use.
+fn extract_from_files(hook: &mut Node, settings: &mut SiteSettings) -> Result<(), Expected> {
     let Value::Map(pairs) = &mut hook.value else {
-        return Ok(modes);
+        return Ok(());
     };
 
     for (key, files) in pairs {
         let (Some("files"), Value::List(items)) = (key.scalar(), &mut files.value) else {
             continue;
         };
+        if let Some(path) = settings.announcer.as_ref().map(Announcer::to_path) {
+            items.retain(|item| item.get("dest").and_then(Node::scalar) != path.to_str());
+        }
+
         for item in items {
             if let Some(mode) = optional(item, "default-mode", template::mode)?
                 && let Some(dest) = optional(item, "dest", template::dest_path)?
                 && item.get("mode").is_none()
             {
-                modes.insert(dest, mode);
+                settings.default_modes.insert(dest, mode);
             }
             take(item, "default-mode");
         }
     }
-    Ok(modes)
+    Ok(())
 }
 
 /// Removes the setting `name` from a mapping, and returns its value.

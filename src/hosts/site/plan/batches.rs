@@ -3,7 +3,6 @@
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::rollout::AtOnce;
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::schema::site::is_announcer_path;
 
 use super::model::{Action, CommandKind, ServiceChange};
 use super::order::Transition;
@@ -91,10 +90,7 @@ impl Transition<'_> {
 /// Returns whether a host changes the service itself. A turn that only checks it is no canary.
 fn is_more_than_check(change: &ServiceChange) -> bool {
     let effect = &change.effect;
-    let has_file = effect
-        .files
-        .iter()
-        .any(|file| !is_announcer_path(&file.path));
+    let has_file = !effect.files.is_empty();
     let mut commands = effect.commands.iter();
     effect.action != Action::Remove
         && (has_file || commands.any(|command| command.kind != CommandKind::Check))

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::health::HealthSetting;
 use oxetcd_hookfile::schema::site::{SiteSettings, is_announcer_path};
+use oxetcd_hookfile::site::find_announcer;
 use oxetcd_hookfile::steps::predict_steps;
 use oxetcd_hookfile::units::UnitFile;
 use oxetcd_hookfile::wanted::Content;
@@ -44,19 +45,18 @@ impl Comparer {
         let no_paths = BTreeMap::new();
         let old_paths = old.map_or(&no_paths, |old| &old.paths);
         let mut files = Vec::new();
+        let mut announcers = Vec::new();
         let mut certain = Vec::new();
 
         for path in BTreeSet::from_iter(old_paths.keys().chain(new.paths.keys())) {
             let before = old_paths.get(path);
             let after = new.paths.get(path);
-            let Some(mut change) = self.compare_path(path, before, after) else {
+            let Some(change) = self.compare_path(path, before, after) else {
                 continue;
             };
-            if let Some(old) = old
-                && change.action == Action::Change
-                && is_announcer_path(path)
-            {
-                change.details.extend(compare_probes(old.hook, new.hook));
+            if is_announcer_path(path) {
+                announcers.push(describe_announcer(path, change.action));
+                continue;
             }
 
             // The host may have a new path already, and may have adopted a path that leaves.
@@ -79,16 +79,18 @@ impl Comparer {
             possible: &possible,
         };
         let mut commands = list_stops(&files);
-        commands.extend(list_commands(edit.old, new.hook, &certain, &possible));
+        commands.extend(list_commands(&edit, &announcers));
         commands.extend(edit.list_activations(&files));
         for file in &mut files {
             file.details.extend(edit.describe_untouched_unit(file));
         }
 
-        // The announcer's file has the list of units, so it changes whenever that list does.
-        let dropped = edit.describe_dropped_units(&files);
-        if let Some(announcer) = files.iter_mut().find(|file| is_announcer_path(&file.path)) {
-            announcer.details.extend(dropped);
+        // The announcer checks all listed units, so it changes whenever that list does.
+        if let Some(mut announcer) = compare_announcers(edit.old, Some(new.hook)) {
+            announcer
+                .details
+                .extend(edit.describe_dropped_units(&files));
+            announcers.push(announcer);
         }
 
         Effect {
@@ -99,6 +101,7 @@ impl Comparer {
             },
             unknown: None,
             files,
+            announcers,
             commands,
         }
     }
@@ -126,10 +129,6 @@ impl Comparer {
             Some(before) => compare_existing(path, before, after)?,
             None => describe_new(path, after),
         };
-        if is_announcer_path(path) {
-            change.details = vec!["announces the service".to_owned()];
-            return Some(change);
-        }
 
         // Leave the diff of a file with a secret to `secret_files`.
         let has_secret = after.has_secret || before.is_some_and(|before| before.has_secret);
@@ -168,6 +167,7 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
         action: Action::Remove,
         unknown: None,
         files: Vec::new(),
+        announcers: Vec::new(),
         commands: Vec::new(),
     };
     let Some(hook) = hook else {
@@ -175,9 +175,11 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
     };
 
     let paths = BTreeSet::from_iter(hook.list_dests().filter(|path| !hook.wants_absent(path)));
+    let pruned = paths.into_iter().map(describe_pruned);
+    (effect.announcers, effect.files) = pruned.partition(|file| is_announcer_path(&file.path));
     effect
-        .files
-        .extend(paths.iter().map(|path| describe_pruned(path)));
+        .announcers
+        .extend(compare_announcers(Some(hook), None));
     effect.commands = list_stops(&effect.files);
 
     if !hook.site_units().is_empty() {
@@ -197,9 +199,7 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
 /// Describes a path that leaves its service. Only the host has recorded whether it created the path.
 fn describe_pruned(path: &Path) -> FileChange {
     let mut change = to_change(path, Action::Remove);
-    if !is_announcer_path(path) {
-        change.details.push("unless it was adopted".to_owned());
-    }
+    change.details.push("unless it was adopted".to_owned());
     change
 }
 
@@ -210,6 +210,30 @@ fn list_stops(files: &[FileChange]) -> Vec<PlannedCommand> {
         .filter_map(|file| to_unit_name(&file.path))
         .map(|unit| to_command(CommandKind::Stop, &unit, Some(IF_CREATED)))
         .collect()
+}
+
+/// Returns the change of the unit that a host derives for the service's announcer.
+fn compare_announcers(old: Option<&Hook>, new: Option<&Hook>) -> Option<FileChange> {
+    let (announcer, action) = match (old.and_then(find_announcer), new.and_then(find_announcer)) {
+        (None, Some(added)) => (added, Action::Add),
+        (Some(removed), None) => (removed, Action::Remove),
+        (Some(before), Some(after)) if before != after => (after, Action::Change),
+        (Some(_), Some(_)) | (None, None) => return None,
+    };
+
+    let mut change = describe_announcer(&announcer.to_path(), action);
+    if action == Action::Change {
+        change.details.extend(compare_probes(old?, new?));
+    }
+    Some(change)
+}
+
+fn describe_announcer(path: &Path, action: Action) -> FileChange {
+    let mut change = to_change(path, action);
+    if action != Action::Remove {
+        change.details.push("announces the service".to_owned());
+    }
+    change
 }
 
 /// Describes the edits of the settings that make up the health check.
@@ -317,15 +341,11 @@ fn describe_kind(path: &PathState) -> Option<String> {
 
 /// Lists the commands before the units that run if the `possible` paths change, and marks those that do not run if
 /// only the `certain` paths change.
-fn list_commands(
-    old: Option<&Hook>,
-    new: &Hook,
-    certain: &[PathBuf],
-    possible: &[PathBuf],
-) -> Vec<PlannedCommand> {
-    let most = predict_steps(old, new, possible);
+fn list_commands(edit: &Edit<'_>, announcers: &[FileChange]) -> Vec<PlannedCommand> {
+    let Edit { old, new, .. } = *edit;
+    let most = predict_steps(old, new, edit.possible);
     // A host may already run a service that is new in the site, as after a rebuild of the cluster.
-    let least = predict_steps(old.or(Some(new)), new, certain);
+    let least = predict_steps(old.or(Some(new)), new, edit.certain);
 
     let steps = [
         (
@@ -338,7 +358,7 @@ fn list_commands(
             CommandKind::Check,
             find_text(new.files.check.as_deref()),
             least.check,
-            most.check,
+            most.check || !announcers.is_empty(),
         ),
     ];
 
@@ -367,11 +387,10 @@ fn find_text(words: Option<&[String]>) -> Option<&str> {
     words?.last().map(String::as_str)
 }
 
-/// Returns the name of the unit that `path` defines, unless that is an announcer.
+/// Returns the name of the unit that `path` defines.
 pub(super) fn to_unit_name(path: &Path) -> Option<String> {
     let file = UnitFile::parse_installed(path)?;
-    let is_main_file = !file.is_drop_in && !is_announcer_path(path);
-    is_main_file.then(|| shorten(&file.unit).to_owned())
+    (!file.is_drop_in).then(|| shorten(&file.unit).to_owned())
 }
 
 fn to_change(path: &Path, action: Action) -> FileChange {

@@ -23,6 +23,7 @@ mod addresses;
 mod after;
 mod batches;
 mod binding;
+mod compat;
 mod delivery;
 mod diff;
 mod effect;

@@ -50,6 +50,8 @@ pub struct Effect {
     /// The reason why the host may do more or less than `files` and `commands` say.
     pub unknown: Option<&'static str>,
     pub files: Vec<FileChange>,
+    /// The files of announcers, which change without a command.
+    pub announcers: Vec<FileChange>,
     pub commands: Vec<PlannedCommand>,
 }
 
@@ -123,10 +125,15 @@ impl Plan {
 }
 
 impl Effect {
+    /// Lists the files of the service and of its announcers, sorted by path.
+    pub fn list_all_files(&self) -> BTreeSet<&FileChange> {
+        self.files.iter().chain(&self.announcers).collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.action == Action::Change
             && self.unknown.is_none()
-            && self.files.is_empty()
+            && self.list_all_files().is_empty()
             && self.commands.is_empty()
     }
 

@@ -2,8 +2,9 @@
 
 use oxetcd_fleet::site::{SiteStatus, StoredSite};
 use oxetcd_hookfile::offline::OfflineHost;
-use oxetcd_hookfile::schema::site::is_announcer_path;
-use oxetcd_hookfile::wanted::Rendered;
+use oxetcd_hookfile::schema::announcer::HostLocation;
+use oxetcd_hookfile::site::find_announcer;
+use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::host::HostFacts;
 use oxetcd_template::sandbox::Batch;
 
@@ -37,7 +38,7 @@ pub fn render_site(
         ..missing
     }));
 
-    let mut paths = Vec::new();
+    let mut paths = Vec::<Rendered>::new();
     if site.faults.is_empty() {
         paths = render_services(compiled, &site, supplied, selected, &mut findings)
             .map_err(|fault| vec![fault.locate(compiled)])?;
@@ -58,7 +59,7 @@ fn render_services(
     let batch = Batch::default();
     let mut faults = HostFaults::default();
     let mut doubts = HostFaults::default();
-    let mut paths = Vec::new();
+    let mut paths = Vec::<Rendered>::new();
     let misreadings = secrets::list_new_misreadings(compiled, &StoredSite::default(), supplied);
     let readers = survey::find_readers(site, &batch);
 
@@ -98,12 +99,15 @@ fn render_services(
             // A file that was asked for cannot be written, whatever has caused its failure.
             faults.add(target, &rendering.doubts);
             faults.add(target, &list_uncertain_files(&renderer, &rendering));
+            let announcer = render_announcer(&rendering, target, address);
             let written = list_written(rendering);
             if let Some(message) = describe_stand_ins(&backends, &written, selected) {
                 let fault = Fault::new(&service.hook_key(), message);
                 faults.add(target, &[fault.with_check(Check::Placeholder)]);
             }
-            paths.extend(written);
+            let first = paths.len();
+            paths.extend(written.into_iter().chain(announcer));
+            paths[first..].sort_by_key(|path| path.dest.clone());
         }
     }
 
@@ -146,6 +150,22 @@ fn list_written(rendering: HostRendering<'_>) -> Vec<Rendered> {
     paths.collect()
 }
 
+fn render_announcer(
+    rendering: &HostRendering<'_>,
+    target: &str,
+    address: &str,
+) -> Option<Rendered> {
+    let announcer = find_announcer(rendering.hook)?;
+    let text = announcer.format_unit(&HostLocation {
+        name: to_host_name(target),
+        address: address.to_owned(),
+    });
+    Some(Rendered {
+        mode: Some(0o644),
+        ..Rendered::new(announcer.to_path(), Content::File(text.into()))
+    })
+}
+
 fn describe_stand_ins(
     backends: &Backends,
     written: &[Rendered],
@@ -153,7 +173,7 @@ fn describe_stand_ins(
 ) -> Option<&'static str> {
     let has_stand_in = |path: &Rendered| {
         let text = String::from_utf8_lossy(path.content.as_bytes());
-        text.contains(STAND_IN_ADDRESS) && !is_announcer_path(&path.dest)
+        text.contains(STAND_IN_ADDRESS)
     };
 
     if !backends.is_empty() {

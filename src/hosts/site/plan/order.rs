@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::util::plural::join_names;
-use oxetcd_hookfile::schema::site::is_announcer_path;
 
 use super::model::{Action, PlanInput, ServiceChange};
 use super::version::{Fault, ServiceVersion, SiteVersion};
@@ -40,11 +39,7 @@ impl<'a> Transition<'a> {
     pub(super) fn list_follows(&self) -> Vec<(String, Vec<String>)> {
         let disruptive = self.changes.iter().filter(|change| {
             let effect = &change.effect;
-            let changes_announcer = effect
-                .files
-                .iter()
-                .any(|file| is_announcer_path(&file.path));
-            changes_announcer || effect.has_restart() || effect.unknown.is_some()
+            !effect.announcers.is_empty() || effect.has_restart() || effect.unknown.is_some()
         });
         let disrupted = BTreeSet::from_iter(disruptive.map(|change| &change.service));
 

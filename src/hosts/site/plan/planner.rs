@@ -20,7 +20,7 @@ use super::secret_files::{self, HostVersion};
 use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{addresses, binding, delivery, modes, releases, secrets, takeover};
+use super::{addresses, binding, compat, delivery, modes, releases, secrets, takeover};
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 
@@ -61,7 +61,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     let merged = secrets::merge(compiled, input.stored, input.secrets);
     let mut keys = compiled.keys.clone();
     keys.extend(merged.keys);
-    addresses::spare_unchanged(input, &mut keys);
+    compat::spare_unchanged(input, &mut keys);
 
     let assignments = serde_json::json!(bound).to_string();
     let mut wanted = keys.clone();

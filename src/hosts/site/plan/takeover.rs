@@ -3,7 +3,6 @@
 //! A renamed service cannot restart, because its host may no longer announce the former name, which
 //! the balancers still list. A balancer that takes over follows only after its first turn.
 
-use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::steps::list_start_commands;
 
 use super::effect::Comparer;
@@ -54,7 +53,7 @@ pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -
 
     let effect = Comparer::default().compare(Some(before), after);
     let mut files = effect.files.iter();
-    let edited = files.find(|file| file.unknown.is_none() && !is_announcer_path(&file.path))?;
+    let edited = files.find(|file| file.unknown.is_none())?;
     Some(edited.path.display().to_string())
 }
 

@@ -128,7 +128,7 @@ impl Fleet {
         for change in self.plan().changes {
             let effect = change.effect;
             let mut line = format!("{}{}:", change.hosts.join(","), mark(effect.unknown));
-            for file in effect.files {
+            for file in effect.list_all_files() {
                 line += &format!(" {}{}", file.path.display(), mark(file.unknown));
             }
             for command in effect.commands {
@@ -397,11 +397,47 @@ fn a_removed_unit_is_stopped_and_an_edited_health_check_is_named() {
 
     let effect = fleet.plan().changes.remove(0).effect;
     assert_eq!(
-        effect.files[0].details[1..],
+        effect.announcers[0].details[1..],
         ["port 80 -> 81", "health none -> /up"]
     );
     assert_eq!(effect.commands[0].kind.name(), "stop");
     assert_eq!(effect.commands[0].text, "old");
+}
+
+#[test]
+fn a_written_default_timeout_is_stored_only_with_another_change() {
+    let keeps_hook = |fleet: &Fleet| {
+        let (_, wanted) = fleet.try_plan().expect("a valid site");
+        let mut keys = wanted.keys.into_iter();
+        let (key, hook) = keys
+            .find(|(key, _)| key.ends_with("/hooks/shop"))
+            .expect("a hook");
+        fleet.stored.keys[&key] == hook
+    };
+
+    let mut fleet = Fleet::new();
+    fleet.write(
+        SHOP,
+        "restart: shop\nport: 80\nsecrets: [password]\nhealth-timeout: 30\n",
+    );
+    assert!(keeps_hook(&fleet));
+
+    fleet.edit_site("v1", "v2");
+    assert!(!keeps_hook(&fleet));
+}
+
+#[test]
+fn removing_a_hand_written_announcer_restarts_nothing() {
+    let mut fleet = Fleet::new();
+    let absent = "files: {/etc/etcd/announce.d/shop.conf: {absent: true}}";
+    fleet.write(
+        SHOP,
+        &format!("restart: shop\nport: 80\nsecrets: [password]\n{absent}\n"),
+    );
+
+    let effect = fleet.plan().changes.remove(0).effect;
+    assert_eq!(effect.announcers.len(), 1);
+    assert_eq!(effect.commands, []);
 }
 
 #[test]

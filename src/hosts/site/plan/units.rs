@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::steps::predict_steps;
 use oxetcd_hookfile::units::{UnitFile, asks_for_reload};
 
@@ -149,7 +148,7 @@ impl Edit<'_> {
     /// Lists the unlisted units whose main file the service ships, and whose settings change.
     fn list_unlisted(&self, files: &[FileChange]) -> BTreeSet<String> {
         let mut units = BTreeSet::new();
-        for change in files.iter().filter(|file| !is_announcer_path(&file.path)) {
+        for change in files {
             if let Some(file) = UnitFile::parse_installed(&change.path)
                 && (change.action == Action::Change || file.is_drop_in && self.old.is_some())
                 && !self.is_listed(&file)
@@ -184,10 +183,7 @@ impl Edit<'_> {
 
     /// Rates whether one of the service's paths that `counts` accepts changes.
     fn rate_paths(&self, counts: impl Fn(&Path) -> bool) -> Chance {
-        let has_one = |paths: &[PathBuf]| {
-            let mut paths = paths.iter();
-            paths.any(|path| !is_announcer_path(path) && counts(path))
-        };
+        let has_one = |paths: &[PathBuf]| paths.iter().any(|path| counts(path));
 
         if has_one(self.certain) {
             Chance::Certain

@@ -7,6 +7,7 @@ use oxetcd_base::util::digest::digest;
 use oxetcd_hookfile::steps::{has_new_start_command, list_start_commands};
 use oxetcd_rollout::host::evidence::Definition;
 
+use super::compat;
 use super::plan::StatePlan;
 use super::storage::record::{NO_VERIFY, RenderRecord};
 
@@ -37,6 +38,9 @@ impl StatePlan {
             let [mode, user, group] = ids.map(|id| id.unwrap_or(u32::MAX));
             format!("{} [{mode}, {user}, {group}]", file.dest.display())
         });
+        let mut files = Vec::from_iter(files);
+        compat::add_announcer_item(&mut files, &self.hook);
+
         let settings = variables
             .map(|(name, value)| format!("{name}={value}"))
             .chain(files)

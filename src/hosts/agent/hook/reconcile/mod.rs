@@ -11,6 +11,7 @@
 //! - `units` starts, restarts and reloads the units of a site's service.
 //! - `setup` installs a service's packages, and applies its users and kernel parameters.
 //! - `retirement` stops and prunes what a removed hook has created.
+//! - `compat` converts the state of releases in which a site's announcer is one of the hook's files.
 //! - `commands` supports one-off commands such as `etcdctl hook write`.
 //!
 //! A change passes through these modules:
@@ -26,6 +27,7 @@
 //! also saves its progress between steps.
 
 mod commands;
+mod compat;
 mod deploy;
 mod durability;
 mod edits;

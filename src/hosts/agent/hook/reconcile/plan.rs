@@ -8,12 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use oxetcd_hookfile::copies::list_implied_directories;
+use oxetcd_hookfile::schema::announcer::Announcer;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
 use oxetcd_hookfile::schema::settings::{OnDrift, VarsKey};
 use oxetcd_hookfile::schema::template::{Check, Template, TemplateText};
 use oxetcd_hookfile::schema::wait::Wait;
+use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::Options;
 use oxetcd_rollout::host::evidence::Limits;
 use oxetcd_system::host::atomic_file::Owner;
@@ -355,7 +357,7 @@ impl StatePlan {
     /// detect changes.
     ///
     /// The output files come first. The list also covers the hook's source files, such as
-    /// templates. Running `etcdctl hook retry` or `hook accept` changes the result too, because
+    /// templates, and its announcer. Running `etcdctl hook retry` or `hook accept` changes the result too, because
     /// these commands signal the hook through files.
     pub(super) fn signature(&self) -> Signature {
         // Resolve a symlinked template, so that an edit of the link's target is detected.
@@ -369,14 +371,15 @@ impl StatePlan {
         let hook_file = self
             .at_once
             .map(|_| self.directory.join(format!("{}.yaml", self.name)));
-        let requests = retry
+        let others = retry
             .into_iter()
             .chain(hook_file)
+            .chain(find_announcer(&self.hook).map(Announcer::to_path))
             .chain([self.state.with_extension(ACCEPT)]);
 
         let mut signature = self.signature_of_files();
         signature.extend(output::signature(
-            &templates.chain(requests).collect::<Vec<_>>(),
+            &templates.chain(others).collect::<Vec<_>>(),
         ));
         signature
     }

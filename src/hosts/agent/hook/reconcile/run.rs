@@ -39,7 +39,7 @@ use super::storage::origin::Origin;
 use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
-use super::{undo, writable};
+use super::{compat, undo, writable};
 use crate::hook::environment::hook_variables;
 use crate::hook::event::run::RunError;
 use crate::hook::lookout::Lookout;
@@ -127,6 +127,7 @@ pub(in crate::hook) async fn run(
     drop(gate);
 
     notify.record_lock(&plan.name);
+    compat::adopt_announcer(&mut record);
     record.adapt(&plan).map_err(RunError::State)?;
     Box::pin(wait_for_release(&plan, &stage)).await;
     inherit_passed_commands(&plan, &file, &mut record).map_err(RunError::State)?;
@@ -549,6 +550,10 @@ impl Run {
             (Some(_), None) => {
                 self.notify.update(name, HookStatus::unblock);
                 self.print("watch re-established");
+                // Render a service again, because the host may have returned with another address.
+                if self.plan.is_service() {
+                    self.schedule.mark_changed(Instant::now());
+                }
             }
         }
 

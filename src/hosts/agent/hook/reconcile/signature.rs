@@ -23,7 +23,8 @@ impl StatePlan {
             .iter()
             .filter(|file| !file.is_absent())
             .peekable();
-        let only_removes = written.peek().is_none() && self.has_templates();
+        let only_removes =
+            written.peek().is_none() && self.has_templates() && self.hook.site_unit().is_none();
         !only_removes && written.all(|file| file.dest.symlink_metadata().is_err())
     }
 

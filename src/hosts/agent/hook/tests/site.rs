@@ -80,11 +80,6 @@ fn an_edit_runs_only_the_steps_that_it_needs() {
         );
     }
 
-    let announcers = [
-        "/etc/systemd/system/etcd-announce@p.shop.service",
-        "/etc/etcd/announce.d/shop.conf",
-    ];
-    assert_eq!(predict(&old, SHOP, &announcers), [false, true, false]);
     assert_eq!(predict(&old, SHOP, &["/srv/page"]), [false, true, true]);
 }
 

@@ -9,7 +9,6 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::report::{ANNOUNCED, Item, TurnStep};
 use oxetcd_fleet::rollout::{Group, Request, Response, TurnStage, TurnTerms};
-use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::evidence::Durations;
 use oxetcd_rollout::host::turn::{
@@ -75,7 +74,7 @@ pub(crate) struct TrialTerms {
 /// services.
 pub(crate) struct Activation {
     pub(crate) turn: Turn,
-    terms: TrialTerms,
+    pub(super) terms: TrialTerms,
     observer: Observer,
     pub(super) contact: ContactWatch,
     crashes: CrashWatch,
@@ -359,14 +358,12 @@ impl Attempt {
         let services = &self.record.services;
         let is_healthy = !services.is_empty() && services.iter().all(is_announced);
 
-        // Any timeout but the default also applies to a reload. A written default counts as unset,
-        // because the stored hook is the same, and a marker would change the hooks of existing sites.
-        let timeout = self.plan.verify_timeout();
-        let has_other_timeout = timeout != DEFAULT_HEALTH_TIMEOUT;
-        if terms.is_rollback || !only_reloads || !is_healthy || has_other_timeout {
+        let has_own_timeout = self.plan.hook.site.as_ref()?.has_health_timeout;
+        if terms.is_rollback || !only_reloads || !is_healthy || has_own_timeout {
             return None;
         }
 
+        let timeout = self.plan.verify_timeout();
         let two_checks = 2 * self.plan.find_check_limit().unwrap_or_default();
         let usual = self.record.evidence.to_reload_timeout(timeout);
         Some(usual.max(two_checks).min(timeout))
@@ -486,7 +483,7 @@ impl Attempt {
 
         activation.service_lock = None;
         if activation.turn.phase() == TurnPhase::Command {
-            self.load_announcer().await?;
+            self.load_announcer(activation.terms.is_rollback).await?;
 
             // Stop a removed mount only now that the old process has left it, but before the health check.
             let obsolete = std::mem::take(&mut activation.obsolete_units);

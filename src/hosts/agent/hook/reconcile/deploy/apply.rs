@@ -14,6 +14,7 @@ use oxetcd_fleet::report::REFUSAL;
 use oxetcd_fleet::rollout::state::FollowerName;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
+use oxetcd_hookfile::site::find_announcer;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_rollout::host::contact::ContactPath;
 use oxetcd_rollout::host::turn::Loss;
@@ -106,7 +107,7 @@ pub(crate) struct Change {
     pub(crate) new: Vec<NewFile>,
     /// A log line for each file whose content changes.
     lines: Vec<String>,
-    /// Whether the service must load a changed path. A site's announcers are no part of the service.
+    /// Whether the service must load a changed path. Hand-written announcers are no part of the service.
     alters_service: bool,
     inputs: Option<Arc<BalancerInputs>>,
     /// Whether the hook's command runs even if no file or key has changed.
@@ -452,7 +453,11 @@ impl Attempt {
                 removed.push(dest.to_path_buf());
             }
         }
-        list_owned_units(self.plan.is_service(), &removed)
+
+        let mut units =
+            Vec::from_iter(self.find_obsolete_announcer(find_announcer(&self.plan.hook)));
+        units.extend(list_owned_units(self.plan.is_service(), &removed));
+        units
     }
 
     fn describe_removal(&self, dest: &Path) -> String {
@@ -485,6 +490,11 @@ impl Attempt {
         // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
         self.note_installed(Installed::Unusable);
+        if let Some(started) = &self.record.site.announcer
+            && change.obsolete_units.contains(&started.name)
+        {
+            self.mark_announcer_stale().await;
+        }
         Box::pin(self.begin_unit_removal(&change.obsolete_units)).await?;
 
         match change.installed.take() {

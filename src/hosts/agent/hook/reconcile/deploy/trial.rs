@@ -322,7 +322,7 @@ impl Attempt {
         let good = self.load_good_files().await.unwrap_or_default();
         let added = good.without_taken(&self.plan).list_added(&self.plan);
 
-        // Keep the announcers, because the turn may wait for them. It stops a site's announcer itself.
+        // Keep the announcers, because the turn may wait for them.
         let mut units = list_owned_units(self.plan.is_service(), &added);
         units.retain(|unit| !unit.starts_with(ANNOUNCER));
 
@@ -431,6 +431,18 @@ impl Attempt {
         if let Some(address) = &self.record.site.address {
             self.context.push(("ETCD_HOST_ADDRESS", address.clone()));
         }
+    }
+
+    /// Asks for the host's address again, and returns whether a service was checked at another one.
+    pub(crate) async fn refresh_address(&mut self) -> bool {
+        let Some(checked) = self.record.site.address.clone() else {
+            return false;
+        };
+
+        // Ignore an error, after which the last address still applies.
+        let _ = self.plan.host.refresh(&self.client).await;
+        self.refresh_context();
+        self.record.site.address != Some(checked)
     }
 
     pub(crate) fn print_lines(&mut self) {

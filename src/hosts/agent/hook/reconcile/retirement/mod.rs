@@ -147,10 +147,15 @@ impl Retirement {
         restore_old_files(&self.plan).map_err(ApplyError::Write)?;
 
         let pruned = owned::list_prunable(&self.plan, &self.target);
-        if pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty() {
+        let mut units = Vec::from_iter(self.attempt.find_obsolete_announcer(None));
+        let changes_no_file =
+            pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty();
+        if changes_no_file && units.is_empty() {
             return Ok(None);
         }
-        Ok(Some(list_owned_units(self.plan.is_service(), &pruned)))
+
+        units.extend(list_owned_units(self.plan.is_service(), &pruned));
+        Ok(Some(units))
     }
 
     /// Lists the services that may go down with `units` and the files. `None` means all services.
@@ -222,6 +227,7 @@ impl Retirement {
 
         let mut changed = BTreeSet::from_iter(owned::list_prunable(&self.plan, &self.target));
         changed.extend(owned::list_restorable(&self.plan, &self.target));
+        self.attempt.delete_announcer().await?;
         let mut change = self.replace_files(plan).await?;
         change.wait_until_durable().await?;
         for line in std::mem::take(&mut self.attempt.written) {

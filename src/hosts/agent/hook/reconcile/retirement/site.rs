@@ -181,7 +181,8 @@ impl Retirement {
         }
         let mut changed = owned::list_prunable(&self.plan, &self.target);
         changed.extend(owned::list_restorable(&self.plan, &self.target));
-        !changed.is_empty() && changed.iter().all(|path| is_announcer_path(path))
+        let has_work = !changed.is_empty() || self.attempt.record.site.announcer.is_some();
+        has_work && changed.iter().all(|path| is_announcer_path(path))
     }
 
     /// Waits for the restarted unit, and fails if it is worse off than before the undone change.

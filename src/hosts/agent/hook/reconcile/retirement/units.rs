@@ -8,7 +8,6 @@ use crate::hook::command::CommandSpec;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
-use crate::hook::reconcile::site::announcer_copy;
 use crate::hook::reconcile::units::{extend_limit, to_systemctl};
 use crate::unit::run_systemctl;
 use crate::unit_properties::UnitProperties;
@@ -87,8 +86,6 @@ impl Attempt {
             let disabled = self.call_systemctl(&["disable", "--", unit]).await;
             if unit.starts_with(ANNOUNCER) {
                 disabled?;
-                // Ignore an error, because nothing starts a disabled announcer.
-                let _ = announcer_copy::remove(unit);
                 if self.plan.is_service()
                     && let Some(service) = to_service(unit)
                 {

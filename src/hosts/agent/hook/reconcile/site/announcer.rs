@@ -1,16 +1,21 @@
-//! Keeps the announcer of a site's service in step with its unit file, without the hook's command.
+//! Runs the announcer of a site's service, and stops the hand-written ones that it replaces.
+//!
+//! The announcer's unit is none of the hook's files. It follows from the installed version of the service,
+//! which only a turn changes, and from the host's address, which may change at any time.
 
+use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
-use oxetcd_base::access::site_layout::{
-    UNIT_DIRECTORY, announcer_unit, instances_prefix, parse_instance_key,
-};
+use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, instances_prefix, parse_instance_key};
+use oxetcd_hookfile::schema::announcer::{Announcer, HostLocation};
 use oxetcd_hookfile::schema::site::is_announcer_path;
-use oxetcd_hookfile::wanted::Content;
+use oxetcd_hookfile::site::find_announcer;
+use oxetcd_system::host::atomic_file;
 
-use super::announcer_copy;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, Change};
-use crate::hook::reconcile::output::NewFile;
+use crate::hook::reconcile::compat;
+use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::output::{NewFile, WriteError};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
@@ -18,17 +23,16 @@ use crate::hook::reconcile::storage::site::AnnouncerUnit;
 use crate::unit::run_systemctl;
 
 impl StatePlan {
-    /// Returns whether a change of `dest` concerns only an announcer, and so needs no command.
+    /// Returns whether a change of `dest` concerns only a hand-written announcer, and so needs no command.
     pub(crate) fn is_announcer_file(&self, record: &RenderRecord, dest: &Path) -> bool {
-        // A hand-written hook that returns after an undo removes the site's announcer.
+        // A hand-written hook that returns after an undo brings its own announcer back.
         (self.is_service() || record.site.announcer.is_some()) && is_announcer_path(dest)
     }
 
     /// Returns whether the announcer has to be started, restarted or stopped.
     pub(crate) fn has_stale_announcer(&self, record: &RenderRecord) -> bool {
         let mut stopped = record.site.stopped_announcers.iter();
-        self.find_installed_announcer(record) != record.site.announcer
-            || stopped.any(|file| file.exists())
+        !record.site.has_started(find_announcer(&self.hook)) || stopped.any(|file| file.exists())
     }
 
     /// Returns the names of the services that must be announced after a change.
@@ -51,89 +55,157 @@ impl StatePlan {
         }
         Some(names)
     }
-
-    fn find_installed_announcer(&self, record: &RenderRecord) -> Option<AnnouncerUnit> {
-        let name = announcer_unit(self.hook.site_name()?, &self.name);
-        let digest = record.find_written(&Path::new(UNIT_DIRECTORY).join(&name))?;
-        if !Content::is_file_digest(digest) {
-            return None;
-        }
-        Some(AnnouncerUnit {
-            name,
-            digest: digest.to_owned(),
-        })
-    }
 }
 
 impl Attempt {
-    /// Returns whether `change` replaces or removes the announcer that was last started.
-    pub(crate) fn replaces_announcer(&self, change: &Change) -> bool {
-        self.record.site.announcer.as_ref().is_some_and(|started| {
-            let path = Path::new(UNIT_DIRECTORY).join(&started.name);
-            change.digests.get(&path) != Some(&started.digest)
-        })
-    }
-
-    /// Restarts the announcer if its file has changed, and stops it if the hook no longer has it.
-    pub(crate) async fn load_announcer(&mut self) -> Result<(), ApplyError> {
+    /// Starts the announcer of the version that a turn has installed, or stops it if that version has none.
+    pub(crate) async fn load_announcer(&mut self, is_rollback: bool) -> Result<(), ApplyError> {
         Box::pin(self.revive_announcers()).await?;
 
-        let installed = self.plan.find_installed_announcer(&self.record);
-        let has_other_copy = match &installed {
-            Some(announcer) if has_systemd() => self.update_copy(&announcer.name).await,
-            Some(_) | None => false,
+        let plan = Arc::clone(&self.plan);
+        let removes_first_version = is_rollback && plan.is_untried(&self.record);
+        let wanted = if removes_first_version {
+            None
+        } else {
+            find_announcer(&plan.hook)
         };
-        if installed == self.record.site.announcer && !has_other_copy {
-            return Ok(());
-        }
 
-        if let Some(started) = &self.record.site.announcer
-            && installed
-                .as_ref()
-                .is_none_or(|unit| unit.name != started.name)
-        {
-            Box::pin(self.stop_units(std::slice::from_ref(&started.name))).await?;
+        if let Some(obsolete) = self.find_obsolete_announcer(wanted) {
+            Box::pin(self.stop_units(&[obsolete])).await?;
+            self.delete_announcer().await?;
         }
-        if let Some(AnnouncerUnit { name, .. }) = &installed
-            && has_systemd()
-        {
+        match wanted {
+            Some(announcer) => Box::pin(self.start_announcer(announcer)).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Starts or restarts `announcer`, unless it has been started with these settings at this address.
+    pub(crate) async fn start_announcer(
+        &mut self,
+        announcer: &Announcer,
+    ) -> Result<(), ApplyError> {
+        let host = self.locate_host()?;
+        let name = &announcer.name;
+        let started = Some(AnnouncerUnit {
+            name: name.clone(),
+            digest: announcer.to_digest(),
+            host: Some(host.clone()),
+        });
+
+        if started != self.record.site.announcer && has_systemd() {
             // Record the unit first, so that a rollback after a crash still stops or restarts it.
-            self.record.site.announcer.clone_from(&installed);
+            self.record.site.announcer.clone_from(&started);
             self.mark_announcer_stale().await;
+            self.write_announcer(announcer, &host).await?;
 
             // `reenable` also reloads systemd, and removes the link from an earlier service unit.
             Box::pin(self.call_systemctl(&["reenable", "--", name])).await?;
             Box::pin(self.call_systemctl(&["restart", "--", name])).await?;
             self.log(&format!("started {name}"));
         }
-
-        self.record.site.announcer = installed;
+        self.record.site.announcer = started;
         Ok(())
     }
 
-    /// Makes the next turn restart the announcer. Its installed file would otherwise count as applied.
+    /// Brings the started announcer's unit up to date between turns. Only a move of the host restarts it.
+    pub(crate) async fn maintain_announcer(&mut self) -> Result<(), ApplyError> {
+        let plan = Arc::clone(&self.plan);
+        let versions = plan.previous.iter().chain([&plan]);
+        let mut announcers = versions.filter_map(|version| find_announcer(&version.hook));
+        let installed = announcers.find(|announcer| self.record.site.has_started(Some(announcer)));
+        let (Some(announcer), true) = (installed, has_systemd()) else {
+            return Ok(());
+        };
+
+        let host = self.locate_host()?;
+        let has_moved = self.find_announced_host() != Some(&host);
+        if self.write_announcer(announcer, &host).await? || has_moved {
+            self.call_systemctl(&["daemon-reload"]).await?;
+        }
+        if !has_moved {
+            return Ok(());
+        }
+
+        // Do not wait, because a stopping announcer waits for balancers, which may include this hook.
+        let name = &announcer.name;
+        self.call_systemctl(&["try-restart", "--no-block", "--", name])
+            .await?;
+        self.log(&format!("moved {name} to {}", host.address));
+        if let Some(started) = &mut self.record.site.announcer {
+            started.host = Some(host);
+        }
+        self.save().await
+    }
+
+    /// Returns the name of the started announcer, unless `wanted` takes its place.
+    pub(crate) fn find_obsolete_announcer(&self, wanted: Option<&Announcer>) -> Option<String> {
+        let started = &self.record.site.announcer.as_ref()?.name;
+        let is_obsolete = wanted.is_none_or(|wanted| wanted.name != *started);
+        is_obsolete.then(|| started.clone())
+    }
+
+    /// Removes the unit file of the announcer, which must have been stopped.
+    pub(crate) async fn delete_announcer(&mut self) -> Result<(), ApplyError> {
+        if let (Some(started), true) = (&self.record.site.announcer, has_systemd()) {
+            compat::remove_copy(&started.name);
+            let path = Path::new(UNIT_DIRECTORY).join(&started.name);
+            let removed = atomic_file::remove_if_exists(&path);
+            removed.map_err(|error| ApplyError::Write(WriteError::new(&path, error)))?;
+            self.call_systemctl(&["daemon-reload"]).await?;
+        }
+        self.record.site.announcer = None;
+        Ok(())
+    }
+
+    /// Returns the host's name and address. A rollback without the local daemon uses the last ones.
+    pub(crate) fn locate_host(&self) -> Result<HostLocation, ApplyError> {
+        let facts = self.plan.host.facts();
+        if let (Some(name), Some(address)) = (facts.name, facts.address) {
+            return Ok(HostLocation { name, address });
+        }
+
+        let reason =
+            "the etcd of this host reports no address to announce; check its route to the members";
+        let last = self.find_announced_host().cloned();
+        last.ok_or_else(|| ApplyError::Postponed(reason.to_owned()))
+    }
+
+    fn find_announced_host(&self) -> Option<&HostLocation> {
+        self.record.site.announcer.as_ref()?.host.as_ref()
+    }
+
+    /// Writes the announcer's unit file, and returns whether systemd must read it again.
+    async fn write_announcer(
+        &self,
+        announcer: &Announcer,
+        host: &HostLocation,
+    ) -> Result<bool, ApplyError> {
+        let path = announcer.to_path();
+        let text = announcer.format_unit(host);
+        let differs = !fs::read_to_string(&path).is_ok_and(|found| found == text);
+
+        if differs {
+            let writing = in_thread(move || {
+                let written = match atomic_file::write(&path, text.as_bytes(), 0o644) {
+                    // Reuse the file's blocks, because a full disk must not prevent a rollback.
+                    Err(error) if atomic_file::is_full(&error) => fs::write(&path, text),
+                    written => written.map(drop),
+                };
+                written.map_err(|error| WriteError::new(&path, error))
+            });
+            writing.await?;
+        }
+        Ok(compat::remove_copy(&announcer.name) || differs)
+    }
+
+    /// Makes the next turn restart the announcer.
     pub(crate) async fn mark_announcer_stale(&mut self) {
         if let Some(started) = &mut self.record.site.announcer {
             started.digest.clear();
         }
         // Ignore an error, because a full disk must not prevent a rollback or hide the turn's own failure.
         let _ = self.save().await;
-    }
-
-    /// Returns whether the adapted copy of `announcer` has changed.
-    async fn update_copy(&self, announcer: &str) -> bool {
-        let updated = Box::pin(announcer_copy::update(
-            announcer,
-            self.plan.has_health_command(),
-        ))
-        .await;
-        // Continue after an error, because a full disk must not prevent a rollback.
-        updated.unwrap_or_else(|error| {
-            self.log(&format!(
-                "warning: cannot update the adapted copy of {announcer}: {error}"
-            ));
-            false
-        })
     }
 
     /// Records the announcers in use whose files `new` removes, so that an undo can start them.

@@ -10,7 +10,6 @@ use tokio::sync::watch;
 
 use oxetcd_hookfile::copies::list_wanted;
 use oxetcd_hookfile::render::PrepareError;
-use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::wanted::{Rendered, to_digests};
 
 use super::balancer::{Balancer, Installed};
@@ -183,8 +182,6 @@ impl Attempt {
             .await
             .map_err(to_apply_error)?;
 
-        // Skip the announcer. It lists no instance, and an edit of `health` may have replaced it already.
-        files.retain(|file| !is_announcer_path(&file.dest));
         files.retain(|file| self.record.files.get(&file.dest) != Some(&file.content.to_digest()));
         if files.is_empty() && !self.record.site.owes_reload {
             self.record.site.backends = lists;
@@ -260,7 +257,7 @@ impl Attempt {
 /// Returns whether a file that the hook is to render already has the host or the endpoint of an instance.
 fn mentions_instance(plan: &StatePlan, lists: &BackendLists) -> bool {
     plan.hook.templates.iter().any(|template| {
-        if is_announcer_path(&template.dest) || !template.dest.is_file() {
+        if !template.dest.is_file() {
             return false;
         }
 

@@ -64,7 +64,7 @@ pub(crate) async fn restore_paths(
 ) -> Result<BTreeSet<PathBuf>, ApplyError> {
     let change = attempt.write_and_check(prepared).await?;
 
-    // Leave a new announcer to the turn that tests its health check.
+    // Leave the edit of a hand-written announcer to its turn.
     let mut new = change.new;
     new.retain(|file| {
         let is_unchanged = attempt.record.files.get(&file.dest) == change.digests.get(&file.dest);

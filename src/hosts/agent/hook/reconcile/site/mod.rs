@@ -1,7 +1,6 @@
 //! The additional reconciliation steps of a site's hook.
 //!
 //! - `announcer` starts and stops the service's announcer, without restarting the service.
-//! - `announcer_copy` adapts that announcer to its host.
 //! - `health` adapts the health check to a turn.
 //! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.
 //! - `modes` applies `default-mode`.
@@ -21,7 +20,6 @@
 //! - `leaving` follows while a removed balancer waits for its retirement.
 
 mod announcer;
-pub(super) mod announcer_copy;
 pub(super) mod balancer;
 mod follow;
 mod health;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use oxetcd_hookfile::schema::announcer::{Announcer, HostLocation};
 use oxetcd_rollout::host::contact::ContactPath;
 
 /// The endpoints of instances, by service and then by host. No service has an empty list.
@@ -81,13 +82,22 @@ pub(crate) enum UnitBaseline {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AnnouncerUnit {
     pub(crate) name: String,
-    /// The digest of the unit file. It is empty until the start has succeeded.
+    /// The digest of its settings. It is empty while a turn must start the announcer.
     pub(crate) digest: String,
+    /// The host as it is announced. Releases before 0.7.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) host: Option<HostLocation>,
 }
 
 impl SiteRecord {
     pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns whether the hook has started exactly `announcer`, or none if that is `None`.
+    pub(crate) fn has_started(&self, announcer: Option<&Announcer>) -> bool {
+        let started = self.announcer.as_ref().map(|started| &started.digest);
+        started == announcer.map(Announcer::to_digest).as_ref()
     }
 
     /// Returns one of `services` of which this host has never seen an instance.
@@ -104,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"contact":[{"inbound":"client"},{"outbound":"peer"}],"running_units":["a.socket"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab","host":{"name":"h4","address":"10.0.0.4"}},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"},"new_packages":["nginx"],"changed_paths":["/etc/a"],"contact":[{"inbound":"client"},{"outbound":"peer"}],"running_units":["a.socket"],"needs_only_reload":true,"inherited_start_commands":"ab"}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

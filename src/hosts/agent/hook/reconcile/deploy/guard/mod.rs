@@ -218,6 +218,9 @@ impl Guard {
             if let Some(latest) = latest {
                 self.accept(latest);
             }
+            if let Err(error) = Box::pin(self.attempt.maintain_announcer()).await {
+                self.print(&format!("warning: cannot update the announcer: {error}"));
+            }
             self.observe().await;
         } else if self.turn.deferred.is_some() && !self.attempt.record.has_never_passed() {
             self.prepared = self.turn.deferred.take();

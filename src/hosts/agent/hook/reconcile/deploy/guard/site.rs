@@ -61,6 +61,9 @@ impl Guard {
             if self.find_following().is_some() {
                 self.attempt.follow_backends().await;
             }
+            if self.attempt.plan.hook.site_unit().is_some() {
+                self.attempt.locate_host()?;
+            }
             self.refresh_edit().await?;
             self.refuse_overwrite(self.list_rendered(), step == Step::Prepare)
                 .await?;

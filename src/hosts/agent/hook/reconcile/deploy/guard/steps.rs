@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
 use super::Guard;
@@ -148,10 +149,10 @@ impl Guard {
                     self.deployer.hold_after_restart(trial);
                 }
 
-                // The old announcer may check an address or a path that no longer exists, and so never
+                // The old announcer may check a port or a path that no longer exists, and so never
                 // pass again. `replace_after_checks` waits for the new one.
                 let runs_obsolete_announcer = trial.kind == TrialKind::Checks
-                    && self.attempt.replaces_announcer(&work.staged().change);
+                    && self.attempt.plan.has_stale_announcer(&self.attempt.record);
                 let mut terms = self.to_terms(trial);
                 terms.expects_arrivals &= !runs_obsolete_announcer;
 
@@ -210,7 +211,7 @@ impl Guard {
         found.untried = attempt.plan.find_untried_steps(&attempt.record);
         found.has_changes = change.needs_command();
         if change.has_new_content() && !found.has_changes {
-            // Only the files of announcers change.
+            // Only the files of hand-written announcers change.
             found.untried = found.untried.max(UntriedSteps::Checks);
         }
         let only_adopts = !found.has_changes && attempt.plan.is_adopting(&attempt.record);
@@ -351,7 +352,7 @@ impl Guard {
         }
 
         // Keep the turn until the instance is announced again.
-        self.attempt.load_announcer().await?;
+        self.attempt.load_announcer(false).await?;
         let terms = TrialTerms {
             hold: Duration::ZERO,
             ..self.to_terms(trial)
@@ -359,7 +360,15 @@ impl Guard {
         work.activation = Some(self.attempt.withdraw(&terms, true).await?);
         let result = self.activate(trial, work).await;
         if result.is_err() {
+            // No rollback follows a turn without a command, so return to the previous announcer here.
             self.attempt.mark_announcer_stale().await;
+            let plan = Arc::clone(&self.attempt.plan);
+            if let Some(previous) = plan.find_previous(&self.attempt.record)
+                && let Some(announcer) = find_announcer(&previous.hook)
+                && let Err(error) = Box::pin(self.attempt.start_announcer(announcer)).await
+            {
+                self.print(&format!("warning: {error}"));
+            }
         }
         result
     }
@@ -372,7 +381,26 @@ impl Guard {
         }
 
         activation.contact = ContactWatch::new(trial, &self.attempt);
-        let result = self.attempt.activate(activation).await;
+        let mut result = self.attempt.activate(activation).await;
+
+        let has_failed_checks = matches!(
+            result,
+            Err(ApplyError::Verify(..) | ApplyError::Relapse(..) | ApplyError::Return(_))
+        );
+        if has_failed_checks && self.attempt.refresh_address().await {
+            self.print("the host's address has changed; repeating the checks");
+            let terms = activation.terms.clone();
+            if trial.kind == TrialKind::Checks {
+                Box::pin(self.attempt.maintain_announcer()).await?;
+            } else {
+                self.attempt.load_announcer(terms.is_rollback).await?;
+            }
+
+            *activation = self.attempt.withdraw(&terms, true).await?;
+            activation.contact = ContactWatch::new(trial, &self.attempt);
+            result = self.attempt.activate(activation).await;
+        }
+
         if let Err(ApplyError::Contact(path)) = &result {
             trial.findings.lost_contact = Some(*path);
         }

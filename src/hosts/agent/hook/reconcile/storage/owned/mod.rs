@@ -28,6 +28,7 @@ use self::neighbors::Neighbors;
 use super::declared::find_declaring_hook;
 use super::record::RenderRecord;
 use crate::hook::event::state::replace_file;
+use crate::hook::reconcile::compat;
 use crate::hook::reconcile::output::directory::{self, resolve};
 use crate::hook::reconcile::output::{NewFile, WriteError, fault_point, remove_temporaries};
 use crate::hook::reconcile::plan::StatePlan;
@@ -172,6 +173,10 @@ impl OwnedPaths {
             io::Error::other("it is damaged or of a later release; remove it, and the present files will not be pruned")
         })?;
 
+        if owned.is_of_site {
+            compat::drop_announcer_path(&mut owned.paths, path);
+        }
+
         // Prune nothing on the word of a file that another user could have written.
         if check_private_file(path).is_err() {
             owned.implicit.clear();
@@ -193,11 +198,11 @@ impl OwnedPaths {
         let mut owned = before.clone();
         edit(&mut owned);
 
-        let is_unused = before.is_empty() && owned.is_empty();
+        let is_unused = before.is_empty() && owned.is_empty() && !owned.is_of_site;
         if owned != before && !is_unused {
             owned.format = FORMAT;
             owned
-                .save(&path)
+                .save(plan)
                 .map_err(|error| WriteError::new(&path, error))?;
         }
         Ok(owned)
@@ -207,9 +212,13 @@ impl OwnedPaths {
         self.paths.is_empty() && self.unrestored.is_empty() && self.implicit.is_empty()
     }
 
-    fn save(&self, path: &Path) -> io::Result<()> {
+    fn save(&self, plan: &StatePlan) -> io::Result<()> {
         fault_point()?;
-        replace_file(path, &serde_json::to_string(self)?).map(drop)
+        let mut stored = serde_json::to_value(self)?;
+        if let (Some(site), true) = (plan.hook.site_name(), self.is_of_site) {
+            compat::add_announcer_path(&mut stored, site, &plan.name);
+        }
+        replace_file(&plan.state.with_extension(EXTENSION), &stored.to_string()).map(drop)
     }
 
     /// Returns the paths that a change or a rollback may write: the hook's destinations, the content

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
 use super::neighbors::Neighbors;
@@ -34,7 +33,7 @@ impl OwnedPaths {
             // A directory must be emptied at once if something else takes its place.
             let can_wait = || !dest.ancestors().any(|above| leaves.contains(above));
             let must_stay = may_be_unreadable || removals.is_deferred && can_wait();
-            let is_obsolete = plan.prunes() || is_undone || is_site_announcer(plan, dest);
+            let is_obsolete = plan.prunes() || is_undone;
             is_obsolete && !must_stay && !path.is_displacement_undone(removals)
         });
         if dropped.is_empty() || self.has_other_history(removals, &RenderRecord::peek(&plan.state))
@@ -90,14 +89,4 @@ impl OwnedPaths {
         let is_rewound = record.cluster == removals.cluster && removals.index < record.index;
         is_another || is_rewound
     }
-}
-
-/// Returns whether `dest` is the announcer that a site has started, which a returning hand-written
-/// hook removes even without `prune`.
-fn is_site_announcer(plan: &StatePlan, dest: &Path) -> bool {
-    if !is_announcer_path(dest) {
-        return false;
-    }
-    let started = RenderRecord::peek(&plan.state).site.announcer;
-    started.is_some_and(|unit| dest.ends_with(unit.name))
 }

@@ -1,0 +1,206 @@
+//! Derives the unit that announces an instance of a site's service. This module does no I/O.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, announcer_unit, instances_prefix};
+use oxetcd_base::util::digest::digest;
+
+use super::health::HealthSetting;
+use super::probe::{PROBE_VARIABLE, Probe};
+
+pub(crate) const SANDBOX: &str = "\
+NoNewPrivileges=yes
+ProtectSystem=full
+ProtectHome=read-only
+PrivateDevices=yes
+ProtectClock=yes
+ProtectControlGroups=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+LockPersonality=yes
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+SystemCallArchitectures=native
+";
+
+/// The settings of a service's announcer, which are the same on all hosts of a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Announcer {
+    /// The name of the announcer's own unit.
+    pub name: String,
+    /// The directory of the service's instances.
+    prefix: String,
+    /// The service's main unit.
+    pub(crate) unit: String,
+    pub(crate) probe: Probe,
+    check_timeout: Option<Duration>,
+    check_interval: Option<Duration>,
+}
+
+/// The name and the address under which a host announces its instances.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostLocation {
+    pub name: String,
+    pub address: String,
+}
+
+/// The parts in which a host's unit differs from the template in a stored hook. The rest is shared,
+/// so editing it would change the stored hook of every service.
+pub(crate) struct UnitParts<'a> {
+    pub(crate) host: &'a str,
+    pub(crate) address: &'a str,
+    /// The address as it is written before a port.
+    pub(crate) bracketed_address: &'a str,
+    pub(crate) dependencies: String,
+    pub(crate) check: String,
+    pub(crate) sandbox: &'a str,
+}
+
+impl Announcer {
+    pub fn new(
+        (site, service): (&str, &str),
+        unit: &str,
+        probe: Probe,
+        health: Option<&HealthSetting>,
+    ) -> Self {
+        Self {
+            name: announcer_unit(site, service),
+            prefix: instances_prefix(site, service),
+            unit: unit.to_owned(),
+            probe,
+            check_timeout: health.and_then(HealthSetting::to_process_limit),
+            check_interval: health.and_then(|health| health.options.as_ref()?.interval),
+        }
+    }
+
+    pub fn to_path(&self) -> PathBuf {
+        Path::new(UNIT_DIRECTORY).join(&self.name)
+    }
+
+    /// Returns the digest that hosts store. It covers the settings and not the unit's text, so that
+    /// a release with another text restarts no announcer.
+    pub fn to_digest(&self) -> String {
+        let mut parts = self.probe.to_words();
+        parts.extend([self.name.clone(), self.format_timing()]);
+        digest(parts.iter().map(String::as_bytes))
+    }
+
+    /// Returns the unit file for `host`.
+    pub fn format_unit(&self, host: &HostLocation) -> String {
+        let HostLocation { name, address } = host;
+        let bracketed_address = if address.contains(':') {
+            &format!("[{address}]")
+        } else {
+            address
+        };
+        let probe = serde_json::json!(self.probe).to_string();
+
+        self.assemble(&UnitParts {
+            host: name,
+            address,
+            bracketed_address,
+            // With BindsTo=, each start of the announcer would also request a start of the unit. A
+            // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
+            // added StopPropagatedFrom=, the announcer's own check notices the crash.
+            dependencies: format!("PartOf={0}\nStopPropagatedFrom={0}", self.unit),
+            check: self.format_check() + &format_variable(PROBE_VARIABLE, &probe),
+            // Let a `health` command do what root can do by hand, such as `podman exec`.
+            sandbox: if self.probe.command.is_some() {
+                ""
+            } else {
+                SANDBOX
+            },
+        })
+    }
+
+    pub(crate) fn assemble(&self, parts: &UnitParts<'_>) -> String {
+        let Self { prefix, unit, .. } = self;
+        let UnitParts {
+            host,
+            address,
+            bracketed_address,
+            dependencies,
+            check,
+            sandbox,
+        } = parts;
+        let value = match self.probe.port {
+            Some(port) => &format!("{bracketed_address}:{port}"),
+            None => *address,
+        };
+        let timing = self.format_timing();
+        let escaped_unit = escape_for_unit(unit);
+
+        format!(
+            r#"[Unit]
+Description=Announcement of {unit} in {prefix}
+Documentation=man:etcdctl-announce(1)
+{dependencies}
+After={unit} network.target etcd.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+Environment=ETCDCTL_DEFAULT_API=2
+Environment=ETCDCTL_STATUS_SOCKET=/run/etcd/client.sock
+Environment=ETCD_HOST_ADDRESS={address}
+Environment=ETCD_ANNOUNCE_KEY={prefix}/{host}
+Environment=ETCD_ANNOUNCE_VALUE={value}
+Environment=ETCD_ANNOUNCE_UNIT={escaped_unit}
+Environment=ETCD_ANNOUNCE_STOP_DELAY=3
+Environment=ETCD_ANNOUNCE_TTL=10
+Environment=ETCD_ANNOUNCE_REDUNDANT=true
+Environment=ETCD_ANNOUNCE_CHECK_FAILURES=2
+{check}{timing}ExecStart=/usr/bin/etcdctl announce
+Restart=always
+RestartSec=5
+KillMode=mixed
+{sandbox}
+[Install]
+WantedBy={unit}
+"#
+        )
+    }
+
+    pub(crate) fn format_check(&self) -> String {
+        format_variable("ETCD_ANNOUNCE_CHECK", &self.probe.to_command_line())
+    }
+
+    fn format_timing(&self) -> String {
+        let mut lines = String::new();
+        for (name, time) in [
+            ("TIMEOUT", self.check_timeout),
+            ("INTERVAL", self.check_interval),
+        ] {
+            if let Some(seconds) = time.map(|time| time.as_secs()) {
+                lines += &format!("Environment=ETCD_ANNOUNCE_CHECK_{name}={seconds}\n");
+            }
+        }
+        lines
+    }
+}
+
+fn format_variable(name: &str, value: &str) -> String {
+    format!("Environment=\"{name}={}\"\n", escape_for_unit(value))
+}
+
+/// Escapes text for double quotes in `Environment=`.
+fn escape_for_unit(text: &str) -> String {
+    let mut escaped = String::new();
+    for letter in text.chars() {
+        if letter == '%' {
+            escaped.push_str("%%");
+        } else if matches!(letter, '\\' | '"') {
+            escaped.extend(['\\', letter]);
+        } else if letter.is_ascii_control() {
+            escaped.push_str(&format!("\\x{:02x}", u32::from(letter)));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    escaped
+}

@@ -1,5 +1,7 @@
 // Requests to the member that served this page.
 
+import { IS_RELAYED, RELAY_PREFIX } from './relay.js';
+
 /** An error of the API, or of the connection to the member. */
 export class ApiError extends Error {
   constructor(message, { status = 0, code = 0, cause = '' } = {}) {
@@ -51,7 +53,7 @@ export async function send(url, options = {}) {
   headers['X-Requested-With'] = 'XMLHttpRequest';
   let response;
   try {
-    response = await fetch(url, { cache: 'no-store', ...options, headers });
+    response = await fetch(url.startsWith('/') ? RELAY_PREFIX + url : url, { cache: 'no-store', ...options, headers });
   } catch (error) {
     if (error.name === 'AbortError') throw error;
     throw new ApiError('The member does not answer.');
@@ -97,7 +99,8 @@ export async function write(method, key, { form, ...parameters }) {
 
 /** The status of the cluster. */
 export async function readStatus(signal) {
-  return (await send('status', { signal })).json();
+  const status = await (await send('status', { signal })).json();
+  return IS_RELAYED ? { ...status, edit: false, v3: { ...status.v3, edit: false } } : status;
 }
 
 /**

@@ -6,6 +6,7 @@ import {
 } from './dom.js';
 import { labelHost } from './hosts/names.js';
 import { Plot } from './plot.js';
+import { IS_RELAYED } from './relay.js';
 
 /** The time between two requests, in milliseconds. */
 const INTERVAL = 2000;
@@ -110,8 +111,8 @@ function describeLag(status, last) {
   return lag > 0 ? `${formatCount(lag)} behind` : 'in sync';
 }
 
-/** The console of another member; null if its URL is not one of a web server. */
+/** The console of another member; null if its URL is not one of a web server, or if the browser has no login for it. */
 export function consoleUrl(clientUrl) {
-  if (!/^https?:\/\//.test(clientUrl)) return null;
+  if (IS_RELAYED || !/^https?:\/\//.test(clientUrl)) return null;
   return `${clientUrl.replace(/\/$/, '')}/mod/dashboard/${window.location.hash}`;
 }

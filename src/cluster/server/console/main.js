@@ -15,6 +15,7 @@ import { KeyPanel } from './key.js';
 import { Listing } from './listing.js';
 import { LiveChanges } from './live.js';
 import { fromHash, join, toHash } from './paths.js';
+import { IS_RELAYED } from './relay.js';
 import { V3View } from './v3/view.js';
 
 const listing = new Listing();
@@ -34,7 +35,7 @@ let shownDirectory = '/';
 /** How long the first page waits to learn whether there are services, in milliseconds. */
 const FIRST_PAGE_WAIT = 1000;
 
-const SECTIONS = ['services', 'keys', 'hosts'];
+const SECTIONS = ['services', 'changes', 'keys', 'hosts'];
 
 const STATES = {
   live: 'Live', interrupted: 'Reconnecting', denied: 'No access', off: 'v3 is off',
@@ -49,7 +50,7 @@ const isV2 = () => !isV3() && !isHosts();
 /** Returns the section that the URL names. */
 function findSection() {
   if (!isHosts()) return 'keys';
-  return window.location.hash.startsWith('#services') ? 'services' : 'hosts';
+  return SECTIONS.find((section) => window.location.hash.startsWith(`#${section}`)) ?? 'hosts';
 }
 
 const hosts = new HostsView((state) => showConnection(state, STATES[state]));
@@ -74,7 +75,7 @@ const live = new LiveChanges({
 const cluster = new Cluster({
   update: (status) => {
     setText(byId('member'), status.member);
-    const other = { services: 'Services', keys: 'v3', hosts: 'Hosts' }[findSection()];
+    const other = { services: 'Services', changes: 'Changes', keys: 'v3', hosts: 'Hosts' }[findSection()];
     document.title = `${isV2() ? listing.directory ?? '' : other} on ${status.member}, oxetcd`;
     allowEditing(status.edit);
     lastStatus = status;
@@ -93,6 +94,10 @@ const cluster = new Cluster({
   fail: (members) => {
     const own = byId('member').textContent;
     showConnection('interrupted', 'No answer');
+    if (IS_RELAYED) {
+      showNotice('member', '"etcdctl console" has ended, or reaches no member.');
+      return;
+    }
     const others = members.filter(({ name, status, clientURL }) => status && name !== own && consoleUrl(clientURL));
     const links = others.map(({ name, clientURL }) => element('a', { href: consoleUrl(clientURL) }, name));
     const advice = links.length > 0 ? [' Open the console of ', ...separate(links, ' or '), '.'] : [];
@@ -132,8 +137,8 @@ function showAccount(status) {
   const name = user ?? holder ?? (accessControl ? unnamed : null);
   setText(byId('mode'), [name, edit ? null : 'Read-only'].filter(Boolean).join(', '));
   const advice = `Editing needs ${accessControl ? 'write permission, and a login with a password or ' : ''}etcd's option -console=edit.`;
-  byId('mode').title = edit ? '' : advice;
-  byId('account').hidden = !accessControl;
+  byId('mode').title = edit || IS_RELAYED ? '' : advice;
+  byId('account').hidden = !accessControl || IS_RELAYED;
   setText(byId('account'), hasCredentials() ? 'Log out' : 'Log in');
 }
 
@@ -234,9 +239,9 @@ function showView(view) {
   });
 }
 
-/** Follow a click on a view. The services and the hosts take the place of the keys, and have a URL. */
+/** Follow a click on a view. The other sections take the place of the keys, and have a URL. */
 function chooseView(view) {
-  const section = view === 'changes' ? 'keys' : view;
+  const section = view === 'events' ? 'keys' : view;
   if (SECTIONS.includes(section) && section !== findSection()) byId(`to-${section}`).click();
   showView(SECTIONS.includes(view) ? 'keys' : view);
 }
@@ -297,7 +302,7 @@ async function askForUser(reason) {
 
 /** Ask for them, unless the page has done so before. */
 function askOnce(reason) {
-  if (!hasAsked) askForUser(reason);
+  if (!hasAsked && !IS_RELAYED) askForUser(reason);
   hasAsked = true;
 }
 

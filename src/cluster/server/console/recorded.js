@@ -74,27 +74,39 @@ export async function readRecorded(query) {
  */
 export const formatTime = (time) => new Date(time).toISOString().replace('T', ' ').replace(/\.\d+/, '');
 
+/** @type {(time: string) => HTMLElement} */
+export const createTime = (time) => element('time', { datetime: time, title: new Date(time).toLocaleString() }, formatTime(time));
+
+/** @type {(change: RecordedChange) => HTMLElement} */
+export const createAuthor = ({ by, claim }) => element(
+  'span',
+  {},
+  element('strong', {}, element('bdi', {}, by)),
+  claim && element('span', { class: 'hint' }, ' (claims to be ', element('bdi', {}, claim), ')'),
+);
+
+/** @type {(change: RecordedChange) => string} */
+export const describeAction = ({ action, undoes }) => (undoes ? `undo of ${undoes}` : action);
+
 /**
  * Creates a change that opens to its diff. With `only`, that key alone is shown, without its name.
  * @type {(change: RecordedChange, only?: KeyDiff) => HTMLDetailsElement}
  */
 export function createRecorded(change, only) {
-  const { id, time, by, claim, message, file, undoes } = change;
+  const { id, time, message, file } = change;
   /** @type {(value?: ByteString) => string | undefined} */
   const display = (value) => (value === undefined ? value : toDisplay(toBytes(value)));
   const keys = only ? [only] : change.keys.slice(0, KEYS_MAX);
   const omitted = only ? 0 : change.keyCount - keys.length;
-  const action = undoes ? `undo of ${undoes}` : change.action;
   const gap = change.isSecret ? 'The values of this change are secret.' : 'Not all values of this change are kept.';
 
   const summary = element(
     'summary',
     {},
-    element('time', { datetime: time, title: new Date(time).toLocaleString() }, formatTime(time)),
+    createTime(time),
     ' ',
-    element('strong', {}, element('bdi', {}, by)),
-    claim && element('span', { class: 'hint' }, ' (claims to be ', element('bdi', {}, claim), ')'),
-    element('span', { class: 'hint' }, ` change ${id}, ${action} `, file && element('bdi', {}, file)),
+    createAuthor(change),
+    element('span', { class: 'hint' }, ` change ${id}, ${describeAction(change)} `, file && element('bdi', {}, file)),
     ' ',
     element('span', { class: 'outcome' }, describeOutcome(change)),
     message && element('span', { class: 'message' }, display(message)),

@@ -6,7 +6,7 @@ import { element } from '../dom.js';
 /**
  * @typedef {import('./api.js').Level} Level
  * @typedef {Node | string | null} Content
- * @typedef {{list: string, host?: string}} Place The list that is shown, and the open host.
+ * @typedef {{list: string, host?: string, before?: string}} Place The list that is shown, the open host, and the ID before which changes are listed.
  * @typedef {object} Row
  * @property {string} host The host that its first cell links to.
  * @property {Level | 'unknown'} level
@@ -19,7 +19,10 @@ import { element } from '../dom.js';
  * Returns the URL of a place.
  * @param {Place} place
  */
-export const toHash = ({ list, host }) => `#${list}${host ? `?${new URLSearchParams({ host })}` : ''}`;
+export function toHash({ list, ...parameters }) {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)).toString();
+  return query ? `#${list}?${query}` : `#${list}`;
+}
 
 /**
  * Creates a text with the mark of a level. The marks differ in shape, not only in colour.

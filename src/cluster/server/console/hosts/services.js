@@ -69,7 +69,7 @@ function createRow(service) {
   const cells = [
     state,
     expected > 0 ? `${formatCount(healthy)} of ${formatCount(expected)}` : null,
-    applied && `change ${applied.change}${applied.commit ? ` (commit ${applied.commit})` : ''}`,
+    applied && createApplied(applied),
     createHosts(hosts),
   ];
 
@@ -79,6 +79,12 @@ function createRow(service) {
     element('th', { scope: 'row' }, title),
     ...cells.map((cell, index) => element('td', { 'data-column': COLUMNS[index + 1] }, cell)),
   );
+}
+
+/** @type {(applied: {change: number, commit: string | null}) => HTMLElement} */
+function createApplied({ change, commit }) {
+  const href = toHash({ list: 'changes', before: String(change + 1) });
+  return element('a', { href }, `change ${change}`, commit && ` (commit ${commit})`);
 }
 
 /** @type {(hosts: Service['hosts']) => HTMLElement} */

@@ -1,10 +1,11 @@
 // @ts-check
-// The Services and Hosts views: poll the member, and show the list and the host that the URL names, as in "#services?host=w1".
+// The Services, Changes and Hosts views: poll the member, and show the list and the host that the URL names, as in "#services?host=w1".
 
 import { ApiError } from '../api.js';
 import { byId, element, setText, showMessage } from '../dom.js';
 import { messageOf } from '../v3/api.js';
 import { readFailures, readFleet, readRollouts, readServices } from './api.js';
+import { createChanges, readChanges } from './changes.js';
 import { createTable, patch, toHash } from './elements.js';
 import { listAnnouncers, listHosts, listLocks } from './lists.js';
 import { scrollLogs } from './log.js';
@@ -20,11 +21,12 @@ import { createServices, summarizeServices } from './services.js';
 /** The time between a response and the next request, in milliseconds. */
 const INTERVAL = 2000;
 
-const PLACE = /^#(hosts|services|announcers|locks|rollouts)(?:\?(.*))?$/;
+const PLACE = /^#(hosts|services|changes|announcers|locks|rollouts)(?:\?(.*))?$/;
 
 /** @type {Record<string, string>} The texts of empty lists. */
 const EMPTY = {
   services: 'There is no service that you may read. "etcdctl init" writes a site with one.',
+  changes: 'There is no recorded change that you may read. "etcdctl apply" records its changes.',
   announcers: 'No host reports a service. "etcdctl announce" and etcd-announce@.service announce one.',
   locks: 'No host reports a lock of "etcdctl with-lock".',
   rollouts: 'No hook with "rollout" is registered for a key that you may read.',
@@ -48,6 +50,8 @@ export class HostsView {
   #overview = null;
   /** @type {import('./api.js').ServiceView | null} */
   #services = null;
+  /** @type {import('./changes.js').ChangeList | null} */
+  #changes = null;
   /** @type {import('./api.js').Failure[]} The last failures of the open host. */
   #failures = [];
   #requests = 0;
@@ -83,17 +87,20 @@ export class HostsView {
   show() {
     const [, list, query] = PLACE.exec(window.location.hash) ?? [];
     const previous = this.#place;
-    this.#place = { list, host: new URLSearchParams(query).get('host') ?? '' };
+    const parameters = new URLSearchParams(query);
+    this.#place = { list, host: parameters.get('host') ?? '', before: parameters.get('before') ?? '' };
+    const isOtherList = list !== previous?.list || this.#place.before !== previous.before;
     part('main').hidden = false;
     for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
     if (list !== 'rollouts') this.#overview = null;
     if (list !== 'services') this.#services = null;
-    part('lists').hidden = list === 'services';
+    if (isOtherList) this.#changes = null;
+    part('lists').hidden = list === 'services' || list === 'changes';
 
     const isOtherHost = this.#place.host !== previous?.host;
     if (isOtherHost) this.#failures = [];
     this.#draw();
-    if (list !== previous?.list || (this.#place.host && (isOtherHost || !this.#overview))) this.#poll();
+    if (isOtherList || (this.#place.host && (isOtherHost || !this.#overview))) this.#poll();
     if (!this.#place.host && previous?.host) this.#listLinks().find((link) => link.textContent === previous.host)?.focus();
   }
 
@@ -110,6 +117,7 @@ export class HostsView {
   #forget() {
     [this.#fleet, this.#overview] = [null, null];
     this.#services = null;
+    this.#changes = null;
     this.#failures = [];
     this.#requests += 1;
     showMessage(part('notice'), null);
@@ -122,10 +130,12 @@ export class HostsView {
     const request = this.#requests;
     const needsRollouts = this.#place.list === 'rollouts' || this.#place.host;
     const showsServices = this.#place.list === 'services';
-    const [services, fleet, rollouts, failures] = await Promise.allSettled([
+    const showsChanges = this.#place.list === 'changes';
+    const [services, changes, fleet, rollouts, failures] = await Promise.allSettled([
       showsServices ? readServices() : null,
-      // The reports need root, and the services do not.
-      showsServices && !this.#place.host ? null : readFleet(),
+      showsChanges ? readChanges(this.#place.before, this.#changes?.changes ?? []) : null,
+      // The reports need root, and the services and the changes do not.
+      (showsServices || showsChanges) && !this.#place.host ? null : readFleet(),
       needsRollouts ? readRollouts(this.#overview?.rollouts ?? []) : null,
       this.#place.host ? readFailures(this.#place.host) : [],
     ]);
@@ -133,6 +143,7 @@ export class HostsView {
 
     this.#timer = setTimeout(() => this.#poll(), INTERVAL);
     this.#services = services.status === 'fulfilled' ? services.value : null;
+    this.#changes = changes.status === 'fulfilled' ? changes.value : null;
     this.#fleet = fleet.status === 'fulfilled' ? fleet.value : null;
     this.#overview = rollouts.status === 'fulfilled' ? rollouts.value : null;
     this.#failures = failures.status === 'fulfilled' ? failures.value : [];
@@ -140,11 +151,12 @@ export class HostsView {
     const unreached = this.#fleet?.unreached.join(', ');
     showMessage(part('notice'), [
       services.status === 'rejected' && explain(services.reason, 'services'),
+      changes.status === 'rejected' && explain(changes.reason, 'changes'),
       fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
       rollouts.status === 'rejected' && this.#place.list === 'rollouts' && explain(rollouts.reason, 'rollouts'),
       unreached && `${this.#fleet?.member} gets no reports from ${unreached}. Workers that report there may be missing or shown as silent.`,
     ].filter(Boolean).join(' '));
-    const main = showsServices ? services : fleet;
+    const main = { services, changes }[this.#place.list] ?? fleet;
     if (main.status === 'fulfilled') this.#connection('live');
     else this.#connection(main.reason.status === 401 ? 'denied' : 'interrupted');
     this.#draw();
@@ -172,6 +184,8 @@ export class HostsView {
     let page;
     if (place.list === 'services') {
       page = this.#services && { nodes: createServices(this.#services, wanted), summary: summarizeServices(this.#services) };
+    } else if (place.list === 'changes') {
+      page = this.#changes && createChanges(this.#changes, wanted);
     } else {
       const list = this.#makeList(place.list);
       page = list && { nodes: this.#createContent(list, place, wanted), summary: list.summary };

@@ -217,7 +217,7 @@ define arm64 full 'root release' "$package_tools gcc-aarch64-linux-gnu libc6-dev
 step_arm64() { counted tests/system/arm64 --programs "$release"; }
 
 # This step is the last one, because it moves the debug programs away.
-define install full '' 'git python3' 'cargo install'
+define install full '' 'git python3' 'cargo install, and the demo after it and from the source'
 step_install() {
   # `cargo install --git` must find only one package with programs, and skips hidden folders.
   counted test "$(git ls-files '*Cargo.toml' ':!*/.*' ':!src/*/*/Cargo.toml')" = Cargo.toml
@@ -231,4 +231,9 @@ print(*{package["name"] for package in json.load(sys.stdin)["packages"] for targ
   for program in etcd etcdctl etcdutl etcd-cloudinit etcd-discovery; do
     counted "$work/installed/bin/$program" --version
   done
+  counted timeout 45 "$work/installed/bin/etcdctl" demo </dev/null
+
+  # As in a fresh clone, there is no daemon beside the program that Cargo builds.
+  rm -f "$debug/etcd"
+  counted cargo run --quiet --locked --bin etcdctl demo </dev/null
 }

@@ -16,7 +16,9 @@ mod change;
 mod client_config;
 mod cluster;
 mod compat;
+mod console;
 mod dash;
+mod demo;
 mod drain;
 mod exit_code;
 mod failures;
@@ -166,6 +168,7 @@ const GROUPS: &[Group] = &[
         heading: "Monitoring",
         verbs: &[
             verb("status", health::status::command, health::status::run, policy::status),
+            verb("console", console::command, console::run, policy::console),
             verb("doctor", health::doctor::command, health::doctor::run, policy::request),
             verb("cluster-health", health::cluster_health::command, health::cluster_health::run, policy::request),
             verb("alarm", cluster::alarm::command, cluster::alarm::run, policy::request),
@@ -204,6 +207,7 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "Tools",
         verbs: &[
+            verb(demo::NAME, demo::command, demo::run, policy::offline),
             verb("bench", bench::command, bench::measure, policy::bench),
             verb("completion", manual::completion::command, manual::completion::run, policy::offline),
             verb("man", manual::man::command, manual::man::run, policy::offline),
@@ -217,6 +221,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let program = arguments.first().map(std::path::Path::new);
     let result = if program.is_some_and(|path| path.ends_with(v3::etcdutl::NAME)) {
         v3::etcdutl::run(&arguments)
+    } else if matches!(&arguments[..], [_, verb] if verb == demo::NAME) {
+        // Read none of the user's settings, so that an invalid one cannot stop the demo.
+        demo::start()
     } else {
         Mode::read().and_then(|mode| {
             execute(mode, &arguments).or_else(|exit| api_fallback::retry(mode, &arguments, exit))

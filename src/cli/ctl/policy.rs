@@ -86,6 +86,13 @@ pub(super) fn watch(_: &ArgMatches) -> Policy {
     }
 }
 
+pub(super) fn console(matches: &ArgMatches) -> Policy {
+    Policy {
+        is_endless: true,
+        ..long_lived(matches)
+    }
+}
+
 pub(super) fn lock(_: &ArgMatches) -> Policy {
     Policy {
         is_endless: true,

@@ -8,6 +8,7 @@
 //! - `v3`: the calls and watches of the v3 API.
 //! - `fleet`, `records`, `report`, `renewal`, `history`, `hook_keys`, `site`: the fleet's routes.
 //! - `daemon`: the daemon of this host.
+//! - `relay`: passes on the requests of a browser.
 //! - `compat`: released trait implementations.
 
 mod answer;
@@ -31,6 +32,7 @@ mod proxied;
 mod records;
 mod redirect;
 mod refusal;
+pub mod relay;
 pub mod renewal;
 pub mod report;
 mod request;

@@ -14,7 +14,9 @@ use crate::{Exit, GlobalOptions, Output};
 
 /// The commands that show or name a site's services or changes. They must never reach another
 /// cluster by default.
-const SITE_VERBS: [&str; 6] = ["history", "restart", "rollout", "site", "status", "undo"];
+const SITE_VERBS: [&str; 7] = [
+    "console", "history", "restart", "rollout", "site", "status", "undo",
+];
 
 /// Returns the options of the command `verb`, with the members and the certificate of its site, if any.
 pub(crate) fn select_cluster(

@@ -80,7 +80,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let site_file = directory.join(SITE_FILE).display().to_string();
     let secret_file = credentials.secret_path().display().to_string();
     let text = format!(
-        "Site {name} created. Put your hosts into {site_file}, and join each with etcdctl site user-data.\n\
+        "Site {name} created. Put your hosts into {site_file}, and then run in its directory:\n  \
+         etcdctl site join PACKAGE\n  \
+         etcdctl apply\n\
          {secret_file} gives full control of the cluster. Copy it to your password manager.\n"
     );
     let json = json!({ "site": name, "siteFile": site_file, "secretFile": secret_file });

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use clap::{ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use hyper::Method;
 use nix::unistd::{User, gethostname, getuid};
 use serde_json::json;
 
 use oxetcd_base::access::hosts::check_name;
+use oxetcd_base::cluster::secret::Secret;
 use oxetcd_site::{Header, read_header};
 use oxetcd_system::host::stderr;
 
@@ -25,6 +26,15 @@ const LIFETIME_DAYS: u64 = 90;
 const FORMING_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
+/// A login whose arguments are valid.
+pub(super) struct Login<'a> {
+    pub(super) header: &'a Header,
+    pub(super) credentials: Credentials,
+    pub(super) secret: Secret,
+    pub(super) holder: Holder,
+    given_name: Option<&'a str>,
+}
+
 pub(crate) fn command() -> Command {
     Command::new("login")
         .about("Get or renew an administrator's certificate for the site, and create its roles.")
@@ -32,70 +42,95 @@ pub(crate) fn command() -> Command {
             "Example: etcdctl site login\n\n\
              It needs the fleet's secret. The certificate lasts 90 days, and is kept in ~/.config/etcdctl/sites/NAME/.",
         )
-        .args([
-            args::option("name", "NAME", "Name of this client in the history (default: the current one, or USER@HOSTNAME.SITE)."),
-            secret_file_option(),
-        ])
+        .args([name_option(), secret_file_option()])
+}
+
+pub(super) fn name_option() -> Arg {
+    let help =
+        "Name of this client in the history (default: the current one, or USER@HOSTNAME.SITE).";
+    args::option("name", "NAME", help)
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let header = read_header(&require_site(matches)?)?;
-    let credentials = Credentials::locate(&header.name)?;
-    let secret = credentials.require_secret(matches)?;
-
-    let given_name = args::text(matches, "name");
-    let default_name = name_client(&header.name);
-    check_name(given_name.unwrap_or(&default_name))
-        .map_err(|refusal| Exit::usage(format!("--name: {refusal}")))?;
+    let login = Login::new(global, &header, matches)?;
 
     session::block_on(global.total_timeout, async {
-        let holder = Holder::open(global, &header, &secret)?;
-        prepare_cluster(&holder, &header, &credentials).await?;
-        credentials.replace_secret(&secret)?;
-        let session = holder.session;
-
-        let directory = &credentials.directory;
-        let ttl = LIFETIME_DAYS * 24 * 3600;
-        let name = host_add::add_administrator(&session, directory, given_name, &default_name, ttl)
-            .await?;
-        let done = format!(
-            "Logged in to {} as {name} for {LIFETIME_DAYS} days; the certificate is in {}",
-            header.name,
-            directory.display()
-        );
-        auth::print_done(&session, &done)
+        login.prepare_cluster().await?;
+        auth::print_done(&login.holder.session, &login.issue_certificate().await?)
     })
 }
 
-/// Waits until the cluster has formed, and creates the site's missing roles.
-async fn prepare_cluster(
-    holder: &Holder,
-    header: &Header,
-    credentials: &Credentials,
-) -> Result<(), Exit> {
-    let deadline = Instant::now() + FORMING_TIMEOUT;
-    let mut is_first = true;
+impl<'a> Login<'a> {
+    pub(super) fn new(
+        global: &GlobalOptions,
+        header: &'a Header,
+        matches: &'a ArgMatches,
+    ) -> Result<Self, Exit> {
+        let credentials = Credentials::locate(&header.name)?;
+        let secret = credentials.require_secret(matches)?;
 
-    while let Err(mut exit) = create_roles(&holder.session, header).await {
-        if let standing @ (Standing::Dropped | Standing::Foreign) = holder.ask_members().await {
-            return Err(refuse_secret(standing, credentials));
-        }
-        if Instant::now() >= deadline {
-            exit.message += "\nhint: check the addresses in `members`, and systemctl status etcd on each member";
-            return Err(exit);
-        }
+        let given_name = args::text(matches, "name");
+        check_name(given_name.unwrap_or(&name_client(&header.name)))
+            .map_err(|refusal| Exit::usage(format!("--name: {refusal}")))?;
 
-        if is_first {
-            stderr::line(format_args!(
-                "waiting up to {} s for the cluster: {}",
-                FORMING_TIMEOUT.as_secs(),
-                exit.reason()
-            ));
-            is_first = false;
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
+        let holder = Holder::open(global, header, &secret)?;
+        Ok(Self {
+            header,
+            credentials,
+            secret,
+            holder,
+            given_name,
+        })
     }
-    Ok(())
+
+    /// Gets or renews the certificate, and returns the message that says so.
+    pub(super) async fn issue_certificate(&self) -> Result<String, Exit> {
+        let site = &self.header.name;
+        let directory = &self.credentials.directory;
+        let ttl = LIFETIME_DAYS * 24 * 3600;
+        let name = host_add::add_administrator(
+            &self.holder.session,
+            directory,
+            self.given_name,
+            &name_client(site),
+            ttl,
+        )
+        .await?;
+
+        Ok(format!(
+            "Logged in to {site} as {name} for {LIFETIME_DAYS} days; the certificate is in {}",
+            directory.display()
+        ))
+    }
+
+    /// Waits until the cluster has formed, creates the site's missing roles, and saves the secret that it has accepted.
+    pub(super) async fn prepare_cluster(&self) -> Result<(), Exit> {
+        let holder = &self.holder;
+        let deadline = Instant::now() + FORMING_TIMEOUT;
+        let mut is_first = true;
+
+        while let Err(mut exit) = create_roles(&holder.session, self.header).await {
+            if let standing @ (Standing::Dropped | Standing::Foreign) = holder.ask_members().await {
+                return Err(refuse_secret(standing, &self.credentials));
+            }
+            if Instant::now() >= deadline {
+                exit.message += "\nhint: check the addresses in `members`, and systemctl status etcd on each member";
+                return Err(exit);
+            }
+
+            if is_first {
+                stderr::line(format_args!(
+                    "waiting up to {} s for the cluster: {}",
+                    FORMING_TIMEOUT.as_secs(),
+                    exit.reason()
+                ));
+                is_first = false;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        self.credentials.replace_secret(&self.secret)
+    }
 }
 
 /// Creates the missing roles. An existing role stays as it is, because root may have narrowed it.

@@ -3,6 +3,7 @@
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
+//! - `join` brings `user_data` and the package to the hosts.
 //! - `holder` connects with the fleet's secret, and `trusted` lists the hosts that outlast its replacement.
 
 mod adoption;
@@ -16,6 +17,7 @@ mod failure;
 mod holder;
 pub(super) mod init;
 mod input;
+mod join;
 mod locate;
 mod login;
 mod output;
@@ -38,9 +40,10 @@ use super::{Exit, GlobalOptions};
 pub(crate) fn command() -> Command {
     Command::new("site")
         .about("Join hosts to a site, and get access to its cluster.")
-        .after_help("Example: etcdctl site login")
+        .after_help("Example: etcdctl site join ../oxetcd_*.deb")
         .subcommand_required(true)
         .subcommands([
+            join::command(),
             user_data::command(),
             login::command(),
             replace_secret::command(),
@@ -51,13 +54,14 @@ pub(crate) fn command() -> Command {
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
+        Some(("join", inner)) => join::run(global, inner),
         Some(("user-data", inner)) => user_data::run(global, inner),
         Some(("login", inner)) => login::run(global, inner),
         Some(("replace-secret", inner)) => replace_secret::run(global, inner),
         Some(("diff", inner)) => diff::run(global, inner),
         Some(("probe", inner)) => probe::run(global, inner),
         Some(_) | None => Err(Exit::usage(
-            "site: expected user-data, login, replace-secret or diff",
+            "site: expected join, user-data, login, replace-secret or diff",
         )),
     }
 }

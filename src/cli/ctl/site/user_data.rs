@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use oxetcd_base::access::{Permissions, site_layout as layout};
 use oxetcd_base::cluster::Address;
 use oxetcd_base::cluster::address::PEER_PORT;
+use oxetcd_base::cluster::join_token::JoinToken;
 use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::yaml::report::suggestion;
 use oxetcd_site::{Header, read_header};
@@ -27,6 +28,28 @@ write_files:
       #cloud-config
       coreos:
 "#;
+
+/// The starts of the lines that [`HostConfig::format`] writes, without their indentation. A role begins with a quote.
+const GENERATED_LINES: [&str; 18] = [
+    "#cloud-config",
+    "coreos:",
+    "site:",
+    "etcd:",
+    "name:",
+    "addr:",
+    "peer-addr:",
+    "tls:",
+    "secret:",
+    "peers:",
+    "cluster-size:",
+    "proxy:",
+    "join-token:",
+    "etcd-roles:",
+    "\"",
+    "units:",
+    "- {name: etcd.service, command: start}",
+    "- {name: etcd-backup.timer, command: start}",
+];
 
 /// The settings that differ between a member and a worker.
 struct HostConfig {
@@ -63,6 +86,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             &header,
             &secret,
             args::text(matches, "host").unwrap_or_default(),
+            None,
         )?,
     };
     check_is_current(global, matches, &header, &secret)?;
@@ -72,6 +96,30 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     Ok(global
         .output
         .print_result(&text, &json!({ "userData": text }))?)
+}
+
+/// Returns the user-data of a host. A worker keeps its `present` token if that is still the right one.
+pub(super) fn format_for_host(
+    header: &Header,
+    secret: &Secret,
+    name: &str,
+    present: Option<JoinToken>,
+) -> Result<String, Exit> {
+    Ok(configure_host(header, secret, name, present)?.format())
+}
+
+/// Returns whether the cloud-config that a host has kept has only a site's settings, and still has its credential.
+pub(super) fn is_generated(document: &str) -> bool {
+    let is_known =
+        |line: &str| line.is_empty() || GENERATED_LINES.iter().any(|start| line.starts_with(start));
+    let has_credential = document.contains(" secret: ") || find_token(document).is_some();
+    has_credential && document.lines().map(str::trim).all(is_known)
+}
+
+pub(super) fn find_token(document: &str) -> Option<JoinToken> {
+    document
+        .split('"')
+        .find_map(|value| JoinToken::parse(value).ok())
 }
 
 /// Returns the roles that a site needs, including those of its groups.
@@ -87,7 +135,12 @@ pub(super) fn list_roles(header: &Header) -> BTreeMap<String, Permissions> {
     roles
 }
 
-fn configure_host(header: &Header, secret: &Secret, name: &str) -> Result<HostConfig, Exit> {
+fn configure_host(
+    header: &Header,
+    secret: &Secret,
+    name: &str,
+    present: Option<JoinToken>,
+) -> Result<HostConfig, Exit> {
     if let Some(index) = header.members.keys().position(|member| member == name) {
         return configure_member(header, secret, name, index);
     }
@@ -100,7 +153,13 @@ fn configure_host(header: &Header, secret: &Secret, name: &str) -> Result<HostCo
             header.name
         )));
     }
-    configure_worker(header, secret, name, format!("{}.host", header.name))
+    configure_worker(
+        header,
+        secret,
+        name,
+        format!("{}.host", header.name),
+        present,
+    )
 }
 
 /// Returns the settings of the member `name`, which has this `index` in `members`.
@@ -145,7 +204,7 @@ fn configure_role(header: &Header, secret: &Secret, role: &str) -> Result<HostCo
             header.name
         )));
     }
-    configure_worker(header, secret, "$hostname", role.to_owned())
+    configure_worker(header, secret, "$hostname", role.to_owned(), None)
 }
 
 fn configure_worker(
@@ -153,14 +212,18 @@ fn configure_worker(
     secret: &Secret,
     name: &str,
     role: String,
+    present: Option<JoinToken>,
 ) -> Result<HostConfig, Exit> {
-    // Give the token no expiry, because the worker enrols with it again after a rebuild of the cluster.
-    let token = make_claims(secret, role, None)?.sign(secret).to_text();
+    let token = match present {
+        Some(token) if token.is_signed_by(secret) && token.claims.role == role => token,
+        // Give the token no expiry, because the worker enrols with it again after a rebuild of the cluster.
+        Some(_) | None => make_claims(secret, role, None)?.sign(secret),
+    };
     let peers = Vec::from_iter(list_members(header)?.iter().map(Address::to_string));
 
     Ok(HostConfig {
         site: Some(header.name.clone()),
-        etcd: json!({ "name": name, "proxy": "on", "peers": peers, "join-token": token }),
+        etcd: json!({ "name": name, "proxy": "on", "peers": peers, "join-token": token.to_text() }),
         roles: BTreeMap::new(),
         units: &["etcd.service"],
     })
@@ -222,7 +285,7 @@ mod tests {
         };
 
         for (host, peers) in [("h1", None), ("no", Some("[fd00::1]:2379"))] {
-            let text = configure_host(&header, &secret, host)
+            let text = configure_host(&header, &secret, host, None)
                 .expect("the site has the host")
                 .format();
             assert_eq!(text.contains(&hex), host == "h1");
@@ -231,6 +294,9 @@ mod tests {
             let (_, content) = text
                 .split_once("content: |\n")
                 .expect("the document is embedded");
+            assert!(is_generated(content));
+            assert!(!is_generated(&format!("{content}  hooks: []\n")));
+
             let root = read(content, &mut report).expect("the document is YAML");
             let options = document::parse(&root, &Sections::default(), &mut report)
                 .etcd
@@ -241,7 +307,7 @@ mod tests {
             assert_eq!(listed.map(|option| option.value.as_str()), peers);
         }
 
-        assert!(configure_host(&header, &secret, "h9").is_err());
+        assert!(configure_host(&header, &secret, "h9", None).is_err());
         assert!(configure_role(&header, &secret, "root").is_err());
     }
 }

@@ -59,12 +59,12 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, bound: &Assignments) -> Vec<Dia
         let remedy = if input.status.members.contains_key(&name) {
             format!(
                 "a member opts in only if a group names it when it joins, so run \
-                 `etcdctl site user-data {name} | ssh root@{name} etcd-cloudinit --join -`, which lets whoever may apply \
+                 `etcdctl site join --host {name}`, which lets whoever may apply \
                  this site control the cluster. Otherwise wait if it is still starting"
             )
         } else {
             format!(
-                "wait if it is still starting, correct its name, join it with etcdctl site user-data {name}"
+                "wait if it is still starting, correct its name, join it with etcdctl site join PACKAGE --host {name}"
             )
         };
         let message = format!(

@@ -507,7 +507,7 @@ fn describe_hosts(input: &PlanInput<'_>, stored: &Assignments, bound: &Assignmen
     if !left_out.is_empty() && (is_first_apply || drops_member) {
         notes.push(format!(
             "members that no group names run no services, and are not in `all`: {}; to add one, name it in a group, \
-             and join it again with `etcdctl site user-data`",
+             and join it again with `etcdctl site join`",
             join_names(left_out)
         ));
     }

@@ -1,0 +1,124 @@
+//! The cluster's view of its hosts, which decides whether a join may go on.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use oxetcd_base::util::plural::join_names;
+use oxetcd_fleet::report::Level;
+use oxetcd_fleet::report::view::{Check, Host, Presence, Problem, Role};
+
+use crate::Exit;
+use crate::session::Session;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The hosts at one moment. The default stands for a cluster that does not run yet.
+#[derive(Default)]
+pub(super) struct Cluster {
+    hosts: Vec<Host>,
+    /// The members that have not responded just now, although their last reports may still be recent.
+    unreached: Vec<String>,
+}
+
+impl Cluster {
+    pub(super) async fn fetch(session: &Session) -> Result<Self, Exit> {
+        let response = timeout(RESPONSE_TIMEOUT, session.client.read_fleet()).await;
+        let view = response.map_err(|_| Exit::unreachable("no member responds"))??;
+        Ok(Self {
+            hosts: view.hosts,
+            unreached: view.unreached,
+        })
+    }
+
+    pub(super) fn role(&self, name: &str) -> Option<Role> {
+        let host = self.hosts.iter().find(|host| host.name == name);
+        host.map(|host| host.role)
+    }
+
+    pub(super) fn find_reporting(&self, name: &str) -> Option<&Host> {
+        let mut hosts = self.hosts.iter();
+        hosts.find(|host| {
+            host.name == name
+                && host.state == Presence::Reporting
+                && !self.unreached.contains(&host.name)
+        })
+    }
+
+    pub(super) fn has_leader(&self) -> bool {
+        self.hosts.iter().any(|host| host.role == Role::Leader)
+    }
+
+    /// Returns the problem of a hook or a service that is down on `name`.
+    pub(super) fn find_fault(&self, name: &str) -> Option<Problem> {
+        let mut faults = self.find_reporting(name)?.list_faults();
+        faults.find(|fault| {
+            fault.level == Level::Problem && matches!(fault.check, Check::Hook | Check::Service)
+        })
+    }
+
+    pub(super) fn list_voters(&self) -> Vec<&str> {
+        let voters = self
+            .hosts
+            .iter()
+            .filter(|host| matches!(host.role, Role::Leader | Role::Follower));
+        voters.map(|host| host.name.as_str()).collect()
+    }
+
+    /// Fails if a restart of `name` would cost the quorum because other members are down.
+    pub(super) fn check_restart(&self, name: &str) -> Result<(), String> {
+        let voters = self.list_voters();
+        let (up, down): (Vec<&str>, Vec<&str>) = voters
+            .iter()
+            .partition(|voter| self.find_reporting(voter).is_some());
+
+        // Accept any complete cluster, because one or two members can never restart without a pause.
+        if down.is_empty() || !up.contains(&name) || up.len() - 1 > voters.len() / 2 {
+            return Ok(());
+        }
+        Err(format!(
+            "its restart would cost the cluster its quorum; first repair or remove {}",
+            join_names(down)
+        ))
+    }
+
+    /// Fails unless `name` reports, has opted in to `site` if one is given, and still runs all that was healthy `before`.
+    pub(super) fn check_health(
+        &self,
+        name: &str,
+        site: Option<&str>,
+        before: Option<&Host>,
+    ) -> Result<(), String> {
+        let host = self
+            .find_reporting(name)
+            .ok_or("it does not report to the cluster; see systemctl status etcd there")?;
+        if host.role == Role::Learner {
+            return Err(String::from("it is still copying the keys"));
+        }
+        if site.is_some() && host.items.find_site().map(|source| source.name.as_str()) != site {
+            return Err(String::from(
+                "it does not report the site; see systemctl status etcd-hooks there",
+            ));
+        }
+
+        for (kind, earlier) in before.into_iter().flat_map(Host::list_items) {
+            if earlier.level != Level::Ok || !matches!(kind, Check::Hook | Check::Service) {
+                continue;
+            }
+
+            let mut items = host.list_items();
+            let state =
+                match items.find(|(other, item)| *other == kind && item.name == earlier.name) {
+                    Some((_, item)) if item.level == Level::Ok => continue,
+                    Some((_, item)) => item.state.as_str(),
+                    None => "missing",
+                };
+            return Err(format!(
+                "the {} {} was healthy, and is now {state}; see etcdctl host show {name}",
+                kind.name(),
+                earlier.name
+            ));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,331 @@
+//! `etcdctl site join`: installs or upgrades the package on a site's hosts, joins them, and logs in.
+//!
+//! The command keeps no record, so a rerun continues from what it finds. `inspection` reads each host, `plan` checks what
+//! it needs, and `sequence` makes the changes while `cluster` judges their health. `ssh` runs the steps of `host.sh`.
+
+mod cluster;
+mod inspection;
+mod package;
+mod plan;
+mod sequence;
+mod ssh;
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Command, ValueHint};
+use serde_json::{Map, json};
+use tokio::signal::unix::{SignalKind, signal};
+
+use oxetcd_base::yaml::report::suggestion;
+use oxetcd_fleet::report::Level;
+use oxetcd_fleet::report::view::Role;
+use oxetcd_site::{Header, read_header};
+
+use super::credentials::{connect_options, secret_file_option};
+use super::holder::{Standing, check_is_current, refuse_secret};
+use super::input::hosts_option;
+use super::locate::require_site;
+use super::login::{Login, name_option};
+use crate::rollout::print_progress;
+use crate::session::{self, Session};
+use crate::terminal::diff::to_safe_line;
+use crate::{Exit, GlobalOptions, args};
+use cluster::Cluster;
+use inspection::InspectedHost;
+use package::Package;
+use plan::{HostPlan, Planner};
+use sequence::Sequence;
+
+/// The default time for a host to become healthy. A reinstalled worker gets its name back only after 60 s.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+const HELP: &str = "\
+Examples:
+  etcdctl site join ../oxetcd_*.deb
+  etcdctl site join --host h5 --ssh-user admin ../oxetcd-*.rpm
+
+It runs `ssh HOST` with each name in the site, so ~/.ssh/config applies. Any user but root needs sudo, whose password \
+is read from the terminal or from stdin. It needs the fleet's secret, and a connection to a member's client port.
+
+It checks all hosts before it changes any, and exits with 4 if one is refused. Running hosts then change one at a time. \
+It stops with 5 at the first host that is not healthy again within --timeout (default: 120 s). \
+A rerun continues, and leaves finished hosts alone.";
+
+struct Join<'a> {
+    global: &'a GlobalOptions,
+    matches: &'a ArgMatches,
+    login: Login<'a>,
+    packages: Vec<Package>,
+    patience: Duration,
+}
+
+pub(crate) fn command() -> Command {
+    Command::new("join")
+        .about("Install or upgrade oxetcd on the site's hosts over SSH, join them, and log in.")
+        .after_help(HELP)
+        .args([
+            Arg::new("packages")
+                .value_name("PACKAGE")
+                .num_args(1..)
+                .value_hint(ValueHint::FilePath)
+                .help("The .deb or .rpm of oxetcd, one for each kind of host (default: keep the installed version)."),
+            hosts_option("host", "Work only on this host. Can be repeated."),
+            hosts_option("exclude", "Leave this host out. Can be repeated."),
+            args::option("ssh-user", "USER", "User on the hosts (default: the one that ssh chooses)."),
+            args::switch("allow-older", "Accept a package that is older than the installed one."),
+            args::switch("dry-run", "Check the hosts, and print what would change."),
+            name_option(),
+            secret_file_option(),
+        ])
+}
+
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let header = read_header(&require_site(matches)?)?;
+    let names = select_hosts(&header, matches)?;
+    let paths = matches.get_many::<String>("packages").unwrap_or_default();
+    let packages = paths
+        .map(|path| Package::read(path))
+        .collect::<Result<_, _>>()?;
+
+    // `--timeout` limits the wait for a host, and not each request.
+    let patience = global.timeout.unwrap_or(PATIENCE);
+    let global = &GlobalOptions {
+        timeout: None,
+        ..global.clone()
+    };
+    let login = Login::new(global, &header, matches)?;
+    check_is_current(global, matches, &header, &login.secret)?;
+    let join = Join {
+        global,
+        matches,
+        login,
+        packages,
+        patience,
+    };
+
+    session::block_on(global.total_timeout, async {
+        // Catch signals only after the inspection, so that they still end its prompt for a password.
+        let (hosts, problems) = join.inspect(&names).await;
+        tokio::select! {
+            biased;
+            Some(exit) = wait_for_interruption() => Err(exit),
+            result = join.check_and_change(&hosts, problems) => result,
+        }
+    })
+}
+
+fn select_hosts<'h>(
+    header: &'h Header,
+    matches: &ArgMatches,
+) -> Result<BTreeSet<&'h String>, Exit> {
+    let mut names = BTreeSet::from_iter(header.members.keys().chain(&header.hosts));
+    let [selected, excluded] = ["host", "exclude"]
+        .map(|flag| BTreeSet::from_iter(matches.get_many::<String>(flag).unwrap_or_default()));
+    if let Some(unknown) = selected
+        .union(&excluded)
+        .find(|name| !names.contains(**name))
+    {
+        let remedy = suggestion(unknown, names.iter().map(|name| name.as_str()));
+        return Err(Exit::usage(format!(
+            "the site {} has no host {unknown}, so add it to a group first{remedy}",
+            header.name
+        )));
+    }
+
+    names.retain(|name| {
+        (selected.is_empty() || selected.contains(name)) && !excluded.contains(name)
+    });
+    if names.is_empty() {
+        return Err(Exit::usage("--exclude leaves no host to join"));
+    }
+    Ok(names)
+}
+
+impl Join<'_> {
+    fn session(&self) -> &Session {
+        &self.login.holder.session
+    }
+
+    /// Returns the hosts that could be read, and the problems of the others. It takes one at a time, because ssh may prompt.
+    async fn inspect(&self, names: &BTreeSet<&String>) -> (Vec<InspectedHost>, Vec<String>) {
+        let user = args::text(self.matches, "ssh-user");
+        let mut sudo_password = None;
+        let mut hosts = Vec::<InspectedHost>::new();
+        let mut problems = Vec::new();
+
+        for &name in names {
+            print_progress(self.session(), &format!("{name}: connecting"));
+            let is_member = self.login.header.members.contains_key(name);
+            match InspectedHost::read(name, is_member, user, &mut sudo_password).await {
+                Ok(host) => match hosts.iter().find(|other| other.machine == host.machine) {
+                    Some(other) => problems.push(format!(
+                        "{name}: ssh reaches the same machine as for {}; check ~/.ssh/config",
+                        other.name
+                    )),
+                    None => hosts.push(host),
+                },
+                Err(error) => problems.push(label_with_host(name, error)),
+            }
+        }
+        (hosts, problems)
+    }
+
+    async fn check_and_change(
+        &self,
+        hosts: &[InspectedHost],
+        mut problems: Vec<String>,
+    ) -> Result<(), Exit> {
+        let cluster = match self.login.holder.ask_members().await {
+            Standing::Accepted => Cluster::fetch(self.session()).await?,
+            Standing::Unknown => Cluster::default(),
+            standing @ (Standing::Dropped | Standing::Foreign) => {
+                return Err(refuse_secret(standing, &self.login.credentials));
+            }
+        };
+        let planner = Planner {
+            header: self.login.header,
+            secret: &self.login.secret,
+            cluster: &cluster,
+            packages: &self.packages,
+            allows_older: self.matches.get_flag("allow-older"),
+        };
+
+        let mut plans = Vec::new();
+        for host in hosts {
+            print_progress(self.session(), &format!("{}: checking", host.name));
+            match planner.plan(host).await {
+                Ok(plan) => plans.push(plan),
+                Err(cause) => problems.push(label_with_host(&host.name, cause)),
+            }
+        }
+        if !problems.is_empty() {
+            problems.sort();
+            return Err(Exit::refused(format!(
+                "no host was changed; correct these problems, or leave a host out with --exclude:\n{}",
+                problems.join("\n")
+            )));
+        }
+
+        if self.matches.get_flag("dry-run") {
+            return self.report(&plans, &cluster, "would change", None);
+        }
+        let sequence = Sequence {
+            session: self.session(),
+            header: self.login.header,
+            patience: self.patience,
+        };
+        sequence.start_members(&plans).await?;
+        let login = self.log_in().await?;
+        sequence.change_others(&plans).await?;
+        self.report(
+            &plans,
+            &Cluster::fetch(self.session()).await?,
+            "changed",
+            login,
+        )
+    }
+
+    /// Creates the roles that workers need, and logs in unless the present certificate works. Returns the message of a login.
+    async fn log_in(&self) -> Result<Option<String>, Exit> {
+        self.login.prepare_cluster().await?;
+        if !self.matches.contains_id("name")
+            && let Ok(options) = connect_options(self.global, self.login.header)
+            && Cluster::fetch(&Session::new(&options)).await.is_ok()
+        {
+            return Ok(None);
+        }
+        self.login.issue_certificate().await.map(Some)
+    }
+
+    /// Prints the result of each host. `verb` is the result of a host whose plan is not empty.
+    fn report(
+        &self,
+        plans: &[HostPlan<'_>],
+        cluster: &Cluster,
+        verb: &str,
+        login: Option<String>,
+    ) -> Result<(), Exit> {
+        let width = plans
+            .iter()
+            .map(|plan| plan.host.name.len())
+            .max()
+            .unwrap_or(0);
+        let mut text = String::new();
+        let mut hosts = Map::new();
+
+        for plan in plans {
+            let name = &plan.host.name;
+            let warnings = list_warnings(plan, cluster);
+            for warning in &warnings {
+                print_progress(
+                    self.session(),
+                    &format!("warning: {}", label_with_host(name, warning)),
+                );
+            }
+
+            let result = if plan.is_empty() { "unchanged" } else { verb };
+            let steps = to_safe_line(plan.describe().as_bytes());
+            text += format!("{name:width$}  {result}  {steps}").trim_end();
+            text.push('\n');
+            hosts.insert(
+                name.clone(),
+                json!({ "result": result, "steps": steps, "warnings": warnings }),
+            );
+        }
+
+        if let Some(message) = &login {
+            text += &format!("{message}\n");
+        }
+        Ok(self
+            .global
+            .output
+            .print_result(&text, &json!({ "hosts": hosts, "login": login }))?)
+    }
+}
+
+fn list_warnings(plan: &HostPlan<'_>, cluster: &Cluster) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if plan.document.is_none() {
+        warnings.push(String::from("its cloud-config was edited, and stays as it is; etcdctl site user-data prints the site's version"));
+    }
+
+    if let Some(host) = cluster.find_reporting(&plan.host.name) {
+        if host.role == Role::Standby {
+            warnings.push(String::from(
+                "it is a standby; to make it a member, raise activeSize with etcdctl config set",
+            ));
+        }
+        let faults = host
+            .problems
+            .iter()
+            .filter(|problem| problem.level == Level::Problem);
+        warnings.extend(faults.map(|problem| problem.text.clone()));
+    }
+    warnings
+}
+
+/// Waits for SIGINT or SIGTERM. Returns `None` if they cannot be caught.
+async fn wait_for_interruption() -> Option<Exit> {
+    let mut interrupt = signal(SignalKind::interrupt()).ok()?;
+    let mut terminate = signal(SignalKind::terminate()).ok()?;
+    let code = tokio::select! {
+        _ = interrupt.recv() => 130,
+        _ = terminate.recv() => 143,
+    };
+    Some(Exit::plain(
+        code,
+        "interrupted; a host finishes an installation that it has begun. Run this command again to continue",
+    ))
+}
+
+/// Formats a text about a host. It may quote that host's output, so it is escaped, and further lines are indented.
+fn label_with_host(name: &str, text: impl Display) -> String {
+    let lines = Vec::from_iter(
+        text.to_string()
+            .lines()
+            .map(|line| to_safe_line(line.as_bytes())),
+    );
+    format!("{name}: {}", lines.join("\n    "))
+}

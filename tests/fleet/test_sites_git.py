@@ -348,6 +348,7 @@ def test_a_diverged_branch_gets_a_warning_that_names_the_applied_commit(site):
     assert applied in site.ctl("apply", ".", "--yes", "--strict", status=REFUSED)
     assert site.hosts["w1"].read("/srv/fix") == "fix\n"
 
+    assert applied not in site.ctl("plan", "--strict", "--allow-older", status=NOT_EMPTY)
     site.ctl("apply", ".", "--strict", "--allow-older")
     assert site.hosts["w1"].read("/srv/fix") is None
 

@@ -20,9 +20,11 @@ const ALIASES: &[(&str, &str)] = &[
     ("dump", "export"),
     ("elect", "v3 elect"),
     ("health", "cluster-health"),
+    ("join", "site join"),
     ("lease", "v3 lease"),
     ("list", "ls"),
     ("load", "import"),
+    ("login", "site login"),
     ("lsdir", "ls"),
     ("make", "mk"),
     ("members", "member list"),
@@ -33,14 +35,32 @@ const ALIASES: &[(&str, &str)] = &[
     ("save", "export"),
     ("store", "set"),
     ("unset", "rm"),
+    ("upgrade", "site join PACKAGE"),
     ("wait", "watch"),
     ("write", "set"),
 ];
 
-/// The command that other programs call `name`.
-pub(super) fn find(name: &str) -> Option<&'static str> {
-    let found = ALIASES.iter().find(|(other, _)| *other == name);
-    found.map(|(_, command)| *command)
+/// Returns the tip for a command that other programs call `name`.
+pub(super) fn find_tip(mode: Mode, name: &str) -> Option<String> {
+    let tip = match name {
+        "deploy" | "redeploy" => {
+            "edit the site, and run 'etcdctl apply'; 'etcdctl plan' shows what would change"
+        }
+        "rollback" | "revert" => {
+            "use 'etcdctl undo ID'; 'etcdctl history' lists the changes with their IDs"
+        }
+        "logs" | "log" => {
+            "logs stay on the hosts, so use 'ssh HOST journalctl -u UNIT'; 'etcdctl status SERVICE' shows why a service has failed"
+        }
+        _ => {
+            let (_, command) = ALIASES.iter().find(|(other, _)| *other == name)?;
+            return Some(format!(
+                "use 'etcdctl {}'; see 'etcdctl --help'",
+                adapt(mode, command)
+            ));
+        }
+    };
+    Some(tip.to_owned())
 }
 
 /// Returns the command to recommend in place of `command`. A user who expects v3 is never sent to the v2 keys.

@@ -542,7 +542,15 @@ fn root(mode: Mode) -> Command {
 
 /// Converts a clap error to an [`Exit`]. Prints requested help or version text and succeeds; anything else is a usage error.
 fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
-    let text = error.render().to_string();
+    let (name, inner) = command_path(words);
+    let wants_summary = error.kind() == ErrorKind::DisplayHelp
+        && name.is_empty()
+        && words.iter().any(|word| word == "-h");
+    let text = if wants_summary {
+        manual::screens::format_summary(mode)
+    } else {
+        error.render().to_string()
+    };
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
@@ -551,7 +559,6 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     }
 
     let text = oxetcd_base::util::redact::message(&text);
-    let (name, inner) = command_path(words);
     if etcd::is_active(mode, name, inner) {
         if error.kind() == ErrorKind::MissingSubcommand {
             // Print the help and succeed when the subcommand is missing, as upstream etcdctl does.
@@ -608,10 +615,7 @@ fn foreign_name(mode: Mode, error: &clap::Error, first: &str) -> Option<String> 
     let tip = if etcd::MISSING.contains(&name) {
         String::from("only etcd's own etcdctl has this command; it works with this cluster")
     } else {
-        format!(
-            "use 'etcdctl {}'; see 'etcdctl --help'",
-            aliases::adapt(mode, aliases::find(name)?)
-        )
+        aliases::find_tip(mode, name)?
     };
     Some(format!(
         "error: unrecognized subcommand '{name}'\n\n  tip: {tip}"

@@ -77,7 +77,10 @@ fn the_first_screen_has_the_daily_work() {
     for row in section.take_while(|line| !line.is_empty()) {
         names.extend(row.split(' ').nth(2).filter(|name| !name.is_empty()));
     }
-    assert!(names.starts_with(&["init", "plan", "apply"]), "{help}");
+    assert!(
+        names.starts_with(&["demo", "init", "site", "plan", "apply"]),
+        "{help}"
+    );
     for name in names {
         assert!(etcdctl.find_subcommand(name).is_some(), "{name}");
     }
@@ -145,7 +148,11 @@ fn the_definitions_are_valid() {
     names.sort();
     names.dedup();
     assert_eq!(names.len(), count);
-    assert!(names.iter().all(|name| aliases::find(name).is_none()));
+    assert!(
+        names
+            .iter()
+            .all(|name| aliases::find_tip(Mode::Own, name).is_none())
+    );
 }
 
 #[test]

@@ -31,22 +31,22 @@ pub(crate) fn command() -> Command {
     Command::new("status")
         .about("Print the health of a site's services, or the state of each member.")
         .after_help(
-            "Examples:\n  etcdctl status .\n  etcdctl status\n  etcdctl status --watch\n\
+            "Examples:\n  etcdctl status .\n  etcdctl status shop\n  etcdctl status\n  etcdctl status --watch\n\
              \n\
              With SITE, it prints each service's healthy instances and applied commit, the cause of each fault, and the \
-             commands that help. It exits with 5 if a service has a problem.\n\
+             commands that help. It exits with 5 if a service has a problem. With SERVICE, it does so for one service.\n\
              \n\
-             Without SITE, it prints the members, and mentions halted rollouts on stderr. \
+             Without either, it prints the members, and mentions halted rollouts on stderr. \
              LAG is the number of entries by which a member trails the most advanced one. STORE is the size of all keys and \
              values. FREE is the free space on the disk of its data directory. VERSION is its release of oxetcd. \
              CLUSTER-VERSION is the cluster version in effect, then the highest that the member supports.",
         )
         .arg(
             Arg::new("file")
-                .value_name("SITE")
+                .value_name("SITE|SERVICE")
                 .value_parser(value_parser!(PathBuf))
                 .value_hint(ValueHint::AnyPath)
-                .help("Site file, or a directory with a site.yaml."),
+                .help("Site file, a directory with a site.yaml, or a service of the current site."),
         )
         .arg(args::switch(
             "watch",
@@ -63,10 +63,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     } else {
         ""
     };
-    let site = matches
-        .get_one::<PathBuf>("file")
-        .map(|path| SiteScreen::open(path))
-        .transpose()?;
+    let site = SiteScreen::open(matches)?;
     let global = match &site {
         Some(site) => site.connect(global)?,
         None => global.clone(),

@@ -2,16 +2,21 @@
 
 use clap::Command;
 
+use oxetcd_system::config::help;
+
 use crate::global;
 use crate::mode::Mode;
 
 /// The commands of daily work, each with its usual arguments and its task.
 #[rustfmt::skip]
-const DAILY_WORK: [(&str, &str); 9] = [
-    ("init DIR", "Start a site: a directory that describes hosts and their services."),
-    ("plan DIR", "Show which files would change, and what would restart."),
-    ("apply DIR", "Make that change, one host at a time, and undo it if it fails."),
-    ("status DIR", "Show the health of each service, and what halts a change."),
+const DAILY_WORK: [(&str, &str); 12] = [
+    ("demo", "Watch a rollout on this machine, without root."),
+    ("init DIR", "Start a site: a directory of hosts and their services."),
+    ("site join PACKAGE", "Install or upgrade oxetcd on its hosts, and log in."),
+    ("plan", "Show which files would change, and what would restart."),
+    ("apply", "Make that change host by host, and undo it if it fails."),
+    ("status .|SERVICE", "Show the health of services, and what halts a change."),
+    ("console", "Show the site in your browser."),
     ("history", "List the changes, with their IDs and authors."),
     ("undo ID", "Take a change back."),
     ("restart SERVICE", "Restart a service, one host at a time."),
@@ -38,6 +43,36 @@ const COMMAND_TEMPLATE: &str =
 
 const GLOBAL_NOTE: &str = "etcdctl --help lists the global options, such as --endpoints.";
 
+/// Returns the text of `etcdctl -h`, which fits a screen of 24 lines and 80 columns.
+pub(crate) fn format_summary(mode: Mode) -> String {
+    let (commands, options) = if mode == Mode::Etcd {
+        ("txn, watch, lease, lock", "--endpoints, --write-out")
+    } else {
+        (
+            "mk, update, rm, mkdir, setdir, updatedir, rmdir, watch, exec-watch",
+            "--peers, --no-sync, --output",
+        )
+    };
+
+    format!(
+        "{}\nUsage: etcdctl [OPTIONS] COMMAND\n\n{}\
+         For keys: {commands}\n\
+         Options: --site, {options}, --debug, --version\n\
+         etcdctl --help lists all commands and options; COMMAND --help describes one.\n",
+        help::heading("etcdctl"),
+        format_daily_work(mode)
+    )
+}
+
+fn format_daily_work(mode: Mode) -> String {
+    let key_work = if mode == Mode::Etcd { V3_WORK } else { V2_WORK };
+    let rows = DAILY_WORK.into_iter().chain(key_work);
+    format_section(
+        "Daily work",
+        rows.map(|(usage, task)| Command::new(usage).about(task)),
+    )
+}
+
 /// Returns the template of the top-level help: the daily work, and then every group of commands.
 pub(crate) fn format_overview(mode: Mode, groups: &[(&str, Vec<Command>)]) -> String {
     let commands = groups.iter().flat_map(|(_, commands)| commands);
@@ -47,12 +82,7 @@ pub(crate) fn format_overview(mode: Mode, groups: &[(&str, Vec<Command>)]) -> St
 
     let mut template =
         String::from("{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n");
-    let key_work = if mode == Mode::Etcd { V3_WORK } else { V2_WORK };
-    let daily = DAILY_WORK
-        .into_iter()
-        .chain(key_work)
-        .map(|(usage, task)| start_row(usage).about(task));
-    template += &format_section("Daily work", daily);
+    template += &format_daily_work(mode);
 
     for (heading, commands) in groups {
         let rows = commands.iter().map(|command| {

@@ -8,13 +8,16 @@ use clap::{ArgMatches, Command};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, KeyDiff};
-use oxetcd_site::find_site_file;
 use oxetcd_site::plan::Plan;
 
 use super::commit::{Checkout, read_checked};
 use super::comparison::{Comparison, compare};
 use super::credentials::connect_options;
-use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
+use super::input::{
+    LoadedSite, allow_missing_option, allow_older_option, hosts_option, refuse_flags,
+    secrets_option,
+};
+use super::locate::{choose_site, is_keys_file};
 use super::output::fold_repeats;
 use super::print::report_plan;
 use super::{adoption, consent, failure, results};
@@ -32,6 +35,9 @@ use crate::{Exit, GlobalOptions, Output, args};
 
 /// The longest wait for hosts that are still joining.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+const FILE_HELP: &str = "Directory or file of a site, or a keys file; - for a keys file on stdin \
+     (default: --site, or the site in or above the current directory).";
 
 const SITE_FLAGS: [&str; 7] = [
     SHOW_OUTPUT,
@@ -78,19 +84,14 @@ pub(crate) fn command() -> Command {
         ),
         allow_missing_option(),
         show_output_option(),
-        args::switch(
-            "allow-older",
-            "Accept a commit that is an ancestor of the applied one, or has diverged from it.",
-        ),
+        allow_older_option(),
         args::switch(
             "allow-unrelated",
             "Take a service off all its hosts although this repository lacks the applied commit.",
         ),
     ];
     keys_apply::command()
-        .mut_arg("file", |file| {
-            file.help("Directory or file of a site, or a keys file; - for a keys file on stdin.")
-        })
+        .mut_arg("file", |file| file.required(false).help(FILE_HELP))
         .arg(args::switch("dry-run", "Name the command that previews a change.").hide(true))
         .args(flags.map(|flag| flag.help_heading("Options for a site")))
 }
@@ -104,10 +105,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
 
     let path = matches.get_one::<PathBuf>("file");
-    let Some(site_file) = path.and_then(|path| find_site_file(path)) else {
+    if is_keys_file(path) {
         refuse_flags(matches, &SITE_FLAGS, "a site")?;
         return keys_apply::run(global, matches);
-    };
+    }
+    let site_file = choose_site(path, matches)?;
     refuse_flags(matches, &["no_values"], "a keys file")?;
 
     // `--timeout` limits the whole wait, and not each request.

@@ -9,7 +9,7 @@ use oxetcd_fleet::history::APPLY_BYTES_MAX;
 use oxetcd_site::{Compiled, Sources, SuppliedSecrets, compile};
 use oxetcd_template::sandbox::Batch;
 
-use crate::{Exit, global};
+use crate::{Exit, args, global};
 
 pub(super) struct LoadedSite {
     pub(super) compiled: Compiled,
@@ -72,6 +72,13 @@ pub(super) fn allow_missing_option() -> Arg {
     hosts_option(
         "allow-missing",
         "Continue without this host of the site, which has not joined. Can be repeated.",
+    )
+}
+
+pub(super) fn allow_older_option() -> Arg {
+    args::switch(
+        "allow-older",
+        "Accept a commit that is an ancestor of the applied one, or has diverged from it.",
     )
 }
 

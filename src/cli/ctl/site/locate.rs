@@ -55,6 +55,33 @@ pub(super) fn require_site(matches: &ArgMatches) -> Result<PathBuf, Exit> {
     })
 }
 
+/// Does the same as [`require_site`] for a command that may also get its site as an `argument`.
+pub(super) fn choose_site(
+    argument: Option<&PathBuf>,
+    matches: &ArgMatches,
+) -> Result<PathBuf, Exit> {
+    let Some(argument) = argument else {
+        return require_site(matches);
+    };
+
+    let file = require_site_at(argument)?;
+    if let Some(other) = matches.get_one::<PathBuf>("site")
+        && require_site_at(other)?.canonicalize().ok() != file.canonicalize().ok()
+    {
+        return Err(Exit::usage(format!(
+            "{} and --site {} are different sites; give only one of them",
+            argument.display(),
+            other.display()
+        )));
+    }
+    Ok(file)
+}
+
+/// Returns whether the `argument` of a command that also takes sites is something else, and therefore a keys file.
+pub(super) fn is_keys_file(argument: Option<&PathBuf>) -> bool {
+    argument.is_some_and(|path| find_site_file(path).is_none())
+}
+
 pub(super) fn require_site_at(path: &Path) -> Result<PathBuf, Exit> {
     find_site_file(path).ok_or_else(|| {
         Exit::usage(format!(

@@ -11,8 +11,8 @@ use oxetcd_base::access::site_layout as layout;
 use super::commit::{Checkout, read_checked};
 use super::comparison::compare;
 use super::credentials::connect_options;
-use super::input::{LoadedSite, allow_missing_option, secrets_option};
-use super::locate::require_site_at;
+use super::input::{LoadedSite, allow_missing_option, allow_older_option, secrets_option};
+use super::locate::choose_site;
 use super::print::report_plan;
 use crate::change::{ChangeReport, QueueWait};
 use crate::site_names::name_keys_in_error;
@@ -20,7 +20,7 @@ use crate::terminal::diff::indent_safely;
 use crate::{Exit, GlobalOptions, args, session};
 
 const HELP: &str = "\
-Example: etcdctl plan .
+Example: etcdctl plan
 
 + marks a new path, ~ a changed one, - a removed one, and ? an effect that is unknown. No command runs. \
 Exits with 0 if the plan is empty, with 6 if it is not, and with 1 if the site has a mistake.";
@@ -32,12 +32,12 @@ pub(crate) fn command() -> Command {
         .args([
             Arg::new("file")
                 .value_name("SITE")
-                .required(true)
                 .value_parser(value_parser!(PathBuf))
                 .value_hint(ValueHint::AnyPath)
-                .help("Site file, or a directory with a site.yaml."),
+                .help("Site file, or a directory with a site.yaml (default: --site, or the site in or above the current directory)."),
             secrets_option(),
             allow_missing_option(),
+            allow_older_option(),
             args::switch(
                 "strict",
                 "Refuse a site that has warnings, with exit status 4.",
@@ -47,11 +47,7 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let path = matches
-        .get_one::<PathBuf>("file")
-        .cloned()
-        .unwrap_or_default();
-    let site_file = require_site_at(&path)?;
+    let site_file = choose_site(matches.get_one("file"), matches)?;
     let mut checkout = Checkout::read(&site_file)?;
     let site = read_checked(&site_file, checkout.as_mut(), matches)?;
     let allowed_missing = site.read_hosts(matches, "allow-missing")?;
@@ -65,7 +61,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let queue = QueueWait::default();
         let mut comparison =
             compare(session, &site, &allowed_missing, Duration::ZERO, &queue).await?;
-        if let Some(checkout) = &checkout {
+        if let Some(checkout) = &checkout
+            && !matches.get_flag("allow-older")
+        {
             checkout
                 .annotate_plan(session, &site.compiled, &mut comparison)
                 .await;

@@ -8,30 +8,32 @@ use serde_json::json;
 use oxetcd_agent::hook::CheckoutHook;
 use oxetcd_hookfile::offline::OfflineHost;
 use oxetcd_hookfile::wanted::Rendered;
-use oxetcd_site::find_site_file;
 use oxetcd_site::plan::render_site;
 use oxetcd_system::host::stderr;
 
 use super::commit::{Checkout, read_checked};
 use super::input::{LoadedSite, refuse_flags, secrets_option};
-use super::locate::format_diagnostic;
+use super::locate::{choose_site, format_diagnostic, is_keys_file};
 use super::print::warning_to_json;
 use crate::hook::render as keys_render;
 use crate::terminal::diff::to_safe_line;
 use crate::{Exit, GlobalOptions, Output, args};
 
 pub(crate) fn command() -> Command {
-    keys_render::command().arg(secrets_option())
+    keys_render::command()
+        .mut_arg("files", |files| files.required(false))
+        .arg(secrets_option())
 }
 
 /// Renders a site, or else keys files.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let paths = Vec::from_iter(matches.get_many::<PathBuf>("files").into_iter().flatten());
-    let Some(site_file) = paths.first().and_then(|path| find_site_file(path)) else {
-        refuse_flags(matches, &["secrets"], "a site")?;
+    if is_keys_file(paths.first().copied()) {
+        refuse_flags(matches, &["secrets", "site"], "a site")?;
         return keys_render::run(global, matches);
-    };
+    }
 
+    let site_file = choose_site(paths.first().copied(), matches)?;
     refuse_flags(
         matches,
         &["hooks_dir", "hooks_from", "hook", "check"],

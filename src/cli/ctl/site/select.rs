@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 
-use oxetcd_site::{find_site_file, read_name_and_members};
+use oxetcd_site::read_name_and_members;
 use oxetcd_system::host::stderr;
 
 use super::credentials::connect_options;
-use super::locate::{find_enclosing_site, require_site_at};
+use super::locate::{find_enclosing_site, is_keys_file, require_site_at};
 use crate::policy::Policy;
 use crate::{Exit, GlobalOptions, Output};
 
@@ -25,20 +25,11 @@ pub(crate) fn select_cluster(
     global: GlobalOptions,
     matches: &ArgMatches,
 ) -> Result<GlobalOptions, Exit> {
-    let given = matches.get_one::<PathBuf>("site");
-    if has_site_argument(verb, matches) {
-        if given.is_some() {
-            return Err(Exit::usage(format!(
-                "{verb} takes the site as its argument, not as --site"
-            )));
-        }
+    if !policy.uses_cluster || connects_by_itself(verb, matches) {
         return Ok(global);
     }
 
-    if !policy.uses_cluster {
-        return Ok(global);
-    }
-    match given {
+    match matches.get_one::<PathBuf>("site") {
         Some(path) => connect(&global, &require_site_at(path)?),
         None if policy.acts_for_host => Ok(global),
         None => select_enclosing_site(verb, global),
@@ -80,13 +71,12 @@ fn connect(global: &GlobalOptions, site_file: &Path) -> Result<GlobalOptions, Ex
     })
 }
 
-fn has_site_argument(verb: &str, matches: &ArgMatches) -> bool {
+/// Returns whether the command reads its site, which may be an argument, before it connects.
+fn connects_by_itself(verb: &str, matches: &ArgMatches) -> bool {
     match verb {
-        "plan" | "render" => true,
+        "plan" => true,
         "status" => matches.get_one::<PathBuf>("file").is_some(),
-        "apply" => matches
-            .get_one::<PathBuf>("file")
-            .is_some_and(|path| find_site_file(path).is_some()),
+        "apply" => !is_keys_file(matches.get_one("file")),
         _ => false,
     }
 }

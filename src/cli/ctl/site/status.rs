@@ -1,16 +1,20 @@
-//! `etcdctl status SITE`: prints the view of a site's services.
+//! `etcdctl status SITE` and `status SERVICE`: prints the view of a site's services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::PathBuf;
 
+use clap::ArgMatches;
+
+use oxetcd_base::access::site_layout::is_valid_name;
+use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
-use oxetcd_site::{Header, read_name_and_members};
+use oxetcd_site::{Header, find_site_file, read_name_and_members};
 
 use super::comparison::check_cluster;
 use super::credentials::connect_options;
-use super::locate::{find_enclosing_site, require_site_at};
+use super::locate::{choose_site, find_enclosing_site};
 use super::output::fold_repeats;
 use crate::rollout::explain::to_line;
 use crate::session::Session;
@@ -25,6 +29,8 @@ const NAMED_HOSTS_MAX: usize = 4;
 
 pub(crate) struct SiteScreen {
     header: Header,
+    /// The only service to show.
+    service: Option<String>,
     /// The start of a command that reaches this site from the current directory.
     program: String,
     /// The command that applies this site, which takes the path as its argument.
@@ -33,8 +39,22 @@ pub(crate) struct SiteScreen {
 
 impl SiteScreen {
     /// Reads only the site's name and members, so that a mistake in a service does not hide the status.
-    pub(crate) fn open(path: &Path) -> Result<Self, Exit> {
-        let file = require_site_at(path)?;
+    ///
+    /// Returns `None` if the command has no argument, and so asks about the members.
+    pub(crate) fn open(matches: &ArgMatches) -> Result<Option<Self>, Exit> {
+        let Some(argument) = matches.get_one::<PathBuf>("file") else {
+            return Ok(None);
+        };
+
+        // Prefer a site to a service of the same name, unless --site has named the site.
+        let flag = matches.get_one::<PathBuf>("site");
+        let word = argument.to_string_lossy();
+        let is_service =
+            is_valid_name(&word) && (flag.is_some() || find_site_file(argument).is_none());
+        let given = if is_service { flag } else { Some(argument) };
+        let file = choose_site(given, matches)?;
+
+        let path = given.unwrap_or(&file);
         let enclosing = find_enclosing_site().and_then(|found| found.canonicalize().ok());
         let program = if enclosing == file.canonicalize().ok() {
             "etcdctl".to_owned()
@@ -42,11 +62,12 @@ impl SiteScreen {
             format!("etcdctl --site {}", quote(&path.to_string_lossy()))
         };
 
-        Ok(Self {
+        Ok(Some(Self {
             header: read_name_and_members(&file)?,
+            service: is_service.then(|| word.into_owned()),
             program,
             apply_command: format!("etcdctl apply {}", quote(&path.to_string_lossy())),
-        })
+        }))
     }
 
     pub(crate) fn connect(&self, global: &GlobalOptions) -> Result<GlobalOptions, Exit> {
@@ -58,6 +79,9 @@ impl SiteScreen {
         let site = self.header.name.as_str();
         check_cluster(&self.header, &session.client.fetch_site_status(site).await?)?;
         let mut view = session.client.fetch_service_view(site).await?;
+        if let Some(service) = &self.service {
+            select_service(&mut view, site, service)?;
+        }
 
         for advice in view
             .findings
@@ -81,6 +105,21 @@ impl SiteScreen {
             Exit::unless_healthy(!has_problem && !view.services.is_empty()),
         ))
     }
+}
+
+fn select_service(view: &mut ServiceView, site: &str, name: &str) -> Result<(), Exit> {
+    let names = Vec::from_iter(view.services.iter().map(|service| service.name.as_str()));
+    if !names.contains(&name) {
+        let remedy = suggestion(name, names);
+        return Err(Exit::refused(format!(
+            "the cluster has no service {name} of the site {site}{remedy}"
+        )));
+    }
+
+    view.services.retain(|service| service.name == name);
+    view.findings
+        .retain(|finding| finding.services.iter().any(|service| service == name));
+    Ok(())
 }
 
 fn is_faulty(service: &ListedService) -> bool {

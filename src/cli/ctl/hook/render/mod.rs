@@ -39,7 +39,7 @@ struct RenderFlags {
         value_name = "FILE",
         required = true,
         value_hint = ValueHint::FilePath,
-        help = "A site, or a keys file; - for stdin. Further keys files add or replace keys, such as secrets and announcements."
+        help = "A site (default: the current one), or a keys file; - for stdin. Further keys files add or replace keys, such as secrets and announcements."
     )]
     files: Vec<PathBuf>,
     #[arg(

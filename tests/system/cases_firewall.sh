@@ -25,8 +25,7 @@ firewall_boot() {
   shop_write services/firewall/service.yaml <cloud-config/notes-site/services/firewall/service.yaml
   firewall_write good
 
-  shop_guide first-site/join "h1 h2 h3 h4=$* h4"
-  print_failure 0 shop_run 'etcdctl site login' >/dev/null
+  shop_guide first-site/join
 }
 
 # firewall_write LABEL [SCRIPT]: write working rules with this label, and edit them with sed.

@@ -66,6 +66,16 @@ shop_set() {
 # shop_join HOST: join a host that has the package again.
 shop_join() { shop_run "etcdctl site user-data $1 | ssh root@$1 etcd-cloudinit --join -"; }
 
+# shop_join_by_hand: install the package and join the four hosts without `site join`, which release 0.6.0 lacks.
+shop_join_by_hand() {
+  local host
+  for host in h1 h2 h3 h4; do
+    install "$host"
+    print_failure 0 shop_join "$host" >/dev/null
+  done
+  within 60 shop_run 'etcdctl site login'
+}
+
 # shop_place GROUP hosts|services LIST: replace a list of a group. h1 opts in to the site only once a group names it.
 shop_place() {
   shop_edit site.yaml "/^  $1:/s/$2: \[[^]]*\]/$2: [$3]/"
@@ -118,20 +128,23 @@ shop_check_no_outage() {
   echo "  0 of $(wc -l <"$(site_requests)") requests failed"
 }
 
-# shop_count_commands PAGE/NAME...: print the number of commands in these blocks. A loop counts once.
+# shop_count_commands PAGE/NAME...: print the number of commands in these blocks.
 shop_count_commands() {
   local block
-  for block; do guide_text "$block"; done | grep -cvE '^( |done$)'
+  for block; do guide_text "$block"; done | wc -l
 }
 
-case_shop() {
+shop_boot() {
   local host
   for host in h1 h2 h3 h4 h6; do shop_make_host "$host"; done
   shop_make_laptop
   for host in h1 h2 h3 h4 h6; do host_start "$host"; done
   for host in h1 h2 h3 h4 h6; do host_wait "$host"; done
+}
 
-  [ "$(shop_count_commands first-site/init first-site/join first-site/start)" -le 10 ] || fail "the first page needs more than ten commands"
+case_shop() {
+  shop_boot
+  [ "$(shop_count_commands first-site/init first-site/join first-site/start)" -le 7 ] || fail "the first page needs more than seven commands"
   guide h6 first-site/init >/dev/null
   [ "$(shop_run 'cat site.yaml services/*/service.yaml' | grep -cv -e '^#' -e '^checks:')" -le 15 ] || fail "the example has more than 15 lines of YAML"
   shop_guide first-site/join

@@ -164,7 +164,7 @@ scenario_shop_staging() { # optional
   host_boot h5
   shop_start_load
   shop_place web hosts 'h2, h3, h5'
-  shop_guide first-site/join 'h1 h2 h3 h4=h5'
+  shop_guide first-site/join 'site join=site join --host h5'
   shop_apply
   within 30 shop_serves h4 h2 h3 h5
 
@@ -201,7 +201,7 @@ scenario_shop_new_secret() { # optional
   command install -D -m 600 "$(host_disk h6)/root/.ssh/id_ed25519.pub" "$(host_disk h5)/root/.ssh/authorized_keys"
   host_boot h5
   echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
-  shop_guide first-site/join 'h1 h2 h3 h4=h5'
+  shop_guide first-site/join 'site join=site join --host h5'
   within 60 shop_run 'etcdctl host show h5'
   shop_run "git checkout -q site.yaml; cp $saved ~/old.secret"
   host_crash h5

@@ -26,8 +26,8 @@ case_single() {
   shop_run 'rm -r services/edge; git init -q -b main'
   shop_set shop healthy-for 0
   shop_commit
-  shop_guide first-site/join 'h1 h2 h3 h4=h2'
-  print_failure 0 shop_run 'etcdctl site login; etcdctl apply .' >/dev/null
+  shop_guide first-site/join
+  print_failure 0 shop_run 'etcdctl apply' >/dev/null
 
   is 'shop 1.3.0 on h2' host_run h6 curl http://h2:8000/
   says "$(host_run h6 curl -k "https://h2:4001/v2/keys/open" -X PUT)" 'not enrolled'
@@ -75,9 +75,8 @@ scenario_single_growth() { # optional
   single_set_members h1 h2 h3
   says "$(print_failure 1 shop_join h2)" 'join the new members first'
 
-  shop_guide first-site/join 'h1 h2 h3 h4=h1 h3'
-  within 60 single_has_members 3
-  shop_join h2
+  shop_guide first-site/join
+  single_has_members 3
   within 60 shop_run 'etcdctl cluster-health'
   print_failure 0 shop_run 'etcdctl apply .; etcdctl plan .' >/dev/null
   is "$before" shop_print_starts shop h2
@@ -98,12 +97,9 @@ scenario_single_five_members() { # optional
 
   shop_run 'etcdctl config set activeSize 5' >/dev/null
   single_set_members h1 h2 h3 h4 h5
-  shop_guide first-site/join 'h1 h2 h3 h4=h4 h5'
-  within 60 single_has_members 5
-  for host in h1 h2 h3; do
-    shop_join "$host"
-    within 60 shop_run 'etcdctl cluster-health'
-  done
+  shop_guide first-site/join
+  single_has_members 5
+  shop_run 'etcdctl cluster-health' >/dev/null
   print_failure 0 shop_run 'etcdctl apply .; etcdctl plan .' >/dev/null
 
   for host in h1 h3; do host_crash "$host"; done

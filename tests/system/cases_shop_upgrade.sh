@@ -7,18 +7,45 @@ shop_print_all_starts() {
   shop_print_starts nginx h4
 }
 
-# The laptop is upgraded between the hosts, so that both releases of etcdctl plan for a mixed fleet.
+shop_start_older() {
+  shop_boot
+  guide h6 first-site/init >/dev/null
+  shop_join_by_hand
+  print_failure 0 shop_run 'etcdctl apply .; git init -q -b main' >/dev/null
+  shop_commit
+  within 30 shop_serves h4 h2 h3
+}
+
+# Both releases of etcdctl must find the site healthy and unchanged.
+shop_check_mixed_fleet() {
+  local program
+  for program in /root/previous/etcdctl etcdctl; do
+    within 60 shop_run "$program cluster-health; $program status ."
+    print_failure 0 shop_run "$program plan .; $program apply ." >/dev/null
+  done
+}
+
 case_older_site() { # optional
-  local before host
-  SYSTEM_DEB=${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release} case_shop
+  local before host version
+  SYSTEM_DEB=${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release} shop_start_older
   before=$(shop_print_all_starts)
+  host_run h6 'cd; mkdir previous; mv oxetcd_new.deb previous/oxetcd.deb; cp /usr/bin/etcdctl previous'
+  install h6
+  host_run h6 'cd; mv oxetcd.deb oxetcd_new.deb'
   shop_start_load
 
-  for host in h2 h4 h6 h1 h3; do
-    install "$host"
-    within 60 shop_run 'etcdctl cluster-health; etcdctl status .'
-    print_failure 0 shop_run 'etcdctl plan .; etcdctl apply .' >/dev/null
+  # A member and the worker try the release, and go back.
+  for host in h2 h4; do
+    shop_guide upgrade/site "site join=site join --host $host"
+    shop_check_mixed_fleet
   done
+  says "$(print_failure 4 shop_run 'etcdctl site join ../previous/oxetcd.deb')" '^h2: .* newer .*--allow-older'
+  says "$(print_failure 0 shop_run 'etcdctl site join --allow-older ../previous/oxetcd.deb')" '^h1 +unchanged' '^h4 +changed'
+
+  shop_guide upgrade/site
+  version=$(dpkg-deb --field "$SYSTEM_DEB" Version)
+  is 4 shop_run "etcdctl host list | grep -cF ' ${version%-*}'"
+  shop_check_mixed_fleet
   print_failure 0 shop_run 'etcdctl cluster-version raise; etcdctl apply .' >/dev/null
   is "$before" shop_print_all_starts
 

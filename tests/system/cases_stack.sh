@@ -48,7 +48,7 @@ stack_path() { echo "$(host_disk h6)/root/notes/$1"; }
 stack_edit() { sed -i "$2" "$(stack_path "$1")"; }
 stack_read() { sed -n "$2" "$(stack_path "$1")"; }
 stack_sql() { host_run h1 runuser -u postgres -- psql -XAt -d notes -c "$1"; }
-stack_join() { GUIDE_SETUP='cd notes' guide h6 first-site/join "h1 h2 h3 h4=$*" >/dev/null; }
+stack_join() { GUIDE_SETUP='cd notes' guide h6 first-site/join >/dev/null; }
 
 STACK_CODE=services/notes/files/opt/notes
 STACK_QUADLET=services/help/files/etc/containers/systemd/help.container
@@ -88,8 +88,7 @@ stack_make_fleet() {
   stack_edit services/haproxy/files/etc/haproxy/haproxy.cfg.j2 's/retries 3/retries 0/'
   stack_run 'git init -q -b main; git config user.name Alice; git config user.email alice@example.com; git add -A; git commit -qm Start'
 
-  stack_join h{1..5}
-  print_failure 0 stack_run 'etcdctl site login' >/dev/null
+  stack_join
 }
 
 # stack_try_apply STATUS: apply the checkout, check the exit status, and print the output. The laptop keeps it in ~/apply.log.
@@ -252,7 +251,7 @@ scenario_stack_new_host() {
   before=$(stack_print_starts)
 
   stack_edit site.yaml "/^  app:/s/}, services/, h7: $(host_address h7)&/"
-  stack_join h7
+  stack_join
   stack_apply
   stack_check_application h3 h4 h7
   within 90 stack_is_scraped 6

@@ -27,8 +27,7 @@ webapps_prepare() {
   cp -r tests/data/webapps/services "$(shop_path .)"
   shop_edit site.yaml 's/services: \[shop\].*/services: [blog, app]}/; s/services: \[edge\]/services: [edge, db]/'
 
-  shop_guide first-site/join
-  within 60 shop_run 'etcdctl site login'
+  shop_join_by_hand
   shop_run 'git init -q -b main'
   shop_commit
 }

@@ -1,0 +1,186 @@
+# The case `ssh` of tests/system/run: `etcdctl site join` on the bare hosts of the case `shop`, as a user of sudo.
+#
+# shellcheck shell=bash
+
+SSH_PASSWORD='a "long" pass word'
+
+# ssh_add_user HOST: let the laptop log in only as `admin`. On h3, sudo asks for a password.
+ssh_add_user() {
+  local tag=NOPASSWD
+  [ "$1" != h3 ] || tag=PASSWD
+  host_run "$1" "set -e; rm -rf /root/.ssh; useradd -m admin; echo 'admin:$SSH_PASSWORD' | chpasswd
+    echo 'admin ALL=(ALL) $tag: ALL' >/etc/sudoers.d/admin
+    install -D -m 644 /dev/stdin /home/admin/.ssh/authorized_keys" <"$(host_disk h6)/root/.ssh/id_ed25519.pub"
+}
+
+ssh_boot_host() {
+  shop_make_host "$@"
+  host_boot "$1"
+  ssh_add_user "$1"
+}
+
+# ssh_join STATUS [ARGUMENT]...: print the output of the command, and check its status. Its process ID is in ~/pid.
+ssh_join() { print_failure "$1" shop_run "echo \$\$ >~/pid; exec etcdctl site join ${*:2} <<<'$SSH_PASSWORD'"; }
+
+# ssh_repack NAME CONTROL [POSTINST]: give the laptop the package NAME.deb, with these two files edited by sed.
+ssh_repack() {
+  local tree=$HOSTS_STATE/h6/tree
+  dpkg-deb --raw-extract "$SYSTEM_DEB" "$tree"
+  sed -i "$2" "$tree/DEBIAN/control"
+  sed -i "${3-}" "$tree/DEBIAN/postinst"
+  dpkg-deb -Znone --build "$tree" "$(host_disk h6)/root/$1.deb" >/dev/null
+  rm -r "$tree"
+}
+
+# ssh_print_state HOST...: print all that a needless installation, join or login would alter.
+ssh_print_state() {
+  local host
+  for host; do
+    host_run "$host" 'systemctl show -P InvocationID etcd etcd-hooks; find /etc /var/lib/dpkg/status -type f -printf "%p %C@\n" | sort | cksum'
+  done
+  host_run h6 'cat ~/.config/etcdctl/sites/production/* | cksum'
+}
+
+ssh_check_refusals() {
+  local before
+  host_run h2 'mkdir -p /var/lib/etcd/default/member/snap; echo keys >/var/lib/etcd/default/member/snap/db'
+  before=$(ssh_print_state h1 h2 h3 h4)
+
+  # One run names all faulty hosts, and spares h1, which has no fault.
+  host_cut h4
+  shop_edit site.yaml "s/$(host_address h3)/$(host_address h9)/"
+  says "$(ssh_join 4 ../oxetcd_new.deb)" 'no host was changed' '^h2: /var/lib/etcd/default holds data of another etcd' \
+    "^h3: .* but it has $(host_address h3)" '^h4: the SSH connection has failed'
+  shop_edit site.yaml "s/$(host_address h9)/$(host_address h3)/"
+  host_heal h4
+
+  ssh_repack foreign 's/^Architecture: .*/Architecture: s390x/'
+  says "$(ssh_join 4 --host h1 ../foreign.deb)" "architecture s390x, but this host has $(dpkg --print-architecture)"
+  says "$(ssh_join 0 --host h1 --dry-run ../foreign.deb ../oxetcd_new.deb)" '^h1 +would change +install .*, join as a member'
+  says "$(ssh_join 4 --host h1)" '^h1: oxetcd is not installed'
+  says "$(SSH_PASSWORD=wrong ssh_join 4 --host h3)" '^h3: cannot become root'
+  shop_run 'head -c 100000 ../oxetcd_new.deb >../cut.deb'
+  says "$(ssh_join 4 --host h1 ../cut.deb)" '^h1: cannot unpack the package'
+
+  is "$before" ssh_print_state h1 h2 h3 h4
+  host_run h2 rm -r /var/lib/etcd
+}
+
+# ssh_interrupt_at HOST PATH: begin to join, and send SIGINT once a host has this file.
+ssh_interrupt_at() {
+  local job
+  says "$(ssh_join 130 ../oxetcd_new.deb)" 'interrupted.*again' &
+  job=$!
+  within 400 test -e "$(host_disk "$1")$2"
+  host_run h6 "kill -INT $(cat "$(host_disk h6)/root/pid")"
+  wait "$job"
+}
+
+ssh_check_no_change() {
+  local before
+  before=$(ssh_print_state h1 h2 h3 h4)
+  is 4 grep -c '^h. *unchanged$' <<<"$(ssh_join 0 ../oxetcd_new.deb)"
+  is "$before" ssh_print_state h1 h2 h3 h4
+}
+
+case_ssh() { # optional
+  local host secret
+  shop_boot
+  for host in h1 h2 h3 h4; do ssh_add_user "$host"; done
+  echo 'User admin' >>"$(host_disk h6)/root/.ssh/config"
+  guide h6 first-site/init >/dev/null
+  ssh_check_refusals
+
+  # The first run ends while dpkg works and h1 waits for its peers. The second one ends after the login.
+  ssh_interrupt_at h2 /usr/libexec/oxetcd
+  ssh_interrupt_at h6 /root/.config/etcdctl/sites/production/etcd.ca
+  ssh_join 0 ../oxetcd_new.deb >/dev/null
+  shop_guide first-site/start
+  within 30 shop_serves h4 h2 h3
+  ssh_check_no_change
+
+  # sudo logs each command line.
+  secret=$(host_run h6 cat /root/.config/etcdctl/sites/production/fleet.secret)
+  for host in h3 h4; do
+    host_run "$host" 'test ! -e /var/cache/oxetcd-join && journalctl --all >/root/journal'
+    grep -q COMMAND= "$(host_disk "$host")/root/journal"
+    ! grep -F -e "$secret" -e oxetcd1. -e "$SSH_PASSWORD" "$(host_disk "$host")/root/journal" || fail "$host has logged a secret"
+  done
+}
+
+scenario_ssh_rebuilt_hosts() {
+  local host
+  for host in h1 h4; do
+    host_end "$host"
+    ssh_boot_host "$host"
+  done
+  for host in h2 h3 h6; do host_run "$host" ip neighbour flush all; done
+  says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +changed' '^h2 +unchanged' '^h3 +unchanged' '^h4 +changed'
+  print_failure 0 shop_run 'etcdctl cluster-health; etcdctl apply --accept-key h4' >/dev/null
+  within 30 shop_serves h4 h2 h3
+
+  host_reboot h2
+  within 90 shop_run 'etcdctl status shop; etcdctl cluster-health'
+  ssh_check_no_change
+}
+
+scenario_ssh_added_rpm_host() {
+  local rpm before
+  rpm=$(echo "${SYSTEM_DEB%/*}"/oxetcd-*.rpm)
+  ssh_boot_host h5 "$(hosts_derive rpm-1 true rpm sudo)"
+  register_system h5 "$rpm"
+  cp "$rpm" "$(host_disk h6)/root/oxetcd.rpm"
+  echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
+
+  says "$(ssh_join 4 --host h1 ../oxetcd.rpm)" 'does not use .rpm'
+  says "$(ssh_join 0 --host h5 ../oxetcd.rpm)" '^h5 +changed +install .*, join as a worker'
+  says "$(shop_run 'etcdctl host list')" '^h5 +worker'
+  before=$(ssh_print_state h5)
+  says "$(ssh_join 0 --host h5 ../oxetcd.rpm)" '^h5 +unchanged'
+  is "$before" ssh_print_state h5
+
+  host_end h5
+  shop_edit site.yaml /spare:/d
+  shop_run 'etcdctl host forget h5' >/dev/null
+}
+
+# The package's etcd does not start. It must reach only one member, however often the command runs.
+scenario_ssh_bad_upgrade() {
+  local broken
+  ssh_repack bad 's/^Version: .*/&+bad/' '2a cp --remove-destination /bin/false /usr/bin/etcd'
+  broken=$(ssh_join 5 --timeout 10 ../bad.deb | sed -n 's/.*stopped at \(h[123]\): etcd is not ready.*/\1/p')
+  says "$(ssh_join 5 --timeout 10 ../bad.deb)" "stopped at $broken:"
+  says "$(ssh_join 5 --exclude "$broken" ../bad.deb)" "quorum; first repair or remove $broken"
+
+  is 3 grep -c ' unchanged$' <<<"$(ssh_join 0 --allow-older ../oxetcd_new.deb)"
+  within 30 shop_run 'etcdctl cluster-health; etcdctl status .'
+}
+
+# A service that was already down does not stop an upgrade, but one that the upgrade breaks does.
+scenario_ssh_broken_service() {
+  ssh_repack stopping 's/^Version: .*/&+stopping/' '2a systemctl stop shop'
+  host_run h2 'systemctl stop shop; echo "# mine" >>/etc/credstore/etcd.cloud-config'
+  within 30 shop_serves h4 h3
+  says "$(ssh_join 0 --host h2 ../stopping.deb)" '^h2 +changed' '^warning: h2: .*shop' '^warning: h2: its cloud-config was edited'
+  host_run h2 'grep -qx "# mine" /etc/credstore/etcd.cloud-config && systemctl start shop'
+
+  says "$(ssh_join 5 --timeout 20 --host h3,h4 ../stopping.deb)" 'stopped at h3: .*shop was healthy'
+  says "$(ssh_join 5 --host h3,h4 ../stopping.deb)" 'stopped at h3: it already has this package'
+  is "Version: $(dpkg-deb --field "$SYSTEM_DEB" Version)" host_run h4 'dpkg -s oxetcd | grep ^Version'
+  host_run h3 systemctl start shop
+}
+
+# The host crashes while dpkg configures the package.
+scenario_ssh_crash() {
+  local job
+  ssh_repack slow 's/^Version: .*/&+slow/' '2a if mkdir /root/reached; then sleep 600; fi'
+  says "$(ssh_join 5 --host h4 ../slow.deb)" 'stopped at h4: the SSH connection has failed' &
+  job=$!
+  within 200 test -e "$(host_disk h4)/root/reached"
+  host_crash h4
+  wait "$job"
+
+  host_boot h4
+  says "$(ssh_join 0 --host h4 ../slow.deb)" '^h4 +changed'
+  is '' host_run h4 dpkg --audit
+}

@@ -12,4 +12,5 @@ pub mod nearest;
 pub mod plural;
 pub mod redact;
 pub mod tick;
+pub mod unit_file;
 pub mod user_file;

@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use oxetcd_base::util::unit_file::{Directive, list_directives, list_lines};
+
 use super::unit_file::strip_unit_directory;
-use super::unit_kind::{Setting, list_settings, to_unit_name};
+use super::unit_kind::to_unit_name;
 use super::{HostFile, ListedUnit, PLACEHOLDER, Problem, UnitKind};
 use crate::Check;
 
@@ -58,14 +60,14 @@ pub(super) fn check<'a>(
 
 /// Returns whether a unit's command is meant to end.
 pub(crate) fn is_oneshot(text: &str) -> bool {
-    let settings = list_settings(text);
+    let settings = list_directives(text);
     let kind = settings.iter().rfind(|setting| setting.name == "Type");
     kind.is_some_and(|kind| kind.value == "oneshot")
 }
 
 /// Describes the entry in `files` that enables a unit, as `systemctl enable` would.
 pub(crate) fn advise_boot_link(name: &str, text: &str) -> String {
-    let settings = list_settings(text);
+    let settings = list_directives(text);
     let wanted_by = settings.iter().find(|setting| setting.name == "WantedBy");
     let target = wanted_by
         .and_then(|setting| setting.value.split_whitespace().next())
@@ -96,18 +98,18 @@ fn find_unit(file: &HostFile<'_>) -> Option<String> {
 }
 
 fn may_have_install(text: &str) -> bool {
-    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
-    lines.any(|line| line == "[Install]" || line.starts_with(PLACEHOLDER))
+    let mut lines = list_lines(text).into_iter();
+    lines.any(|line| line.section == "Install" || line.text.starts_with(PLACEHOLDER))
 }
 
 /// Returns whether `unit`, of which `text` is a file, starts the unit `name`.
 fn can_start(unit: &str, text: &str, name: &str) -> bool {
     let has_same_stem = Path::new(unit).file_stem() == Path::new(name).file_stem();
-    let starts = |setting: &Setting| {
+    let starts = |setting: &Directive| {
         let mut units = setting.value.split_whitespace();
         STARTERS.contains(&setting.name.as_str()) && units.any(|other| other == name)
     };
-    (has_same_stem && is_trigger(unit)) || list_settings(text).iter().any(starts)
+    (has_same_stem && is_trigger(unit)) || list_directives(text).iter().any(starts)
 }
 
 fn is_trigger(unit: &str) -> bool {

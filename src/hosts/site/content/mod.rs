@@ -1,6 +1,6 @@
 //! Checks the rendered files of a service for what systemd or the kernel would refuse or ignore.
 //!
-//! - `unit_file` parses a unit file, and `directives` checks each of its lines.
+//! - `unit_file` checks the structure of a unit file, and `directives` checks each of its lines.
 //! - `units` checks a service unit as a whole, with its drop-ins and the files that it names.
 //! - `boot` checks that a unit starts at boot.
 //! - `unit_kind` also recognizes user units and Quadlet files, and `specifiers` checks all of them.

@@ -1,6 +1,7 @@
 //! Checks the `%` specifiers of a unit, which systemd also expands inside quotes.
 
-use super::unit_kind::{Setting, list_settings};
+use oxetcd_base::util::unit_file::{Directive, list_directives};
+
 use super::{HostFile, Problem};
 use crate::Check;
 
@@ -26,9 +27,9 @@ const OTHERS: &str = "After Before BindPaths BindReadOnlyPaths BindsTo CacheDire
 
 pub(super) fn check<'a>(file: &'a HostFile<'a>) -> Vec<Problem<'a>> {
     let mut problems = Vec::new();
-    for Setting {
+    for Directive {
         line, name, value, ..
-    } in list_settings(file.text)
+    } in list_directives(file.text)
     {
         let is_in = |names: &str| names.split(' ').any(|known| known == name);
         if !is_in(TEXTS) && !is_in(OTHERS) {

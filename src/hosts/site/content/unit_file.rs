@@ -1,15 +1,10 @@
-//! Parses unit files and drop-ins as systemd does, and reports the lines that it would skip.
+//! Reads a service's unit files and drop-ins, and reports the lines that systemd would skip.
+
+use oxetcd_base::util::unit_file::{list_lines, split_words};
+use oxetcd_hookfile::units::UNIT_DIRECTORIES;
 
 use super::{HostFile, PLACEHOLDER, Problem};
 use crate::Check;
-
-const DIRECTORIES: [&str; 5] = [
-    "/etc/systemd/system/",
-    "/run/systemd/system/",
-    "/usr/local/lib/systemd/system/",
-    "/usr/lib/systemd/system/",
-    "/lib/systemd/system/",
-];
 
 /// The types of units, spelled as their sections are.
 const TYPES: [&str; 11] = [
@@ -44,9 +39,9 @@ pub(super) struct Directive<'a> {
 
 /// Returns the rest of a path below a directory from which systemd loads units.
 pub(crate) fn strip_unit_directory(dest: &str) -> Option<&str> {
-    DIRECTORIES
+    UNIT_DIRECTORIES
         .iter()
-        .find_map(|directory| dest.strip_prefix(directory))
+        .find_map(|directory| dest.strip_prefix(directory)?.strip_prefix('/'))
 }
 
 /// Returns the type of a unit's name, such as `Service`.
@@ -71,48 +66,39 @@ pub(super) fn parse<'a>(
     let own_section = find_unit_type(unit)?;
     let sections = ["Unit", own_section, "Install"];
 
-    let mut section = None;
-    let mut is_extension = false;
     let mut directives = Vec::new();
-    for (line, text) in join_lines(file.text) {
-        let text = text.trim_ascii();
-        if text.starts_with(PLACEHOLDER) {
+    for line in list_lines(file.text) {
+        if line.text.starts_with(PLACEHOLDER) {
             return None;
         }
-        if !file.is_utf8 && text.contains(char::REPLACEMENT_CHARACTER) {
+        if !file.is_utf8 && line.text.contains(char::REPLACEMENT_CHARACTER) {
             let message =
                 "systemd refuses a unit with this line, which is not UTF-8; save the file as UTF-8";
-            problems.push(file.report(Check::UnitSyntax, line, message));
+            problems.push(file.report(Check::UnitSyntax, line.number, message));
         }
-        if let Some(header) = text.strip_prefix('[') {
-            is_extension = header.starts_with("X-");
-            section = sections
-                .into_iter()
-                .find(|known| header.strip_suffix(']') == Some(*known));
-        }
-        if is_extension || text.is_empty() {
+        if line.is_extension() {
             continue;
         }
 
-        let Some(section) = section else {
+        let Some(section) = sections.into_iter().find(|known| line.section == *known) else {
             let message = format!(
                 "systemd expects [Unit], [{own_section}] or [Install] here, on a line of its own"
             );
-            problems.push(file.report(Check::UnitSyntax, line, message));
+            problems.push(file.report(Check::UnitSyntax, line.number, message));
             return None;
         };
-        match text.split_once('=') {
-            Some((name, value)) if is_name(name.trim_ascii()) => directives.push(Directive {
+        match line.to_directive() {
+            Some(found) if is_name(&found.name) => directives.push(Directive {
                 file,
-                line,
+                line: found.line,
                 section,
-                name: name.trim_ascii().to_owned(),
-                value: value.trim_ascii().to_owned(),
+                name: found.name,
+                value: found.value,
             }),
-            _ if text.starts_with('[') || text.starts_with("X-") => {}
+            _ if line.is_header() => {}
             _ => {
                 let message = "systemd ignores this line; write Name=value, or make \\ the last character of the previous line";
-                problems.push(file.report(Check::UnitSyntax, line, message));
+                problems.push(file.report(Check::UnitSyntax, line.number, message));
             }
         }
     }
@@ -148,53 +134,14 @@ impl<'a> Directive<'a> {
 
     /// Returns the words of the value with their quotes, or `None` if a quote is not closed.
     pub(super) fn split_words(&self) -> Option<Vec<&str>> {
-        let mut quote = None;
-        let mut is_escaped = false;
-        let is_separator = |letter: char| {
-            match letter {
-                _ if is_escaped => is_escaped = false,
-                '\\' => is_escaped = true,
-                _ if quote == Some(letter) => quote = None,
-                '"' | '\'' if quote.is_none() => quote = Some(letter),
-                _ => return quote.is_none() && letter.is_ascii_whitespace(),
-            }
-            false
-        };
-
-        let words = self
-            .value
-            .split(is_separator)
-            .filter(|word| !word.is_empty())
-            .collect();
-        quote.is_none().then_some(words)
+        let words = split_words(&self.value);
+        if words.iter().any(|word| word.has_open_quote) {
+            return None;
+        }
+        Some(words.iter().map(|word| word.written).collect())
     }
 }
 
 fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
-}
-
-/// Drops comments, and joins continued lines. Each result has the number of its first line.
-pub(super) fn join_lines(text: &str) -> Vec<(usize, String)> {
-    let mut joined = Vec::new();
-    let mut pending = None;
-
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
-        if line.trim_ascii_start().starts_with(['#', ';']) {
-            continue;
-        }
-        let (_, whole) = pending.get_or_insert((number, String::new()));
-        whole.push_str(line);
-
-        let backslashes = line.len() - line.trim_end_matches('\\').len();
-        if backslashes % 2 == 1 {
-            whole.pop();
-            whole.push(' ');
-        } else {
-            joined.extend(pending.take());
-        }
-    }
-
-    joined.extend(pending);
-    joined
 }

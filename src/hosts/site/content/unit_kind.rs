@@ -1,6 +1,8 @@
-//! Recognizes every file whose settings reach systemd's manager, and lists those settings without judging them.
+//! Recognizes every file whose settings reach systemd's manager.
 
-use super::unit_file::{find_unit_type, join_lines};
+use oxetcd_base::util::unit_file::list_lines;
+
+use super::unit_file::find_unit_type;
 
 const QUADLET_TYPES: [&str; 8] = [
     "artifact",
@@ -19,13 +21,6 @@ pub(crate) enum UnitKind {
     Systemd,
     /// An input of Podman's generator, which copies it into a world-readable unit.
     Quadlet,
-}
-
-pub(super) struct Setting {
-    pub(super) line: usize,
-    pub(super) section: String,
-    pub(super) name: String,
-    pub(super) value: String,
 }
 
 impl UnitKind {
@@ -56,8 +51,11 @@ impl UnitKind {
     }
 
     fn list_public_lines(self, text: &str) -> Vec<(usize, String)> {
-        let mut lines = match self {
-            Self::Systemd => join_lines(text),
+        let mut lines: Vec<_> = match self {
+            Self::Systemd => list_lines(text)
+                .into_iter()
+                .map(|line| (line.number, line.text))
+                .collect(),
             Self::Quadlet => (1..).zip(text.lines().map(str::to_owned)).collect(),
         };
 
@@ -77,28 +75,6 @@ pub(super) fn to_unit_name(dest: &str) -> &str {
         Some(extended) if name.ends_with(".conf") => extended,
         Some(_) | None => name,
     }
-}
-
-/// Lists the assignments of a unit, except those in sections for other programs.
-pub(super) fn list_settings(text: &str) -> Vec<Setting> {
-    let mut section = String::new();
-    let mut settings = Vec::new();
-
-    for (line, text) in join_lines(text) {
-        if let Some(header) = text.trim().strip_prefix('[') {
-            header.trim_end_matches(']').clone_into(&mut section);
-        } else if let Some((name, value)) = text.split_once('=')
-            && !section.starts_with("X-")
-        {
-            settings.push(Setting {
-                line,
-                section: section.clone(),
-                name: name.trim().to_owned(),
-                value: value.trim().to_owned(),
-            });
-        }
-    }
-    settings
 }
 
 #[cfg(test)]

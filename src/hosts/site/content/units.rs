@@ -1,5 +1,7 @@
 //! Checks a unit together with its drop-ins, and with the files that it names.
 
+use oxetcd_base::util::unit_file::list_lines;
+
 use super::directives::is_true;
 use super::unit_file::{Directive, UnitFile};
 use super::{HostFile, ListedUnit, PLACEHOLDER, Problem, boot};
@@ -181,12 +183,10 @@ impl<'u, 'a> Unit<'u, 'a> {
     }
 
     fn report(&self, check: Check, message: &str) -> Problem<'a> {
-        let index = self
-            .file
-            .text
-            .lines()
-            .position(|line| line.trim() == "[Service]");
-        self.file.report(check, index.unwrap_or(0) + 1, message)
+        let lines = list_lines(self.file.text);
+        let header = lines.iter().find(|line| line.section == "Service");
+        let number = header.map_or(1, |header| header.number);
+        self.file.report(check, number, message)
     }
 }
 

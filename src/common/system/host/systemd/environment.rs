@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use oxetcd_base::util::nearest::nearest;
+use oxetcd_base::util::unit_file::{decode_words, expand, list_directives};
 
 use super::sandbox::explain_hidden;
 use crate::config::sources::protection::find_variable;
@@ -72,7 +73,8 @@ fn apply(
     match key {
         "Environment" if value.is_empty() => environment.variables.clear(),
         "Environment" => {
-            for word in words(value) {
+            // systemd drops the words after an invalid one. Expect them anyway, so that their loss is noticed.
+            for word in decode_words(value) {
                 let Some((name, _)) = word.split_once('=') else {
                     continue;
                 };
@@ -103,7 +105,7 @@ fn apply(
             let is_ours = |program: &String| {
                 matches!(program.rsplit('/').next(), Some("etcd" | "etcd-discovery"))
             };
-            environment.is_opaque |= !words(value).first().is_none_or(is_ours);
+            environment.is_opaque |= !decode_words(value).first().is_none_or(is_ours);
         }
         // The service sees other files than systemd does, or gets variables from PAM.
         "RootDirectory"
@@ -113,7 +115,7 @@ fn apply(
         | "BindReadOnlyPaths"
         | "PAMName" => environment.is_opaque = true,
         "UnsetEnvironment" | "PassEnvironment" => {
-            for word in words(value) {
+            for word in decode_words(value) {
                 let name = word.split_once('=').map_or(word.as_str(), |(name, _)| name);
                 environment.undecided.insert(name.to_owned());
             }
@@ -127,156 +129,13 @@ fn is_plain_path(path: &str) -> bool {
     !path.contains(['*', '?', '[', '{', '\\']) && explain_hidden(Path::new(path)).is_none()
 }
 
-/// An assignment in a unit file.
-pub(super) struct Directive {
-    /// The number of its first line.
-    pub(super) line: usize,
-    pub(super) is_in_service: bool,
-    pub(super) name: String,
-    pub(super) value: String,
-}
-
 /// The keys and values of the `[Service]` section, with continuation lines joined.
 pub(super) fn directives(text: &str) -> Vec<(String, String)> {
-    parse_directives(text)
+    list_directives(text)
         .into_iter()
-        .filter(|directive| directive.is_in_service)
+        .filter(|directive| directive.section == "Service")
         .map(|directive| (directive.name, directive.value))
         .collect()
-}
-
-/// Parses the assignments of all sections.
-pub(super) fn parse_directives(text: &str) -> Vec<Directive> {
-    let mut found = Vec::new();
-    let mut in_service = false;
-    let mut first_line = 1;
-    let mut line = String::new();
-    // The empty line ends a continuation at the end of the file.
-    for (number, physical) in (1..).zip(text.trim_start_matches('\u{feff}').lines().chain([""])) {
-        if line.is_empty() {
-            first_line = number;
-        }
-
-        let physical = physical.strip_suffix('\r').unwrap_or(physical);
-        if physical.trim_start().starts_with(['#', ';']) {
-            continue;
-        }
-        let backslashes = physical.len() - physical.trim_end_matches('\\').len();
-        if let Some(start) = physical.strip_suffix('\\').filter(|_| backslashes % 2 == 1) {
-            line.push_str(start);
-            line.push(' ');
-            continue;
-        }
-        line.push_str(physical);
-        let whole = std::mem::take(&mut line);
-        let whole = whole.trim();
-        if let Some(section) = whole.strip_prefix('[') {
-            in_service = section.strip_suffix(']') == Some("Service");
-        } else if let Some((key, value)) = whole.split_once('=') {
-            found.push(Directive {
-                line: first_line,
-                is_in_service: in_service,
-                name: key.trim().to_owned(),
-                value: value.trim().to_owned(),
-            });
-        }
-    }
-    found
-}
-
-/// The words of a value, unquoted and unescaped. A word with an invalid escape is left out.
-pub(super) fn words(value: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    let mut chars = value.chars().peekable();
-    loop {
-        while chars.next_if(|c| c.is_ascii_whitespace()).is_some() {}
-        if chars.peek().is_none() {
-            return found;
-        }
-        let mut word = Some(Vec::new());
-        let mut quote = None;
-        while let Some(c) = chars.next() {
-            match c {
-                '\\' => match (unescape(&mut chars), &mut word) {
-                    (Some(bytes), Some(word)) => word.extend(bytes),
-                    _ => word = None,
-                },
-                _ if Some(c) == quote => quote = None,
-                '"' | '\'' if quote.is_none() => quote = Some(c),
-                _ if c.is_ascii_whitespace() && quote.is_none() => break,
-                _ => {
-                    if let Some(word) = &mut word {
-                        word.extend(c.to_string().bytes());
-                    }
-                }
-            }
-        }
-        // systemd ignores the rest of a line with an unclosed quote.
-        if quote.is_none() {
-            found.extend(word.and_then(|bytes| String::from_utf8(bytes).ok()));
-        }
-    }
-}
-
-/// The bytes of an escape, after its backslash; none if it is not valid.
-fn unescape(chars: &mut impl Iterator<Item = char>) -> Option<Vec<u8>> {
-    let c = chars.next()?;
-    let byte = match c {
-        'a' => 7,
-        'b' => 8,
-        'f' => 12,
-        'n' => b'\n',
-        'r' => b'\r',
-        't' => b'\t',
-        'v' => 11,
-        's' => b' ',
-        '\\' | '"' | '\'' => u8::try_from(c).ok()?,
-        'x' => u8::try_from(parse_number("", chars, 2, 16)?).ok()?,
-        '0'..='7' => u8::try_from(parse_number(c.encode_utf8(&mut [0; 4]), chars, 2, 8)?).ok()?,
-        'u' => return character(parse_number("", chars, 4, 16)?),
-        'U' => return character(parse_number("", chars, 8, 16)?),
-        _ => return None,
-    };
-    (byte != 0).then(|| vec![byte])
-}
-
-/// The number of `start` and this many more digits.
-fn parse_number(
-    start: &str,
-    chars: &mut impl Iterator<Item = char>,
-    more: usize,
-    radix: u32,
-) -> Option<u32> {
-    let text: String = start.chars().chain(chars.take(more)).collect();
-    let digits = text.chars().all(|c| c.is_digit(radix));
-    let whole = text.len() == start.len() + more;
-    (digits && whole)
-        .then(|| u32::from_str_radix(&text, radix).ok())
-        .flatten()
-}
-
-fn character(number: u32) -> Option<Vec<u8>> {
-    let character = char::from_u32(number).filter(|character| *character != '\0')?;
-    Some(character.to_string().into_bytes())
-}
-
-/// Expand the specifiers of a text; none if `specifier` does not know one of them.
-pub(super) fn expand(text: &str, specifier: impl Fn(char) -> Option<String>) -> Option<String> {
-    let mut expanded = String::new();
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '%' {
-            expanded.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('%') => expanded.push('%'),
-            Some(c) => expanded.push_str(&specifier(c)?),
-            // A single % at the end is kept.
-            None => expanded.push('%'),
-        }
-    }
-    Some(expanded)
 }
 
 #[cfg(test)]

@@ -5,8 +5,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use oxetcd_base::util::unit_file::{decode_words, expand};
+
 use super::drop_ins::{check_skipped_in, find_files, read_specifier};
-use super::environment::{self, directives, expand, words};
+use super::environment::{self, directives};
 use crate::config::hostname;
 use crate::config::sources::daemon_args::DAEMON_ARGS;
 use crate::host::Failure;
@@ -89,7 +91,7 @@ impl UnitFiles {
             .flat_map(|text| directives(text))
             .collect();
         let mut command = Vec::new();
-        for word in words(settings.get("ExecStart")?) {
+        for word in decode_words(settings.get("ExecStart")?) {
             command.extend(substitute(&expand(&word, specifier)?, &variables)?);
         }
         let setting = |key: &str| settings.get(key).filter(|value| !value.is_empty());
@@ -117,7 +119,7 @@ fn substitute(word: &str, variables: &BTreeMap<String, String>) -> Option<Vec<St
         return None;
     }
     if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
-        return Some(words(variables.get(name).map_or("", String::as_str)));
+        return Some(decode_words(variables.get(name).map_or("", String::as_str)));
     }
     let mut parts = word.split("${");
     let mut text = parts.next()?.to_owned();

@@ -8,8 +8,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use oxetcd_base::util::unit_file::{Directive, list_directives};
+
 use super::drop_ins::{UNIT_PATHS, find_files};
-use super::environment::{Directive, parse_directives};
 
 /// The prefixes of directives that run or await something else first, skip the start, or alter the service's file system.
 const OPAQUE_DIRECTIVES: [&str; 18] = [
@@ -78,7 +79,7 @@ pub struct UnitFault {
 
 /// Returns whether the text of a unit file or drop-in names something that the host lacks now.
 pub fn has_unmet_need(text: &str) -> bool {
-    parse_directives(text)
+    list_directives(text)
         .iter()
         .any(|directive| find_problem(Path::new("/"), directive, &[]).is_some())
 }
@@ -138,7 +139,7 @@ fn read_effective(root: &Path, unit: &str) -> Option<Vec<(PathBuf, Directive)>> 
 
     let mut effective: Vec<(PathBuf, Directive)> = Vec::new();
     for file in files {
-        for directive in parse_directives(&fs::read_to_string(&file).ok()?) {
+        for directive in list_directives(&fs::read_to_string(&file).ok()?) {
             let overrides = match directive.name.as_str() {
                 "User" | "Group" | "WorkingDirectory" => true,
                 "ExecStart" | "EnvironmentFile" => directive.value.is_empty(),
@@ -213,7 +214,7 @@ fn find_problem(root: &Path, directive: &Directive, skipped: &[PathBuf]) -> Opti
 
     // Leave specifiers, variables, wildcards, quotes and escapes to systemd.
     let is_literal = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
-    if !directive.is_in_service || !value.chars().all(is_literal) || value.contains("..") {
+    if directive.section != "Service" || !value.chars().all(is_literal) || value.contains("..") {
         return None;
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
 
 use crate::unit::reload_daemon;
@@ -44,11 +45,8 @@ pub(super) fn list_owned_units(is_service: bool, pruned: &[PathBuf]) -> Vec<Stri
 fn list_generated_services(sources: &[PathBuf]) -> BTreeSet<String> {
     let is_generated_from_sources = |name: &String| {
         let text = fs::read_to_string(Path::new(GENERATED_DIRECTORY).join(name));
-        let text = text.unwrap_or_default();
-        let mut paths = text
-            .lines()
-            .filter_map(|line| line.strip_prefix("SourcePath="));
-        paths.any(|path| sources.iter().any(|source| source == Path::new(path)))
+        let mut directives = list_directives(&text.unwrap_or_default()).into_iter();
+        directives.any(|found| found.name == "SourcePath" && sources.contains(&found.value.into()))
     };
 
     let entries = fs::read_dir(GENERATED_DIRECTORY)

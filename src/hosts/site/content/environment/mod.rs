@@ -8,8 +8,10 @@ mod parser;
 mod readers;
 mod tags;
 
+use oxetcd_base::util::unit_file::list_directives;
+
 use self::parser::{Reading, State};
-use super::unit_kind::{UnitKind, list_settings};
+use super::unit_kind::UnitKind;
 use super::{HostFile, PLACEHOLDER, Problem};
 use crate::Check;
 
@@ -172,7 +174,7 @@ fn check_value(line: &str, states: &[State]) -> Option<&'static str> {
 /// Warns of commands that have one of `variables` as an argument.
 fn check_commands<'a>(file: &'a HostFile<'a>, variables: &[&str]) -> Vec<Problem<'a>> {
     let mut problems = Vec::new();
-    for setting in list_settings(file.text) {
+    for setting in list_directives(file.text) {
         // systemd expands `$NAME` only as a whole word, and nothing after `$$` or the prefix `:`.
         let command = setting.value.replace("$$", "");
         let is_expanded = |name: &&&str| {

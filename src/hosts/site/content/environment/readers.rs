@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use oxetcd_base::util::unit_file::{self, list_directives};
+
 use super::super::HostFile;
-use super::super::unit_kind::{UnitKind, list_settings, to_unit_name};
+use super::super::unit_kind::{UnitKind, to_unit_name};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reader {
@@ -26,7 +28,7 @@ impl Readers {
                 continue;
             }
 
-            for setting in list_settings(file.text) {
+            for setting in list_directives(file.text) {
                 if setting.name == "EnvironmentFile" && !setting.value.is_empty() {
                     let reader = if setting.section == "Container" {
                         Reader::Podman
@@ -119,25 +121,19 @@ fn expand(value: &str, unit: &str) -> String {
         .find_map(|start| path.strip_prefix(start))
         .unwrap_or(path);
 
-    let mut expanded = String::new();
-    let mut letters = path.chars();
-    while let Some(letter) = letters.next() {
-        if letter != '%' {
-            expanded.push(letter);
-            continue;
-        }
-        match letters.next() {
-            Some('%') => expanded.push('%'),
-            Some('E') => expanded += "/etc",
-            Some('S') => expanded += "/var/lib",
-            Some('t') => expanded += "/run",
-            Some('p') => expanded += prefix,
-            Some('N') if !stem.ends_with('@') => expanded += stem,
-            Some('i') if !instance.is_empty() => expanded += instance,
-            Some(_) | None => expanded.push(UNKNOWN),
-        }
-    }
-    expanded
+    let specifier = |letter| {
+        let known = match letter {
+            'E' => "/etc",
+            'S' => "/var/lib",
+            't' => "/run",
+            'p' => prefix,
+            'N' if !stem.ends_with('@') => stem,
+            'i' if !instance.is_empty() => instance,
+            _ => return Some(String::from(UNKNOWN)),
+        };
+        Some(known.to_owned())
+    };
+    unit_file::expand(path, specifier).unwrap_or_default()
 }
 
 /// Returns whether a pattern matches `dest`. A relative one has to match only its end.

@@ -6,7 +6,8 @@
 
 use std::ops::Range;
 
-use super::parser::{Reading, State};
+use oxetcd_base::util::environment_file::{Reading, State};
+
 use super::readers::Reader;
 
 // The marks are noncharacters, which systemd accepts in no environment file.

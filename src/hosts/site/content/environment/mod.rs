@@ -1,16 +1,15 @@
 //! Checks the files of `EnvironmentFile=`.
 //!
-//! - `readers` finds those files, and `parser` reads one as systemd does.
+//! - `readers` finds those files.
 //! - `marks` follows secrets into a file, and `tags` what filters make of them. This module checks the rest of the text.
 
 mod marks;
-mod parser;
 mod readers;
 mod tags;
 
+use oxetcd_base::util::environment_file::{Reading, State};
 use oxetcd_base::util::unit_file::list_directives;
 
-use self::parser::{Reading, State};
 use super::unit_kind::UnitKind;
 use super::{HostFile, PLACEHOLDER, Problem};
 use crate::Check;
@@ -65,12 +64,8 @@ pub(crate) fn list_lossy_lines(text: &str) -> Vec<&str> {
     let reading = Reading::new(text);
     let mut lossy = Vec::new();
     let mut follows_value = false;
-    let mut start = 0;
 
-    for line in text.split_inclusive('\n') {
-        let states = &reading.states[start..start + line.len()];
-        start += line.len();
-
+    for (line, states) in reading.list_lines() {
         let trimmed = line.trim();
         let mut is_lossy = check_value(line, states) == Some(DROPPED_BACKSLASH);
         if states.first() == Some(&State::BeforeName) && !trimmed.is_empty() {
@@ -95,12 +90,8 @@ fn check_lines<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
     let reading = Reading::new(file.text);
     let mut doubt = None;
     let mut last_assignment = 1;
-    let mut start = 0;
 
-    for (number, line) in (1..).zip(file.text.split_inclusive('\n')) {
-        let states = &reading.states[start..start + line.len()];
-        start += line.len();
-
+    for (number, (line, states)) in (1..).zip(reading.list_lines()) {
         let mut cause = None;
         if states.first() == Some(&State::BeforeName) {
             last_assignment = number;

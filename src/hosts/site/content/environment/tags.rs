@@ -3,8 +3,9 @@
 //! Filters such as `b64decode` and `split` destroy the marks around a secret. So the template is also rendered with marks
 //! around each `{{ }}` tag, outside all of its filters. Whatever a tag prints must arrive as it is, unless it is encoded.
 
+use oxetcd_base::util::environment_file::Reading;
+
 use super::marks::{Alteration, BODY, CLOSE, Marks, OPEN, Span, remove_marks};
-use super::parser::Reading;
 use super::readers::Reader;
 
 /// The filters that put quotes around a value.

@@ -162,6 +162,25 @@ def test_two_hooks_cannot_own_one_path_but_a_path_can_move(programs, processes):
     assert site.review(site.edit("app: !file", "renamed: !file")) == []
 
 
+def test_only_an_absent_path_can_be_below_the_absent_path_of_another_hook(programs, processes):
+    site = Site(programs, processes, "v2")
+    site.ctl("apply", site.edit(), "--wait")
+    other = site.file.with_name("other.yaml")
+
+    def write_hooks(**inner):
+        items = {"a": {"dest": f"{site.shared}/old/x", **inner}, "b": {"dest": f"{site.shared}/old", "absent": True}}
+        hooks = {name: json.dumps({"key": PREFIX, "files": [item]}) for name, item in items.items()}
+        other.write_text(json.dumps({"keys": {OTHER_HOOKS: hooks}}))
+
+    write_hooks(inline="x")
+    [line] = site.review(other)
+    assert f"both need {site.shared}/old on" in line
+
+    write_hooks(absent=True)
+    assert site.review(other) == []
+    site.ctl("apply", other, "--wait")
+
+
 def test_doctor_and_hook_check_warn_of_a_hook_without_safeguards(programs, processes):
     site = Site(programs, processes, "v2")
     template = {"dest": str(site.shared / "a"), "inline": "{{ get('/config/vault/password') }}"}

@@ -1,5 +1,8 @@
 //! The paths of the files that `etcd-cloudinit` writes, and a function to normalize paths.
 
+// A path is normalized as a key is. In particular, a `..` at the root is dropped.
+pub(super) use oxetcd_client::clean_key as clean;
+
 /// The file to which the host's addresses are exported for other programs.
 pub const ENVIRONMENT: &str = "/etc/environment";
 
@@ -75,21 +78,6 @@ pub fn secrets(service: &str) -> String {
 /// Returns `/etc/etcd/hooks.d/<name>.yaml`.
 pub fn hook(name: &str) -> String {
     format!("{HOOK_DIRECTORY}{name}{HOOK_EXTENSION}")
-}
-
-/// Normalizes `path` to an absolute path without `.` and `..`. A `..` at the root is dropped.
-pub(super) fn clean(path: &str) -> String {
-    let mut parts: Vec<&str> = Vec::new();
-    for part in path.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => {
-                parts.pop();
-            }
-            part => parts.push(part),
-        }
-    }
-    format!("/{}", parts.join("/"))
 }
 
 #[cfg(test)]

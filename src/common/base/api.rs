@@ -56,6 +56,15 @@ impl Api {
     pub fn is_prefix(self, text: &str) -> bool {
         self == Self::V3 && text.ends_with('/')
     }
+
+    /// Returns whether a watch of `watched` sees `key`. In v2, a recursive watch excludes hidden
+    /// descendants, whose names start with `_`. `key` must be normalized.
+    pub fn watches(self, watched: &str, is_recursive: bool, key: &str) -> bool {
+        let below = key.strip_prefix(watched.trim_end_matches('/'));
+        let is_visible =
+            |rest: &str| rest.starts_with('/') && (self == Self::V3 || !rest.contains("/_"));
+        key == watched || is_recursive && below.is_some_and(is_visible)
+    }
 }
 
 /// Returns whether `key` is a clean path: no NUL, no empty, `.` or `..` segment, and at most `DEPTH_MAX` segments.

@@ -242,10 +242,7 @@ impl HookPrefixes {
 /// Returns whether `key` is a hook definition for hosts that load hooks from `prefix`. Hidden v2
 /// keys are never hook definitions. `prefix` must not end in a slash.
 pub fn is_hook_key(api: Api, prefix: &str, key: &str) -> bool {
-    key.strip_prefix(prefix).is_some_and(|rest| {
-        let is_hidden = api == Api::V2 && rest.contains("/_");
-        rest.starts_with('/') && !is_hidden
-    })
+    key != prefix && api.watches(prefix, true, key)
 }
 
 /// Keeps only the line number of a parse error, because the rest of the message may quote secret parts of the hook.

@@ -6,6 +6,7 @@
 //! - `site` finds the variables and secrets of a site's service.
 //! - `offline` renders a hook from keys in memory.
 //! - `steps` finds the commands that an edit of a hook makes necessary.
+//! - `path_claims` finds the paths that cannot exist together.
 //! - `units` relates paths to the units of systemd.
 //! - `leftovers` describes the files that stay when no hook names them any more.
 //! - `compat` has the released lists of a hook's settings, and the announcer for older hosts.
@@ -14,6 +15,7 @@ pub mod compat;
 pub mod copies;
 pub mod leftovers;
 pub mod offline;
+pub mod path_claims;
 pub mod render;
 pub mod schema;
 pub mod site;

@@ -1,15 +1,18 @@
 //! Checks that the services of a site fit together: their paths, their ports and their backends.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::path::Path;
 
 use oxetcd_base::cluster::address::PEER_PORT;
 use oxetcd_base::yaml::report::suggestion;
+use oxetcd_hookfile::path_claims::{Nesting, PathClaims};
 
 use super::addresses::parse_member_address;
 use super::checks::Check;
 use super::findings::Findings;
 use super::inventory::Header;
-use super::paths::{Content, ManagedPath};
+use super::order::to_backend_graph;
+use super::paths::Content;
 use super::resolve::Resolved;
 
 type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
@@ -25,45 +28,38 @@ pub(super) fn check(header: &Header, services: &Services<'_>, findings: &mut Fin
 
 /// Refuses a path that a host would get twice, or below something other than a directory.
 fn check_paths(services: &Services<'_>, findings: &mut Findings) {
-    let mut owners: BTreeMap<&str, Vec<(&Resolved<'_>, &ManagedPath<'_>)>> = BTreeMap::new();
+    let mut claims = PathClaims::default();
+    let mut conflicts = Vec::new();
     for resolved in services.values() {
         for (dest, path) in &resolved.service.paths {
-            owners
-                .entry(dest.as_str())
-                .or_default()
-                .push((resolved, path));
+            let nesting = match path.content {
+                Content::Directory => Nesting::Anything,
+                Content::Absent => Nesting::Absence,
+                Content::File { .. } | Content::Link | Content::KeptLink(_) => Nesting::Nothing,
+            };
+            conflicts.extend(claims.add(Path::new(dest), nesting, (resolved, dest, path)));
         }
     }
 
-    for (dest, claims) in &owners {
-        for (resolved, path) in claims {
-            for (other, other_path) in claims {
-                if other.service.name != resolved.service.name
-                    && let Some(host) = find_shared_target(resolved, other)
-                {
-                    let message = format!(
-                        "{host} also gets {dest} from {}; keep the path in one service",
-                        other_path.file
-                    );
-                    findings.report(Check::PathConflict, &path.file, path.line, message);
-                }
-            }
+    for conflict in conflicts {
+        let (_, (other, parent, outer)) = conflict.outer;
+        let (_, (resolved, dest, inner)) = conflict.inner;
+        let Some(host) = find_shared_target(resolved, other) else {
+            continue;
+        };
 
-            for parent in dest.match_indices('/').map(|(end, _)| &dest[..end]) {
-                for (other, outer) in owners.get(parent).into_iter().flatten() {
-                    let may_nest = matches!(
-                        (outer.content, path.content),
-                        (Content::Directory, _) | (Content::Absent, Content::Absent)
-                    );
-                    if !may_nest && find_shared_target(resolved, other).is_some() {
-                        let message = format!(
-                            "{dest} is below {parent}, which is no directory in {}:{}; move one of them",
-                            outer.file, outer.line
-                        );
-                        findings.report(Check::PathConflict, &path.file, path.line, message);
-                    }
-                }
+        if dest == parent {
+            for (path, rival) in [(outer, &inner.file), (inner, &outer.file)] {
+                let message =
+                    format!("{host} also gets {dest} from {rival}; keep the path in one service");
+                findings.report(Check::PathConflict, &path.file, path.line, message);
             }
+        } else {
+            let message = format!(
+                "{dest} is below {parent}, which is no directory in {}:{}; move one of them",
+                outer.file, outer.line
+            );
+            findings.report(Check::PathConflict, &inner.file, inner.line, message);
         }
     }
 }
@@ -120,6 +116,8 @@ fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings
 
 fn check_backends(balancer: &Resolved<'_>, services: &Services<'_>, findings: &mut Findings) {
     let service = balancer.service;
+    let graph = to_backend_graph(services);
+
     for (name, (file, line)) in &balancer.usage.backends {
         let message = format!(
             "{file}:{line} calls backends(), so all its hosts would restart together; use `reload`"
@@ -137,7 +135,7 @@ fn check_backends(balancer: &Resolved<'_>, services: &Services<'_>, findings: &m
             Some(backend) if backend.targets.is_empty() && !balancer.targets.is_empty() => {
                 format!("no host runs {name}; add it to a group, or remove this call")
             }
-            Some(_) if can_reach(name, service.name, services) => {
+            Some(_) if graph.find_chain(name, service.name).is_some() => {
                 format!(
                     "{} would wait for its own first instance; list peers with `groups`",
                     service.name
@@ -165,18 +163,4 @@ fn check_routes(balancer: &Resolved<'_>, findings: &mut Findings) {
     let message = "this balancer has no `health`, so it counts as healthy even if a wrong route fails every request; \
                    add `health` with a request that reaches a backend, such as `health: /` beside `port`";
     findings.report(Check::UncheckedBalancer, &service.file, line, message);
-}
-
-/// Returns whether `to` is the service `from`, or a direct or indirect backend of it.
-fn can_reach(from: &str, to: &str, services: &Services<'_>) -> bool {
-    let mut seen = BTreeSet::new();
-    let mut pending = vec![from];
-    while let Some(name) = pending.pop() {
-        if seen.insert(name)
-            && let Some(resolved) = services.get(name)
-        {
-            pending.extend(resolved.usage.backends.keys().map(String::as_str));
-        }
-    }
-    seen.contains(to)
 }

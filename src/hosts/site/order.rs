@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::yaml::report::suggestion;
+use oxetcd_fleet::rollout::order::OrderGraph;
 
 use super::checks::Check;
 use super::findings::Findings;
@@ -12,6 +13,7 @@ type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
 
 /// Refuses an unknown name, and services that would wait for each other on new hosts.
 pub(super) fn check(services: &Services<'_>, findings: &mut Findings) {
+    let graph = to_wait_graph(services);
     for (&later, resolved) in services {
         for (name, line) in &resolved.service.after {
             let message = if !services.contains_key(name.as_str()) {
@@ -20,7 +22,8 @@ pub(super) fn check(services: &Services<'_>, findings: &mut Findings) {
                     "`after` names {name}, but there is no directory services/{name}{}",
                     suggestion(name, others)
                 )
-            } else if let Some(waits) = trace_waits(name, later, services, &mut BTreeSet::new()) {
+            } else if let Some(chain) = graph.find_chain(name, later) {
+                let waits = describe_waits(&chain, services);
                 format!(
                     "`after` forms a cycle: {later} comes after {name}{waits}; remove one of these relations"
                 )
@@ -57,37 +60,38 @@ pub(super) fn list_predecessors<'s>(
 
 /// Returns whether the service `later` waits for another service `earlier`, directly or indirectly.
 pub(super) fn comes_after(later: &str, earlier: &str, services: &Services<'_>) -> bool {
-    later != earlier && trace_waits(later, earlier, services, &mut BTreeSet::new()).is_some()
+    later != earlier && to_wait_graph(services).find_chain(later, earlier).is_some()
 }
 
-/// Describes the chain in which `from` waits for `to`, if there is one. A balancer waits for the
-/// first instance of each of its backends.
-fn trace_waits<'s>(
-    from: &'s str,
-    to: &str,
-    services: &'s Services<'_>,
-    visited: &mut BTreeSet<&'s str>,
-) -> Option<String> {
-    if from == to {
-        return Some(String::new());
+/// Relates each balancer to its backends, because it waits for the first instance of each.
+pub(super) fn to_backend_graph<'s>(services: &'s Services<'_>) -> OrderGraph<'s> {
+    let mut graph = OrderGraph::default();
+    for (name, resolved) in services {
+        graph.add(name, resolved.usage.backends.keys());
     }
-    if !visited.insert(from) {
-        return None;
+    graph
+}
+
+fn to_wait_graph<'s>(services: &'s Services<'_>) -> OrderGraph<'s> {
+    let mut graph = to_backend_graph(services);
+    for (name, resolved) in services {
+        graph.add(name, resolved.service.after.keys());
     }
+    graph
+}
 
-    let resolved = services.get(from)?;
-    let predecessors = resolved
-        .service
-        .after
-        .keys()
-        .map(|name| ("comes after", name));
-    let backends = resolved.usage.backends.keys();
-    let backends = backends.map(|name| ("waits for its backend", name));
-
-    predecessors.chain(backends).find_map(|(verb, name)| {
-        let rest = trace_waits(name, to, services, visited)?;
-        Some(format!(", which {verb} {name}{rest}"))
-    })
+/// Describes why each service of `chain` waits for the next one.
+fn describe_waits(chain: &[&str], services: &Services<'_>) -> String {
+    let mut text = String::new();
+    for pair in chain.windows(2) {
+        let (later, earlier) = (pair[0], pair[1]);
+        if !services[later].service.after.contains_key(earlier) {
+            text += &format!(", which waits for its backend {earlier}");
+        } else if later != earlier {
+            text += &format!(", which comes after {earlier}");
+        }
+    }
+    text
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_client::Node;
 use oxetcd_lifecycle::backup::Backup;
+use oxetcd_template::watched::tree::is_within;
 
 use super::v3::Keyspace;
 use super::v3::order::Order;
@@ -107,18 +108,13 @@ pub(crate) fn time_left(ttl: u64, exported: Timestamp, now: Timestamp) -> Option
 impl Saved {
     /// Whether it is `directory` or below it.
     pub(crate) fn is_in(&self, directory: &str) -> bool {
-        let rest = self.key.strip_prefix(directory.trim_end_matches('/'));
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        is_within(&self.key, directory)
     }
 }
 
 /// Whether a key belongs to the cluster itself.
 pub(crate) fn is_of_cluster(key: &str) -> bool {
-    let is_in = |own: &&str| {
-        key.strip_prefix(*own)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    CLUSTER.iter().any(is_in)
+    CLUSTER.iter().any(|own| is_within(key, own))
 }
 
 /// Append the nodes to save: `node` and all below it.

@@ -15,12 +15,12 @@ use oxetcd_fleet::hook_keys::{GroupHost, HookGroup, hide_details, to_hook_name};
 use oxetcd_hookfile::leftovers::find_announced_service;
 use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::schema::key_hook::parse_key_hook;
+use oxetcd_hookfile::schema::key_hook::{KeyHookError, parse_key_hook};
 use oxetcd_hookfile::schema::path_item::find_item_node;
 use oxetcd_template::watched::tree::is_within;
 
 use super::Checker;
-use super::finding::{Finding, Place, Severity, parse_line};
+use super::finding::{Finding, Place, Severity};
 
 /// A changed key that some hosts load as a hook definition.
 pub(crate) struct HookChange<'a> {
@@ -52,23 +52,18 @@ pub(super) struct Definition {
     mapping: Option<Node>,
 }
 
-/// The reason why a value is not a hook. It may quote the value.
-pub(super) struct InvalidHook(String);
-
 impl Definition {
-    pub(super) fn parse(api: Api, key: &str, value: &[u8]) -> Result<Self, InvalidHook> {
-        let hook =
-            parse_key_hook(api, key, value).map_err(|error| InvalidHook(error.to_string()))?;
+    pub(super) fn parse(api: Api, key: &str, value: &[u8]) -> Result<Self, KeyHookError> {
+        let hook = parse_key_hook(api, key, value)?;
         let text = String::from_utf8_lossy(value)
             .trim_start_matches(BOM)
             .to_owned();
-        let (mapping, _) = read_first(&text).map_err(|error| InvalidHook(error.cause))?;
 
         Ok(Self {
             key: key.to_owned(),
             hook,
+            mapping: read_first(&text).ok().map(|(mapping, _)| mapping),
             text,
-            mapping: Some(mapping),
         })
     }
 
@@ -205,7 +200,7 @@ impl<'a> Checker<'a> {
         change: &HookChange<'_>,
         value: &[u8],
     ) -> Option<Arc<Definition>> {
-        let mut reason = match Definition::parse(self.proposal.wanted.api, &change.key, value) {
+        let error = match Definition::parse(self.proposal.wanted.api, &change.key, value) {
             Ok(definition) => {
                 self.check_settings(&definition);
                 self.check_name(change);
@@ -213,8 +208,10 @@ impl<'a> Checker<'a> {
                 self.check_minimum(change, &definition);
                 return Some(Arc::new(definition));
             }
-            Err(InvalidHook(reason)) => reason,
+            Err(error) => error,
         };
+
+        let mut reason = error.to_string();
         if self.proposal.hides_values {
             reason = hide_details(&reason);
         }
@@ -222,7 +219,7 @@ impl<'a> Checker<'a> {
         let mut hosts = change.hosts.iter().chain(&change.shadowed);
         let severity = to_severity(hosts.any(|host| host.is_trusted));
         let text = format!("{}: invalid hook: {reason}", change.key);
-        let place = Place::new(&change.key, parse_line(&reason, "line "));
+        let place = Place::new(&change.key, error.line());
         self.add(Finding::new(severity, text).at(place));
         None
     }

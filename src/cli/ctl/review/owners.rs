@@ -1,24 +1,16 @@
 //! Finds paths that two hooks of one host would both own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::hook_keys::to_hook_name;
-use oxetcd_hookfile::schema::path_item::PathKind;
+use oxetcd_hookfile::path_claims::{Nesting, PathClaims};
+use oxetcd_hookfile::schema::path_item::{PathKind, to_nesting};
 
 use super::Checker;
 use super::definitions::{Definition, HookChange};
 use super::finding::Finding;
-
-/// A hook's claim to a path.
-struct Claim<'d> {
-    definition: &'d Definition,
-    /// The position of the item in the hook.
-    index: usize,
-    /// Whether other paths may lie below this path.
-    allows_children: bool,
-}
 
 impl<'a> Checker<'a> {
     /// Warns of each path of a changed hook that conflicts with another hook of the same host.
@@ -83,67 +75,58 @@ impl<'a> Checker<'a> {
     }
 
     fn compare_claims(&mut self, definitions: &[Definition], hosts: &str) {
-        let mut claims = Vec::new();
+        let mut claims = PathClaims::default();
+        let mut conflicts = Vec::new();
         for definition in definitions {
-            claims.extend(self.list_claims(definition));
-        }
-        // In this order, a path comes before the paths below it.
-        claims.sort_by(|left, right| left.0.cmp(&right.0));
-
-        let mut owners: BTreeMap<&Path, &Claim<'_>> = BTreeMap::new();
-        for (path, claim) in &claims {
-            for ancestor in path.ancestors() {
-                let Some(&other) = owners.get(ancestor) else {
-                    continue;
-                };
-                let is_nested = ancestor != path.as_path() && other.allows_children;
-                let [first, second] = [other, claim].map(|claim| claim.definition.key.as_str());
-                let changed = [claim, other]
-                    .into_iter()
-                    .find(|claim| self.is_changed(&claim.definition.key));
-
-                // Two keys with one name have an error of their own.
-                if !is_nested
-                    && to_hook_name(first) != to_hook_name(second)
-                    && let Some(changed) = changed
-                {
-                    let text = format!(
-                        "the hooks {first} and {second} both need {} on {hosts}, so one of them would fail; keep the path in one hook",
-                        ancestor.display()
-                    );
-                    self.add(
-                        Finding::warning(text)
-                            .at(changed.definition.locate(Some(changed.index), "dest")),
-                    );
-                }
+            for (path, nesting, index) in self.list_claims(definition) {
+                conflicts.extend(claims.add(&path, nesting, (definition, index)));
             }
-            owners.insert(path, claim);
+        }
+
+        for conflict in conflicts {
+            let ((path, outer), (_, inner)) = (conflict.outer, conflict.inner);
+            let [first, second] = [outer, inner].map(|(definition, _)| definition.key.as_str());
+            let (definition, index) = if self.is_changed(second) {
+                inner
+            } else {
+                outer
+            };
+
+            // Two keys with one name have an error of their own.
+            if self.is_changed(&definition.key) && to_hook_name(first) != to_hook_name(second) {
+                let text = format!(
+                    "the hooks {first} and {second} both need {} on {hosts}, so one of them would fail; keep the path in one hook",
+                    path.display()
+                );
+                self.add(Finding::warning(text).at(definition.locate(Some(index), "dest")));
+            }
         }
     }
 
-    /// Lists the paths of a hook. Of a `copy-dir`, it has only the files that are in the proposal.
-    fn list_claims<'d>(&self, definition: &'d Definition) -> Vec<(PathBuf, Claim<'d>)> {
+    /// Lists the paths of a hook, each with the position of its item. Of a `copy-dir`, it has only
+    /// the files that are in the proposal.
+    fn list_claims(&self, definition: &Definition) -> Vec<(PathBuf, Nesting, usize)> {
         let hook = &definition.hook;
-        let to_claim = |index, allows_children| Claim {
-            definition,
-            index,
-            allows_children,
-        };
-
         let mut claims = Vec::new();
         for (index, template) in hook.templates.iter().enumerate() {
-            claims.push((template.dest.clone(), to_claim(index, false)));
+            claims.push((template.dest.clone(), Nesting::Nothing, index));
         }
+
         for (index, item) in (hook.templates.len()..).zip(&hook.paths) {
-            let allows_children = !matches!(item.kind, PathKind::Copy(_) | PathKind::Absent);
-            claims.push((item.dest.clone(), to_claim(index, allows_children)));
+            // Another hook may write through a link to a directory.
+            let nesting = if matches!(item.kind, PathKind::Link(_)) {
+                Nesting::Anything
+            } else {
+                to_nesting(&item.kind)
+            };
+            claims.push((item.dest.clone(), nesting, index));
 
             if let PathKind::CopyDir(prefix) = &item.kind {
                 let names = self
                     .wanted
                     .keys()
                     .filter_map(|key| key.strip_prefix(prefix.as_str())?.strip_prefix('/'));
-                claims.extend(names.map(|name| (item.dest.join(name), to_claim(index, false))));
+                claims.extend(names.map(|name| (item.dest.join(name), Nesting::Nothing, index)));
             }
         }
         claims

@@ -10,7 +10,7 @@ use oxetcd_hookfile::schema::settings::HOST;
 use oxetcd_template::engine::check_vars;
 
 use super::Checker;
-use super::finding::{Finding, Place, Severity, parse_line};
+use super::finding::{Finding, Place, Severity};
 use super::hooks::CheckedHook;
 
 impl Checker<'_> {
@@ -38,16 +38,16 @@ impl Checker<'_> {
                 } else {
                     Severity::Warning
                 };
-                Finding::new(severity, error.to_string())
+                Finding::new(severity, error.to_string()).at(Place::new(key, error.line))
             } else if value.is_none() && patterns.iter().any(|required| required == key) {
                 is_valid = false;
                 Finding::warning(format!("this removes {key}, without which the hook fails"))
+                    .at(Place::new(key, None))
             } else {
                 continue;
             };
 
-            let place = Place::new(key, parse_line(&finding.text, &format!("{key}:")));
-            self.findings.push(finding.at(place).with_origin(&origin));
+            self.findings.push(finding.with_origin(&origin));
         }
         is_valid
     }

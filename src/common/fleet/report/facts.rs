@@ -188,15 +188,7 @@ impl FollowerFacts {
     /// Returns whether the hook watches `key`, either directly or through a recursive watch on an
     /// ancestor.
     pub fn watches(&self, api: Api, key: &str) -> bool {
-        let covers = |watched: &String| {
-            let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
-                return false;
-            };
-            let is_hidden = api == Api::V2 && rest.contains("/_");
-            let is_below = rest.starts_with('/') && !is_hidden;
-            key == watched || (self.recursive && is_below)
-        };
-
+        let covers = |watched: &String| api.watches(watched, self.recursive, key);
         self.api == api && self.keys.iter().any(covers)
     }
 }

@@ -153,8 +153,8 @@ impl HookOrder {
 }
 
 impl<'a> OrderGraph<'a> {
-    pub fn add(&mut self, hook: &'a str, after: &'a [String]) {
-        let names = after.iter().map(String::as_str);
+    pub fn add(&mut self, hook: &'a str, after: impl IntoIterator<Item = &'a String>) {
+        let names = after.into_iter().map(String::as_str);
         self.0.entry(hook).or_default().extend(names);
     }
 
@@ -187,21 +187,25 @@ impl<'a> OrderGraph<'a> {
 
     /// Returns an error message if `hook` is its own predecessor.
     pub fn describe_cycle(&self, hook: &str) -> Option<String> {
-        let named_by = self.search(hook);
-        let mut names = vec![hook];
-
-        let mut next = *named_by.get(hook)?;
-        while next != hook {
-            names.push(next);
-            next = named_by[next];
-        }
-        names.push(hook);
-        names.reverse();
-
+        let names = self.find_chain(hook, hook)?;
         Some(format!(
             "`after` forms a cycle ({}); remove one of these names",
             names.join(" after ")
         ))
+    }
+
+    /// Returns the hooks from `later` to its predecessor `earlier`, each of which names the next one.
+    pub fn find_chain(&self, later: &str, earlier: &str) -> Option<Vec<&'a str>> {
+        let named_by = self.search(later);
+        let (&last, mut next) = named_by.get_key_value(earlier)?;
+
+        let mut chain = vec![last, *next];
+        while *next != later {
+            next = &named_by[next];
+            chain.push(*next);
+        }
+        chain.reverse();
+        Some(chain)
     }
 
     /// Maps each predecessor of `hook` to the hook through which the search has reached it.

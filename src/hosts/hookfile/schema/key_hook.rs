@@ -35,6 +35,17 @@ pub enum KeyHookError {
     LocalSource(usize),
 }
 
+impl KeyHookError {
+    /// Returns the line of the first problem.
+    pub fn line(&self) -> Option<usize> {
+        match self {
+            Self::ReservedName | Self::InvalidName | Self::NotText => None,
+            Self::Content(problems) => Some(problems.first()?.line.unwrap_or(1)),
+            Self::OtherApi { line, .. } | Self::LocalSource(line) => Some(*line),
+        }
+    }
+}
+
 pub fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, KeyHookError> {
     parse_for_target(api, key, value, None)
 }

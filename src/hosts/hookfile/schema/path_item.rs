@@ -1,7 +1,6 @@
 //! The schema of `files` in a hook's file: templates, copies, directories, links and absent paths.
 //! This module does no I/O.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::api::is_clean;
@@ -11,6 +10,7 @@ use oxetcd_template::watched::subject::Subject;
 use super::field::{self, Expected, as_name, expected, require};
 use super::keys::{TEMPLATE_ITEM_KEYS, names};
 use super::template::{self, Check, Template, optional};
+use crate::path_claims::{Nesting, PathClaims};
 
 const TEMPLATE_SOURCES: [&str; 3] = ["source", "inline", "source-key"];
 
@@ -129,14 +129,16 @@ pub(super) fn files(
         return expected("a list of files", node);
     };
 
-    let earlier = templates.iter().map(|template| template.dest.clone());
-    let mut places = BTreeMap::from_iter(earlier.map(|dest| (dest, Nesting::Nothing)));
+    let mut places = PathClaims::default();
+    for template in &*templates {
+        places.add(&template.dest, Nesting::Nothing, ());
+    }
 
     let mut items: Vec<PathItem> = Vec::new();
     for node in nodes {
         if let Some(form) = find_form(node)? {
             let item = path_item(node, form, subjects)?;
-            add_place(&mut places, node, &item.dest, Nesting::of(&item.kind))?;
+            add_place(&mut places, node, &item.dest, to_nesting(&item.kind))?;
             items.push(item);
         } else {
             let mut template = template::template(node)?;
@@ -205,67 +207,36 @@ fn path_item(node: &Node, form: &Form, subjects: &[Subject]) -> Result<PathItem,
     })
 }
 
-/// What an item allows below its destination.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Nesting {
-    Nothing,
-    /// The item is absent, so the paths below it can only be absent too.
-    Absence,
-    Anything,
-}
-
-impl Nesting {
-    fn of(kind: &PathKind) -> Self {
-        match kind {
-            PathKind::Directory | PathKind::CopyDir(_) => Self::Anything,
-            PathKind::Absent => Self::Absence,
-            PathKind::Copy(_) | PathKind::Link(_) => Self::Nothing,
-        }
-    }
-
-    fn allows(self, inner: Self) -> bool {
-        self == Self::Anything || self == Self::Absence && inner == Self::Absence
+pub fn to_nesting(kind: &PathKind) -> Nesting {
+    match kind {
+        PathKind::Directory | PathKind::CopyDir(_) => Nesting::Anything,
+        PathKind::Absent => Nesting::Absence,
+        PathKind::Copy(_) | PathKind::Link(_) => Nesting::Nothing,
     }
 }
 
 /// Adds the destination of the item at `node` to `places`, unless it contradicts one of those.
 fn add_place(
-    places: &mut BTreeMap<PathBuf, Nesting>,
+    places: &mut PathClaims<()>,
     node: &Node,
     dest: &Path,
     nesting: Nesting,
 ) -> Result<(), Expected> {
+    let Some(conflict) = places.add(dest, nesting, ()).into_iter().next() else {
+        return Ok(());
+    };
+
     let node = node.get("dest").unwrap_or(node);
-    if places.contains_key(dest) {
+    let ((outer, ()), (inner, ())) = (conflict.outer, conflict.inner);
+    if outer == inner {
         let what = "a path of its own for each item";
         let found = format!("{} twice", dest.display());
         return Err(Expected::inside("dest", node, what, &found));
     }
 
-    let refuse = |inner: &Path, outer: &Path| {
-        let what = "no path below one of the hook's files, links or absent paths";
-        let found = format!("{} below {}", inner.display(), outer.display());
-        Err(Expected::inside("dest", node, what, &found))
-    };
-    for above in dest.ancestors() {
-        if places
-            .get(above)
-            .is_some_and(|outer| !outer.allows(nesting))
-        {
-            return refuse(dest, above);
-        }
-    }
-
-    // Paths are ordered by their components, so those below `dest` follow it directly.
-    let following = places.range(dest.to_owned()..);
-    for (below, inner) in following.take_while(|(path, _)| path.starts_with(dest)) {
-        if !nesting.allows(*inner) {
-            return refuse(below, dest);
-        }
-    }
-
-    places.insert(dest.to_owned(), nesting);
-    Ok(())
+    let what = "no path below one of the hook's files, links or absent paths";
+    let found = format!("{} below {}", inner.display(), outer.display());
+    Err(Expected::inside("dest", node, what, &found))
 }
 
 fn watched_key(node: &Node, subjects: &[Subject]) -> Result<String, Expected> {

@@ -78,19 +78,14 @@ impl Vars {
     }
 
     fn add_document(&mut self, key: &str, document: &[u8]) -> Result<(), RenderError> {
-        let fail = |place: &str, cause: &str| {
-            RenderError::new(escape_controls(&format!(
-                "{place}: not usable as `vars`: {cause}"
-            )))
+        let fail = |line, cause: &str| {
+            let reason = format!("not usable as `vars`: {cause}");
+            RenderError::at(&escape_controls(key), line, &reason)
         };
         let text =
-            user_file::decode(document.to_vec()).map_err(|error| fail(key, &error.to_string()))?;
-        let variables = read_variables(&text).map_err(|error| {
-            fail(
-                &format!("{key}:{}", error.position.line.max(1)),
-                &error.cause,
-            )
-        })?;
+            user_file::decode(document.to_vec()).map_err(|error| fail(None, &error.to_string()))?;
+        let variables = read_variables(&text)
+            .map_err(|error| fail(Some(error.position.line.max(1)), &error.cause))?;
 
         let key = Arc::<str>::from(key);
         for (name, value) in variables {

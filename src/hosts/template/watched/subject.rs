@@ -25,10 +25,7 @@ impl Subject {
     /// Returns whether `key` is among the watched keys. In v2, a recursive watch excludes hidden
     /// descendants, whose names start with `_`. `key` must be normalized.
     pub fn has_key(&self, key: &str) -> bool {
-        let below = key.strip_prefix(self.key.trim_end_matches('/'));
-        let is_visible =
-            |rest: &str| rest.starts_with('/') && (self.api == Api::V3 || !rest.contains("/_"));
-        key == self.key || self.recursive && below.is_some_and(is_visible)
+        self.api.watches(&self.key, self.recursive, key)
     }
 
     /// Returns the watched key for display, with the prefix `v3:` if it is a v3 key.

@@ -254,6 +254,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/hosts/agent/hook",
     "src/hosts/agent/reboot/pending.rs",
     "src/common/rollout/host/",
+    "src/hosts/agent/saved_file.rs",
     "src/hosts/agent/services.rs",
     "src/cluster/lifecycle/upstream/data_dir/",
     "src/common/fleet/rollout/",

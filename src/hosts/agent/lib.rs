@@ -20,6 +20,7 @@ mod journal;
 pub mod lock;
 pub mod probe;
 pub mod reboot;
+mod saved_file;
 pub mod services;
 pub(crate) mod unit;
 pub mod unit_properties;

@@ -3,16 +3,17 @@
 //! lock is released.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::util::file_lock::FileLock;
-use oxetcd_system::host::atomic_file::{self, PRIVATE};
+use oxetcd_system::host::atomic_file;
 
 use super::RebootError;
+use crate::saved_file;
 
 const DIRECTORY: &str = "/var/lib/etcd-reboot";
 
@@ -26,6 +27,7 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Pending {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The boot id at the time when the reboot was requested.
     pub(super) boot: String,
@@ -56,17 +58,6 @@ impl Pending {
     /// Returns whether the reboot can still be called off during this boot.
     pub(super) fn is_revocable(&self, boot: &str) -> bool {
         self.boot == boot && !self.is_committed
-    }
-
-    fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let pending: Self = serde_json::from_slice(bytes)?;
-        if pending.format != FORMAT {
-            return Err(io::Error::other(format!(
-                "unknown format {}",
-                pending.format
-            )));
-        }
-        Ok(pending)
     }
 }
 
@@ -107,21 +98,13 @@ impl PendingFile {
     }
 
     pub(super) fn read(&self) -> Result<Option<Pending>, RebootError> {
-        match fs::read(FILE).and_then(|bytes| Pending::decode(&bytes)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            result => result.map(Some).map_err(|error| {
-                RebootError::Local(format!(
-                    "cannot read {FILE}: {error}; remove it, and run etcdctl reboot --release"
-                ))
-            }),
-        }
+        let remedy = "remove it, and run etcdctl reboot --release";
+        saved_file::read(Path::new(FILE), remedy)
+            .map_err(|error| RebootError::Local(format!("cannot read {FILE}: {error}")))
     }
 
     pub(super) fn write(&self, pending: &Pending) -> Result<(), RebootError> {
-        serde_json::to_vec(pending)
-            .map_err(io::Error::from)
-            .and_then(|bytes| atomic_file::write(Path::new(FILE), &bytes, PRIVATE))
-            .map(drop)
+        saved_file::write(Path::new(FILE), pending)
             .map_err(|error| RebootError::Local(format!("cannot write {FILE}: {error}")))
     }
 
@@ -153,7 +136,7 @@ mod tests {
 
     #[test]
     fn format_1_is_read_and_an_unknown_one_refused() {
-        let pending = Pending::decode(FORMAT_1.as_bytes()).expect("valid");
+        let pending = serde_json::from_slice::<Pending>(FORMAT_1.as_bytes()).expect("valid");
         let services = vec![String::from("/web")];
         assert_eq!(
             pending,
@@ -163,6 +146,8 @@ mod tests {
             }
         );
         assert!(pending.is_revocable("b") && !pending.is_revocable("c"));
-        assert!(Pending::decode(FORMAT_1.replace(":1,", ":2,").as_bytes()).is_err());
+        assert!(
+            serde_json::from_slice::<Pending>(FORMAT_1.replace(":1,", ":2,").as_bytes()).is_err()
+        );
     }
 }

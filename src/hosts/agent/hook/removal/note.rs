@@ -8,15 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_hookfile::schema::file::{Hook, KeySource, parse};
-use oxetcd_system::host::atomic_file;
 
 use crate::hook::reconcile::Undo;
+use crate::saved_file;
 
 const FORMAT: u32 = 1;
 const EXTENSION: &str = ".removal";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Note {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The directory of hooks. Processes with different directories may share a state directory.
     pub(super) directory: PathBuf,
@@ -109,10 +110,8 @@ impl Note {
     /// Reads a note, unless another user could have written its commands.
     pub(super) fn read(state: &Path, name: &str) -> Option<Self> {
         let path = to_path(state, name);
-        let note: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
-        if note.format != FORMAT || check_private_file(&path).is_err() {
-            return None;
-        }
+        let note = saved_file::peek(&path)?;
+        check_private_file(&path).ok()?;
         Some(note)
     }
 
@@ -130,8 +129,7 @@ impl Note {
         if Self::read(state, name).as_ref() == Some(self) {
             return Ok(());
         }
-        let bytes = serde_json::to_vec(self)?;
-        atomic_file::write(&to_path(state, name), &bytes, atomic_file::PRIVATE).map(drop)
+        saved_file::write(&to_path(state, name), self)
     }
 
     pub(super) fn parse_hook(&self) -> Option<Hook> {

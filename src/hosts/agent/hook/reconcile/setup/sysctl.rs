@@ -9,13 +9,14 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use oxetcd_system::host::atomic_file;
+use crate::saved_file;
 
 const FORMAT: u32 = 1;
 const EXTENSION: &str = "sysctl";
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct OriginalValues {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The values by their paths below /proc/sys.
     values: BTreeMap<String, String>,
@@ -32,20 +33,14 @@ pub(super) struct Selection {
 impl OriginalValues {
     /// Reads the record beside the state file `state`. An unusable record restores nothing.
     pub(super) fn load(state: &Path) -> Self {
-        let bytes = fs::read(state.with_extension(EXTENSION)).unwrap_or_default();
-        match serde_json::from_slice::<Self>(&bytes) {
-            Ok(record) if record.format == FORMAT => record,
-            Ok(_) | Err(_) => Self {
-                format: FORMAT,
-                values: BTreeMap::new(),
-            },
-        }
+        saved_file::peek(&state.with_extension(EXTENSION)).unwrap_or(Self {
+            format: FORMAT,
+            values: BTreeMap::new(),
+        })
     }
 
     pub(super) fn save(&self, state: &Path) -> io::Result<()> {
-        let bytes = serde_json::to_vec(self)?;
-        let path = state.with_extension(EXTENSION);
-        atomic_file::write(&path, &bytes, atomic_file::PRIVATE).map(drop)
+        saved_file::write(&state.with_extension(EXTENSION), self)
     }
 
     /// Returns what must be set for the files with `text`, and records the values below `kernel`

@@ -25,6 +25,7 @@ use super::instances::to_backends;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::site::BackendLists;
+use crate::saved_file;
 
 /// The version of the `NAME.inputs` file format.
 const FORMAT: u32 = 1;
@@ -41,6 +42,7 @@ pub(crate) struct BalancerInputs {
 
 #[derive(Serialize, Deserialize)]
 struct StoredInputs {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     hook: KeySource,
     host: Option<String>,
@@ -87,9 +89,6 @@ impl BalancerInputs {
 
     fn parse(json: Vec<u8>) -> Option<Self> {
         let stored: StoredInputs = serde_json::from_slice(&json).ok()?;
-        if stored.format != FORMAT {
-            return None;
-        }
 
         let mut tree = Tree::empty("/sites", Api::V2, 0);
         for (key, value) in &stored.keys {

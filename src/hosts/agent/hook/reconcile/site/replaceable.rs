@@ -6,19 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use oxetcd_system::host::atomic_file;
-
 use crate::hook::reconcile::output::{WriteError, digest_path};
+use crate::saved_file;
 
 const FORMAT: u32 = 1;
 const EXTENSION: &str = "replaceable";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplaceableFiles {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The paths that had nothing to protect when an unfinished `prepare` began.
     pub(super) vacant: BTreeSet<PathBuf>,
@@ -31,11 +30,7 @@ pub(crate) struct ReplaceableFiles {
 impl ReplaceableFiles {
     /// Reads the record beside the state file `state`. An unusable record allows nothing.
     pub(super) fn load(state: &Path) -> Self {
-        let bytes = fs::read(state.with_extension(EXTENSION)).unwrap_or_default();
-        match serde_json::from_slice::<Self>(&bytes) {
-            Ok(files) if files.format == FORMAT => files,
-            Ok(_) | Err(_) => Self::default(),
-        }
+        saved_file::peek(&state.with_extension(EXTENSION)).unwrap_or_default()
     }
 
     /// Edits the record, and saves it durably if it has changed.
@@ -49,9 +44,7 @@ impl ReplaceableFiles {
 
         files.format = FORMAT;
         let path = state.with_extension(EXTENSION);
-        files
-            .save(&path)
-            .map_err(|error| WriteError::new(&path, error))
+        saved_file::write(&path, &files).map_err(|error| WriteError::new(&path, error))
     }
 
     /// Returns whether nothing at `dest` needs protection.
@@ -71,11 +64,6 @@ impl ReplaceableFiles {
             }
         }
     }
-
-    fn save(&self, path: &Path) -> io::Result<()> {
-        let bytes = serde_json::to_vec(self)?;
-        atomic_file::write(path, &bytes, atomic_file::PRIVATE).map(drop)
-    }
 }
 
 fn read_digest(dest: &Path) -> Option<String> {
@@ -84,6 +72,8 @@ fn read_digest(dest: &Path) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, io};
+
     use super::*;
 
     #[test]

@@ -27,6 +27,7 @@ use super::owned::OwnedPaths;
 use super::record::RenderRecord;
 use crate::hook::reconcile::output::{self, NEW, WriteError, directory};
 use crate::hook::reconcile::plan::{FilePlan, StatePlan};
+use crate::saved_file;
 
 /// The version of the `NAME.good` file format. A set without directories is still written in format
 /// 1, which release 0.4.0 reads.
@@ -35,6 +36,7 @@ const FORMAT: u32 = 2;
 /// A snapshot of a hook's output files, by path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileSet {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     files: BTreeMap<PathBuf, Entry>,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
@@ -90,14 +92,7 @@ impl FileSet {
         record: &RenderRecord,
         mut dests: BTreeSet<PathBuf>,
     ) -> Result<Self, WriteError> {
-        let path = plan.good_path();
-        let mut set = match fs::read(&path) {
-            Ok(bytes) => Self::parse(&bytes),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
-        .map_err(|error| WriteError::reading(&path, error))?;
-
+        let mut set = Self::read_saved(plan)?.unwrap_or_default();
         dests.extend(OwnedPaths::peek(&plan.state).list_managed(plan));
         set.files.retain(|dest, _| dests.contains(dest));
         set.complete(plan, record, &dests)?;
@@ -125,13 +120,10 @@ impl FileSet {
             })
     }
 
-    fn parse(bytes: &[u8]) -> io::Result<Self> {
-        let set = serde_json::from_slice::<Self>(bytes).ok();
-        set.filter(|set| (1..=FORMAT).contains(&set.format)).ok_or_else(|| {
-            io::Error::other(
-                "it is damaged or of a later release; remove it to take the present files as the last good ones",
-            )
-        })
+    fn read_saved(plan: &StatePlan) -> Result<Option<Self>, WriteError> {
+        let path = plan.good_path();
+        let remedy = "remove it to take the present files as the last good ones";
+        saved_file::read(&path, remedy).map_err(|error| WriteError::reading(&path, error))
     }
 
     /// Durably saves this set as the last good files.
@@ -208,10 +200,8 @@ impl FileSet {
 
     /// Replaces the content of `files` in the saved set, and leaves its other paths as they are.
     pub(crate) fn save_contents(plan: &StatePlan, files: &[Rendered]) -> Result<(), WriteError> {
-        let path = plan.good_path();
-        let mut set = match fs::read(&path).and_then(|bytes| Self::parse(&bytes)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            read => read.map_err(|error| WriteError::reading(&path, error))?,
+        let Some(mut set) = Self::read_saved(plan)? else {
+            return Ok(());
         };
 
         for file in files {
@@ -344,7 +334,7 @@ impl FileSet {
 
     /// Returns whether the template's `mode` or `owner` differs from that of the file's last good version.
     pub(crate) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
-        let saved = fs::read(plan.good_path()).and_then(|bytes| Self::parse(&bytes));
+        let saved = saved_file::peek::<Self>(&plan.good_path());
         let Some(
             Entry::File {
                 mode, user, group, ..
@@ -588,7 +578,7 @@ mod tests {
     #[test]
     fn extended_attributes_are_written_as_they_are_read() {
         let fixture = include_str!("../../../../../../tests/data/hook-state/extended.good");
-        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        let set = serde_json::from_slice::<FileSet>(fixture.as_bytes()).expect("format 1");
         assert_eq!(
             serde_json::to_string(&set).expect("JSON"),
             fixture.trim_end()
@@ -608,7 +598,7 @@ mod tests {
             (Some("unknown"), "three", None),
             (None, "three", None),
         ] {
-            let mut set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+            let mut set = serde_json::from_slice::<FileSet>(fixture.as_bytes()).expect("format 1");
             set.keep_proven(proven, &to_digests(wanted));
             let earlier = set.into_earlier().map(|earlier| earlier.to_digests());
             assert_eq!(earlier, expected.map(to_digests), "{proven:?}, {wanted}");
@@ -618,7 +608,7 @@ mod tests {
     #[test]
     fn format_2_has_directories() {
         let fixture = include_str!("../../../../../../tests/data/hook-state/format-2.good");
-        let read = FileSet::parse(fixture.as_bytes()).expect("format 2");
+        let read = serde_json::from_slice::<FileSet>(fixture.as_bytes()).expect("format 2");
         assert_eq!(
             read.files[Path::new("/srv/www")],
             Entry::Directory {
@@ -636,13 +626,15 @@ mod tests {
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {
         let fixture = include_str!("../../../../../../tests/data/hook-state/app.good");
-        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        let set = serde_json::from_slice::<FileSet>(fixture.as_bytes()).expect("format 1");
         let entries: Vec<_> = set.files.values().collect();
         assert!(entries[0].has(&digest([b"PORT=80\n".as_slice()])));
         let link = Entry::Link(PathBuf::from("../run/app.env"));
         assert_eq!(entries[1..], [&link, &Entry::Absent]);
         let written = serde_json::to_string(&set).expect("JSON");
         assert_eq!(written, fixture.trim_end());
-        assert!(FileSet::parse(fixture.replace(":1,", ":3,").as_bytes()).is_err());
+        assert!(
+            serde_json::from_slice::<FileSet>(fixture.replace(":1,", ":3,").as_bytes()).is_err()
+        );
     }
 }

@@ -4,8 +4,8 @@
 //! The record is the file `NAME.origin`, beside the state file. It is written before the hook
 //! changes any file, so it exists even if the hook's command then fails.
 
+use std::io;
 use std::path::PathBuf;
-use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
@@ -16,10 +16,10 @@ use oxetcd_template::watched::tree::{Tree, is_within};
 use super::drift::is_left_alone;
 use super::record::RenderRecord;
 use crate::hook::event::relist::RESTORED_INDEX_MIN;
-use crate::hook::event::state::replace_file;
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::status::Hold;
+use crate::saved_file;
 
 /// The version of the `NAME.origin` file format.
 const FORMAT: u32 = 1;
@@ -31,6 +31,7 @@ const KEYS_MAX: usize = 1000;
 /// The cluster and the keys from which a hook last rendered its files.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     cluster: Option<String>,
     is_oxetcd: bool,
@@ -55,18 +56,13 @@ impl Origin {
         };
 
         if Self::load(plan).as_ref() != Some(&origin) {
-            replace_file(&to_path(plan), &serde_json::to_string(&origin)?)?;
+            saved_file::write(&to_path(plan), &origin)?;
         }
         Ok(())
     }
 
     fn load(plan: &StatePlan) -> Option<Self> {
-        Self::parse(&fs::read(to_path(plan)).ok()?)
-    }
-
-    fn parse(bytes: &[u8]) -> Option<Self> {
-        let origin: Self = serde_json::from_slice(bytes).ok()?;
-        (origin.format == FORMAT).then_some(origin)
+        saved_file::peek(&to_path(plan))
     }
 }
 
@@ -79,7 +75,7 @@ pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]
         return None;
     }
 
-    let record: RenderRecord = serde_json::from_slice(&fs::read(&plan.state).ok()?).ok()?;
+    let record: RenderRecord = saved_file::peek(&plan.state)?;
     let has_acted = record.index > 0 || record.is_command_pending;
     if !has_acted || record.key != plan.subject.label() {
         return None;
@@ -168,7 +164,7 @@ mod tests {
     #[test]
     fn only_keys_that_expire_must_all_be_back() {
         let fixture = include_str!("../../../../../../tests/data/hook-state/app.origin");
-        let parse = |text: &str| Origin::parse(text.as_bytes());
+        let parse = |text: &str| serde_json::from_str::<Origin>(text).ok();
         let (own, of_etcd) = (parse(fixture), parse(&fixture.replace("true", "false")));
         assert_eq!(
             serde_json::to_string(&own).expect("JSON"),

@@ -20,7 +20,8 @@ use oxetcd_hookfile::schema::stored::read_key_hooks;
 use oxetcd_template::watched::subject::Subject;
 
 use super::record::RenderRecord;
-use crate::hook::event::state::{Lock, StateError, replace_file};
+use crate::hook::event::state::{Lock, StateError};
+use crate::saved_file;
 
 /// The format version of the `.rollout` files, which record the rollouts that this host's hooks
 /// have joined.
@@ -35,6 +36,7 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The directory that contains the hook file. `is_obsolete` rereads that file to check whether
     /// the hook still takes part in the rollout.
@@ -68,11 +70,10 @@ impl Registration {
             directory: std::path::absolute(directory).map_err(StateError::Write)?,
             group,
         };
-        let write = || replace_file(&path, &serde_json::to_string(&note)?);
         // Write the registration file only if its content differs, so that a hook can restart on a
         // full disk.
-        if Note::read(&path).as_ref() != Some(&note) {
-            write().map_err(StateError::Write)?;
+        if saved_file::peek::<Note>(&path).as_ref() != Some(&note) {
+            saved_file::write(&path, &note).map_err(StateError::Write)?;
         }
 
         Ok(Self {
@@ -96,11 +97,6 @@ async fn wait_for_lock(path: &Path) -> Result<Lock, StateError> {
 }
 
 impl Note {
-    fn read(path: &Path) -> Option<Self> {
-        let note: Self = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
-        (note.format == FORMAT).then_some(note)
-    }
-
     /// Returns whether this registration is obsolete: the hook was removed, no longer sets
     /// `rollout`, or watches another key. Returns false if the hook file is invalid.
     fn is_obsolete(&self, state: &Path) -> bool {
@@ -183,7 +179,8 @@ pub(crate) async fn leave_obsolete(
         if !is_note {
             continue;
         }
-        let Some(Note { group, .. }) = Note::read(&path).filter(|note| note.is_obsolete(state))
+        let Some(Note { group, .. }) =
+            saved_file::peek::<Note>(&path).filter(|note| note.is_obsolete(state))
         else {
             continue;
         };
@@ -227,7 +224,7 @@ mod tests {
             env!("CARGO_MANIFEST_DIR"),
             "/../../../tests/data/hook-state/app.rollout"
         );
-        let note = Note::read(Path::new(path)).expect("a note");
+        let note = saved_file::peek::<Note>(Path::new(path)).expect("a note");
         assert_eq!(note.directory, Path::new("/etc/etcd/hooks.d"));
         assert_eq!(
             (&*note.group.label(), &*note.group.hook),

@@ -17,14 +17,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use oxetcd_system::host::atomic_file::{
-    self, MODE_BITS, Owner, remove_if_exists, sync_directory_of,
-};
+use oxetcd_system::host::atomic_file::{MODE_BITS, Owner, remove_if_exists, sync_directory_of};
 
 use crate::hook::reconcile::output::{
     self, KEPT, NEW, NewFile, Operation, Signature, WriteError, directory, fault_point,
 };
 use crate::hook::reconcile::plan::StatePlan;
+use crate::saved_file;
 
 /// The format version of `NAME.unchecked`, the journal that lists the files to restore after a
 /// crash. A journal without directories is still written in format 1, which release 0.4.0 reads.
@@ -42,6 +41,7 @@ pub(crate) struct UncheckedFiles {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Journal {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     files: BTreeMap<PathBuf, OldFile>,
 }
@@ -86,8 +86,8 @@ impl UncheckedFiles {
             format: if has_directories { FORMAT } else { 1 },
             files,
         };
-        journal
-            .save(&path)
+        fault_point()
+            .and_then(|()| saved_file::write(&path, &journal))
             .map_err(|error| WriteError::new(&path, error))?;
 
         for file in new.iter().rev().filter(|file| file.needs_clearing()) {
@@ -148,22 +148,6 @@ impl Drop for UncheckedFiles {
     }
 }
 
-impl Journal {
-    fn parse(bytes: &[u8]) -> io::Result<Self> {
-        match serde_json::from_slice::<Self>(bytes) {
-            Ok(journal) if (1..=FORMAT).contains(&journal.format) => Ok(journal),
-            Ok(_) | Err(_) => Err(io::Error::other(
-                "it is damaged or of a later release; check the hook's files, and remove it",
-            )),
-        }
-    }
-
-    fn save(&self, path: &Path) -> io::Result<()> {
-        fault_point()?;
-        atomic_file::write(path, &serde_json::to_vec(self)?, atomic_file::PRIVATE).map(drop)
-    }
-}
-
 /// Installs all staged paths for good, or none.
 pub(crate) fn install_all(plan: Arc<StatePlan>, new: &[NewFile]) -> Result<(), WriteError> {
     if !output::is_atomic(new) {
@@ -188,10 +172,9 @@ pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
 /// Returns false if no restore was pending.
 pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
     let path = to_journal_path(plan);
-    let journal = match fs::read(&path).and_then(|bytes| Journal::parse(&bytes)) {
-        Ok(journal) => journal,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-        Err(error) => return Err(WriteError::reading(&path, error)),
+    let read = saved_file::read::<Journal>(&path, "check the hook's files, and remove it");
+    let Some(journal) = read.map_err(|error| WriteError::reading(&path, error))? else {
+        return Ok(false);
     };
 
     // Remove the new paths from the bottom up, and then restore the old paths from the top down.
@@ -350,12 +333,14 @@ fn to_journal_path(plan: &StatePlan) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use oxetcd_system::host::atomic_file;
+
     use super::*;
 
     #[test]
     fn format_2_has_directories() {
         let fixture = include_str!("../../../../../../tests/data/hook-state/format-2.unchecked");
-        let read = Journal::parse(fixture.as_bytes()).expect("format 2");
+        let read = serde_json::from_slice::<Journal>(fixture.as_bytes()).expect("format 2");
         assert_eq!(
             read.files[Path::new("/srv/www")],
             OldFile::Directory {
@@ -374,7 +359,7 @@ mod tests {
     fn format_1_is_read_and_a_later_one_is_refused() {
         let fixture = include_str!("../../../../../../tests/data/hook-state/app.unchecked");
 
-        let journal = Journal::parse(fixture.as_bytes()).expect("format 1");
+        let journal = serde_json::from_slice::<Journal>(fixture.as_bytes()).expect("format 1");
         assert_eq!(journal.files[Path::new("/etc/app.crt")], OldFile::Kept);
         assert_eq!(journal.files[Path::new("/etc/app.key")], OldFile::Absent);
         assert_eq!(
@@ -382,7 +367,9 @@ mod tests {
             fixture.trim_end()
         );
 
-        assert!(Journal::parse(fixture.replace(":1,", ":3,").as_bytes()).is_err());
+        assert!(
+            serde_json::from_slice::<Journal>(fixture.replace(":1,", ":3,").as_bytes()).is_err()
+        );
     }
 
     #[test]

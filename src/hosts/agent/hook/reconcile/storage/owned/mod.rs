@@ -12,9 +12,9 @@ mod parents;
 mod pruning;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
@@ -27,11 +27,11 @@ use oxetcd_template::watched::tree::Tree;
 use self::neighbors::Neighbors;
 use super::declared::find_declaring_hook;
 use super::record::RenderRecord;
-use crate::hook::event::state::replace_file;
 use crate::hook::reconcile::compat;
 use crate::hook::reconcile::output::directory::{self, resolve};
 use crate::hook::reconcile::output::{NewFile, WriteError, fault_point, remove_temporaries};
 use crate::hook::reconcile::plan::StatePlan;
+use crate::saved_file;
 
 pub(crate) use displaced::is_restoring_undo;
 pub(crate) use listing::{
@@ -65,6 +65,7 @@ pub(crate) struct Removals {
 /// The content of `NAME.paths`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OwnedPaths {
+    #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The cluster of the last rendering that was staged.
     cluster: Option<String>,
@@ -163,15 +164,10 @@ impl OwnedPaths {
     }
 
     fn load(path: &Path) -> io::Result<Self> {
-        let bytes = match fs::read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            read => read?,
+        let remedy = "remove it, and the present files will not be pruned";
+        let Some(mut owned) = saved_file::read::<Self>(path, remedy)? else {
+            return Ok(Self::default());
         };
-
-        let parsed = serde_json::from_slice::<Self>(&bytes).ok();
-        let mut owned = parsed.filter(|owned| owned.format == FORMAT).ok_or_else(|| {
-            io::Error::other("it is damaged or of a later release; remove it, and the present files will not be pruned")
-        })?;
 
         if owned.is_of_site {
             compat::drop_announcer_path(&mut owned.paths, path);
@@ -218,7 +214,7 @@ impl OwnedPaths {
         if let (Some(site), true) = (plan.hook.site_name(), self.is_of_site) {
             compat::add_announcer_path(&mut stored, site, &plan.name);
         }
-        replace_file(&plan.state.with_extension(EXTENSION), &stored.to_string()).map(drop)
+        saved_file::write(&plan.state.with_extension(EXTENSION), &stored)
     }
 
     /// Returns the paths that a change or a rollback may write: the hook's destinations, the content
@@ -562,6 +558,7 @@ fn resolve_all(wanted: &[Rendered]) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::hook::event::state::replace_file;
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {

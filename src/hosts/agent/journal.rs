@@ -2,17 +2,16 @@
 //! the journal, not in the output of `systemctl`.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::io::AsyncReadExt;
 use tokio::process::Command;
-use tokio::time::timeout;
 
 use oxetcd_base::util::escape::escape_controls;
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_fleet::report::JOURNAL_BYTES_MAX;
+
+use crate::process;
 
 /// The timeout for `journalctl --sync`. It is short, because the wait delays a rollback.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,7 +29,7 @@ const LINE_BYTES_MAX: usize = 300;
 
 /// The maximum number of bytes to read from one unit's journal. It leaves room for `ENTRIES_MAX`
 /// entries, each of which can be as large as 48 KiB.
-const READ_BYTES_MAX: u64 = 4 << 20;
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// Returns each unit's last journal lines after the Unix time `since`, under a heading with the unit's name.
 ///
@@ -40,10 +39,10 @@ pub(crate) async fn read_last_lines(
     since: u64,
     secrets: &Secrets,
 ) -> String {
-    let _ = timeout(SYNC_TIMEOUT, run_journalctl(&["--sync"])).await;
+    let _ = process::read_output(Command::new("journalctl").arg("--sync"), SYNC_TIMEOUT).await;
 
     let reads = units.iter().take(UNITS_MAX).map(async |unit| {
-        let text = timeout(READ_TIMEOUT, read_unit(unit, since)).await.ok()??;
+        let text = read_unit(unit, since).await?;
         Some((unit, secrets.mask(&text)))
     });
     let mut journals = Vec::from_iter(join_all(reads).await.into_iter().flatten());
@@ -57,22 +56,25 @@ pub(crate) async fn read_last_lines(
 }
 
 async fn read_unit(unit: &str, since: u64) -> Option<String> {
-    let unit = format!("--unit={unit}");
-    let since = format!("--since=@{since}");
-    let count = format!("--lines={ENTRIES_MAX}");
-
     // Use `--reverse` to get the newest entries, because with `--since` some systemd releases apply `--lines` to the oldest.
-    let arguments = [
-        "--reverse",
-        "--all",
-        "--output=json",
-        "--output-fields=MESSAGE",
-        &unit,
-        &since,
-        &count,
-    ];
-    let entries = run_journalctl(&arguments).await?;
+    let mut command = Command::new("journalctl");
+    command
+        .args(["--reverse", "--all"])
+        .args(["--output=json", "--output-fields=MESSAGE"])
+        .arg(format!("--unit={unit}"))
+        .arg(format!("--since=@{since}"))
+        .arg(format!("--lines={ENTRIES_MAX}"));
 
+    let mut output = Vec::new();
+    let keep = |bytes: &[u8]| {
+        output.extend_from_slice(bytes);
+        output.truncate(READ_BYTES_MAX);
+    };
+    process::run(&mut command, READ_TIMEOUT, keep, |_| {})
+        .await
+        .ok()?;
+
+    let entries = String::from_utf8_lossy(&output);
     let messages = entries.lines().rev().filter_map(parse_message);
     Some(Vec::from_iter(messages).join("\n"))
 }
@@ -86,23 +88,6 @@ fn parse_message(entry: &str) -> Option<String> {
     }
 
     let bytes: Vec<u8> = serde_json::from_value(message).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-async fn run_journalctl(arguments: &[&str]) -> Option<String> {
-    let mut child = Command::new("journalctl")
-        .args(arguments)
-        .env_remove("NOTIFY_SOCKET")
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .ok()?;
-
-    let mut bytes = Vec::new();
-    let mut output = child.stdout.take()?.take(READ_BYTES_MAX);
-    output.read_to_end(&mut bytes).await.ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 

@@ -19,6 +19,7 @@ mod inherit;
 mod journal;
 pub mod lock;
 pub mod probe;
+mod process;
 pub mod reboot;
 mod saved_file;
 pub mod services;

@@ -17,6 +17,7 @@ use nix::unistd::Pid;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use oxetcd_system::host::program::{self, CODE_NOT_EXECUTABLE, CODE_NOT_FOUND, Obstacle};
 
@@ -285,25 +286,22 @@ async fn wait(
     event: &[u8],
     mut stage: watch::Receiver<Stage>,
 ) -> Outcome {
-    let group = child
-        .id()
-        .and_then(|id| i32::try_from(id).ok())
-        .map(Pid::from_raw);
     let stdin = child.stdin.take();
 
+    let limit = spec.timeout.unwrap_or(Duration::MAX);
     let outcome = tokio::select! {
         status = child.wait() => return to_outcome(status),
         () = write_event(stdin, event) => Outcome::Stopped,
-        () = sleep(spec.timeout) => Outcome::TimedOut(spec.timeout.unwrap_or_default()),
+        () = sleep(limit) => Outcome::TimedOut(limit),
         _ = stage.wait_for(|stage| *stage >= Stage::Terminating) => Outcome::Stopped,
     };
-    let success = terminate(&mut child, group, stage).await;
+    let end = terminate(&mut child, stage).await;
 
     // Many programs exit with 0 on SIGTERM, which does not show that they have finished their work in time.
-    if outcome.is_timeout() {
-        return outcome;
+    if end.is_success() && !outcome.is_timeout() {
+        return end;
     }
-    success.unwrap_or(outcome)
+    outcome
 }
 
 fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {
@@ -363,36 +361,19 @@ async fn write_event(input: Option<ChildStdin>, event: &[u8]) {
     std::future::pending().await
 }
 
-async fn sleep(timeout: Option<Duration>) {
-    match timeout {
-        Some(timeout) => tokio::time::sleep(timeout).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Terminates a command and its process group. Returns the outcome if the command exited with code
-/// 0 despite the signal, and `None` otherwise.
-async fn terminate(
-    child: &mut Child,
-    group: Option<Pid>,
-    mut stage: watch::Receiver<Stage>,
-) -> Option<Outcome> {
+/// Terminates a command and its process group, and returns how the command has ended.
+async fn terminate(child: &mut Child, mut stage: watch::Receiver<Stage>) -> Outcome {
+    let group = child.id().map(|id| Pid::from_raw(id.cast_signed()));
     send_signal(group, Signal::SIGTERM);
-    let status = tokio::select! {
-        status = child.wait() => Some(status),
-        () = tokio::time::sleep(KILL_AFTER) => None,
-        _ = stage.wait_for(|stage| *stage >= Stage::Killing) => None,
-    };
+    tokio::select! {
+        _ = child.wait() => {}
+        () = sleep(KILL_AFTER) => {}
+        _ = stage.wait_for(|stage| *stage >= Stage::Killing) => {}
+    }
 
     // Kill the group even if the command has exited, because its children may still be running.
     send_signal(group, Signal::SIGKILL);
-    let status = match status {
-        Some(status) => status,
-        None => child.wait().await,
-    };
-
-    let outcome = to_outcome(status);
-    outcome.is_success().then_some(outcome)
+    to_outcome(child.wait().await)
 }
 
 /// Signals a process group. Ignores errors, because the group may already be gone.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use jiff::Zoned;
 use serde_json::Value;
+use tokio::process::Command;
 use tokio::time::sleep;
 
-use super::system;
 use super::window::RebootWindow;
+use crate::process::read_output;
 
 /// The interval for checking the reboot window and systemd's inhibitors. The window is polled
 /// because sleeping until it opens would miss changes of the system clock.
@@ -52,10 +53,9 @@ async fn find_inhibitor() -> Option<String> {
         "org.freedesktop.login1.Manager",
         "ListInhibitors",
     ];
-    let output = system::run("busctl", &call).await;
+    let json = read_output(Command::new("busctl").args(call), Duration::MAX).await;
 
-    let json = output.map(|output| output.stdout).unwrap_or_default();
-    let response: Value = serde_json::from_slice(&json).unwrap_or_default();
+    let response: Value = serde_json::from_str(&json.unwrap_or_default()).unwrap_or_default();
     if let Some(inhibitors) = response["data"][0].as_array() {
         return inhibitors.iter().find_map(describe_blocking);
     }

@@ -2,12 +2,13 @@
 //! a running package manager, and calls `systemctl`.
 
 use std::fs::{self, File};
-use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Flock, FlockType, fcntl_getlk};
 use tokio::process::Command;
 
 use super::RebootError;
+use crate::process;
 
 /// The files that apt, dpkg and rpm lock while they change packages.
 const PACKAGE_LOCKS: [&str; 3] = [
@@ -78,41 +79,26 @@ pub(super) async fn reboot() -> Result<(), RebootError> {
 }
 
 pub(super) async fn is_stopping() -> bool {
-    let output = run("systemctl", &["is-system-running"]).await;
-    output.is_ok_and(|output| output.stdout.trim_ascii() == b"stopping")
+    let mut command = Command::new("systemctl");
+    command.arg("is-system-running");
+
+    // Ignore the exit status, which is a failure in every state but `running`.
+    let mut state = Vec::new();
+    let keep = |bytes: &[u8]| state.extend_from_slice(bytes);
+    let _ = process::run(&mut command, Duration::MAX, keep, |_| {}).await;
+    state.trim_ascii() == b"stopping"
 }
 
-/// Runs systemctl, and returns its output if it succeeds.
+/// Runs systemctl, and returns its output if it succeeds. A timeout would leave the outcome unknown.
 async fn require(arguments: &[&str]) -> Result<String, RebootError> {
-    let reason = match run("systemctl", arguments).await {
-        Ok(output) if output.status.success() => {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-        }
-        Ok(output) => format!(
-            "{}: {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr).trim()
-        ),
-        Err(error) => error.to_string(),
-    };
+    // Force a full reboot, because systemctl defaults to a soft reboot if `/run/nextroot`
+    // exists. A soft reboot would keep the old kernel, and would leave `/run/reboot-required`
+    // in place, causing a second reboot.
+    let mut command = Command::new("systemctl");
+    command.env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1");
 
-    Err(RebootError::Local(format!(
-        "systemctl {} failed: {reason}",
-        arguments.join(" ")
-    )))
-}
-
-pub(super) async fn run(program: &str, arguments: &[&str]) -> std::io::Result<Output> {
-    // Use a separate process group, because a Ctrl-C would otherwise kill the program and leave its outcome unknown.
-    Command::new(program)
-        .args(arguments)
-        .env_remove("NOTIFY_SOCKET")
-        // Force a full reboot, because systemctl defaults to a soft reboot if `/run/nextroot`
-        // exists. A soft reboot would keep the old kernel, and would leave `/run/reboot-required`
-        // in place, causing a second reboot.
-        .env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1")
-        .stdin(Stdio::null())
-        .process_group(0)
-        .output()
-        .await
+    let output = process::read_output(command.args(arguments), Duration::MAX).await;
+    output.map_err(|error| {
+        RebootError::Local(format!("systemctl {} failed: {error}", arguments.join(" ")))
+    })
 }

@@ -54,17 +54,13 @@ impl Guard {
         self.attempt.refresh_context();
         let verify = self.attempt.plan.verify.as_ref()?;
         let mut process = TurnProcess::start_verify(&self.attempt, verify);
-        let started = Instant::now();
 
         loop {
             if let Some(outcome) = process.wait(Stage::Running).await {
                 return Some(outcome);
             }
-            if verify
-                .timeout
-                .is_some_and(|limit| started.elapsed() >= limit)
-            {
-                process.time_out();
+            if let Some(limit) = verify.timeout {
+                process.enforce(limit);
             }
 
             let is_stopping = *self.attempt.stage.borrow() >= Stage::Stopping;

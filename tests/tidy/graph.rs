@@ -42,6 +42,14 @@ const PARENTS_OF_ROOMS: &[&str] = &[
     "src/hosts/agent/",
 ];
 
+/// The files at which the messages and the state of older releases arrive or leave. Only they may call a converter in `compat`.
+const BOUNDARIES: &[&str] = &[
+    "src/cli/ctl/site/failure.rs",
+    "src/common/rollout/coordinator/steps.rs",
+    "src/common/rollout/host/deployer/reports.rs",
+    "src/common/rollout/host/machine/queries.rs",
+];
+
 #[test]
 fn the_module_graph_has_no_circle() {
     let mut complaints = Vec::new();
@@ -85,7 +93,8 @@ fn no_module_uses_a_type_that_is_kept_for_compatibility() {
                     Some(_) | None => (modules, &path[..]),
                 };
                 let to = owner.files.get(&owner.definer(inner));
-                if to.is_some_and(|to| is_compat(to)) && !is_compat(from) {
+                let may_convert = is_compat(from) || BOUNDARIES.contains(&from.as_str());
+                if to.is_some_and(|to| is_compat(to)) && !may_convert {
                     complaints.push(format!("{from}: use the successor of {}", path.join("::")));
                 }
             }

@@ -11,7 +11,9 @@
 //! - `copies`: the limits of the files that hooks copy from keys.
 //! - `masking`: hides a site's secrets in the output of commands.
 //! - `renewal`: batched TTL renewals.
+//! - `compat`: the results of older releases.
 
+pub mod compat;
 pub mod contact;
 pub mod copies;
 pub mod history;

@@ -5,6 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use tokio::time::sleep;
+
+use oxetcd_fleet::rollout::Baseline;
 use oxetcd_hookfile::schema::site::find_main_unit;
 
 use crate::unit::UnitState;
@@ -12,6 +15,8 @@ use crate::unit::UnitState;
 /// The time for which a site's unit must stay up after a crash. It is shorter than the wait of
 /// `apply` for an instance, so that a single crash fails no apply.
 const RECOVERY_TIME: Duration = Duration::from_secs(20);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A watch on the service units that are listed beside the main unit.
 pub(crate) struct CrashWatch {
@@ -83,7 +88,7 @@ impl CrashWatch {
 
             // A requested start ends the series, because it may follow a repair.
             let last_crash = self.last_crash.as_ref();
-            if !state.has_restarted && last_crash.is_some_and(|crash| crash.unit == *unit) {
+            if state.restarts == 0 && last_crash.is_some_and(|crash| crash.unit == *unit) {
                 self.last_crash = None;
             }
             *known = Some(state);
@@ -110,17 +115,27 @@ pub(crate) fn is_recovering(state: &UnitState) -> bool {
     uptime.is_some_and(|uptime| uptime < RECOVERY_TIME)
 }
 
-pub(crate) async fn is_any_recovering(units: &[String]) -> bool {
+/// Counts the automatic restarts in a row of `units`. systemd's counter also includes old restarts,
+/// so this watches a unit that has just crashed until it recovers or crashes again.
+pub(crate) async fn count_restarts(units: &[String]) -> u32 {
+    let deadline = Instant::now() + RECOVERY_TIME;
+    let mut restarts = 0;
+
     for unit in units {
-        if UnitState::query(unit)
-            .await
-            .as_ref()
-            .is_some_and(is_recovering)
+        let mut first_count = None;
+        while Instant::now() < deadline
+            && let Some(state) = UnitState::query(unit).await
+            && (state.is_restarting() || is_recovering(&state) && !state.is_stopped())
         {
-            return true;
+            let count = state.count_exits();
+            if count > *first_count.get_or_insert(count) {
+                return Baseline::CRASH_LOOP;
+            }
+            restarts = 1;
+            sleep(POLL_INTERVAL).await;
         }
     }
-    false
+    restarts
 }
 
 /// Returns whether systemd has restarted a unit that ran only briefly. A longer run does not count,

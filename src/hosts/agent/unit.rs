@@ -29,8 +29,8 @@ pub(crate) struct UnitState {
     changed_at: u64,
     /// The monotonic time, in microseconds, at which the unit last became active.
     active_at: u64,
-    /// Whether `Restart=` has caused the last start. A requested start clears systemd's counter.
-    pub(super) has_restarted: bool,
+    /// The number of starts that `Restart=` has caused. A requested start clears it.
+    pub(super) restarts: u32,
     pub(super) cannot_reload: bool,
     /// The ID of the main process, or zero if there is none.
     pub(super) main_pid: u32,
@@ -69,7 +69,9 @@ impl UnitState {
             active_at: get("ActiveEnterTimestampMonotonic")
                 .and_then(|time| time.parse().ok())
                 .unwrap_or(0),
-            has_restarted: get("NRestarts").is_some_and(|count| count != "0"),
+            restarts: get("NRestarts")
+                .and_then(|count| count.parse().ok())
+                .unwrap_or(0),
             cannot_reload: get("CanReload") == Some("no"),
             main_pid: get("MainPID").and_then(|pid| pid.parse().ok()).unwrap_or(0),
             binds_to: properties.list("BindsTo"),
@@ -94,7 +96,7 @@ impl UnitState {
 
     /// Returns how long the unit has been active, if its last start was an automatic restart.
     pub(super) fn find_uptime_after_crash(&self) -> Option<Duration> {
-        if !self.has_restarted {
+        if self.restarts == 0 {
             return None;
         }
         let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
@@ -103,7 +105,7 @@ impl UnitState {
 
     /// Returns the time between the unit's last two starts, if systemd has restarted it since `earlier`.
     pub(super) fn find_restart_period(&self, earlier: &Self) -> Option<Duration> {
-        if !self.has_restarted || self.active_at <= earlier.active_at {
+        if self.restarts == 0 || self.active_at <= earlier.active_at {
             return None;
         }
         Some(Duration::from_micros(self.active_at - earlier.active_at))
@@ -127,6 +129,16 @@ impl UnitState {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.active_state == "failed" || self.awaits_restart()
+    }
+
+    /// Returns whether systemd is restarting the unit by itself, or is about to.
+    pub(super) fn is_restarting(&self) -> bool {
+        self.awaits_restart() || self.restarts > 0 && self.is_starting()
+    }
+
+    /// Returns the number of automatic restarts, including one that systemd has yet to queue.
+    pub(super) fn count_exits(&self) -> u32 {
+        self.restarts + u32::from(self.awaits_restart() && !self.has_job)
     }
 
     fn awaits_restart(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_fleet::report::legacy::read_cause;
+use oxetcd_fleet::compat::read_cause;
 use oxetcd_fleet::rollout::{HookResult, HookStage};
 use oxetcd_site::plan::Plan;
 use oxetcd_site::{Compiled, HostFailure};

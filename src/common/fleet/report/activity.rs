@@ -5,7 +5,7 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 
 use super::{NAME_BYTES_MAX, clean};
-use crate::rollout::Group;
+use crate::rollout::{Group, TurnStep};
 
 /// The endpoint that lists the present steps of the hooks on all hosts.
 pub const ACTIVITY_PATH: &str = "/v2/fleet/activity";
@@ -15,36 +15,6 @@ pub const SHOW_OUTPUT_HEADER: &str = "x-oxetcd-show-output";
 
 /// The maximum number of steps that a hook reports. It has room for a turn and its rollback.
 pub const STEPS_MAX: usize = 24;
-
-/// A part of a host's work on a change, in the order of a turn.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum TurnStep {
-    Template,
-    Packages,
-    Users,
-    Prepare,
-    Check,
-    Withdrawal,
-    Files,
-    Tmpfiles,
-    Sysctl,
-    BeforeStart,
-    /// The `command` of a hook, or a call of `systemctl` whose verb is not known.
-    Command,
-    Restart,
-    Reload,
-    AfterStart,
-    Health,
-    Hold,
-    Return,
-    /// The wait for new connections between the host and the cluster.
-    Contact,
-    /// A step that this release does not know.
-    #[default]
-    #[serde(other)]
-    Other,
-}
 
 /// One run of a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,47 +60,6 @@ pub struct ListedActivity {
     /// Whether the caller would get `output` with [`SHOW_OUTPUT_HEADER`].
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_output_on_request: bool,
-}
-
-impl TurnStep {
-    /// Returns the step that runs the command `name`, by which a failure's reason calls it too.
-    pub fn of_command(name: &str) -> Option<Self> {
-        match name {
-            "packages" => Some(Self::Packages),
-            "systemd-sysusers" => Some(Self::Users),
-            "prepare" => Some(Self::Prepare),
-            "check" => Some(Self::Check),
-            "systemd-tmpfiles" => Some(Self::Tmpfiles),
-            "systemd-sysctl" => Some(Self::Sysctl),
-            "before-start" => Some(Self::BeforeStart),
-            "after-start" => Some(Self::AfterStart),
-            _ => None,
-        }
-    }
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Template => "templates",
-            Self::Packages => "packages",
-            Self::Users => "users",
-            Self::Prepare => "prepare",
-            Self::Check => "check",
-            Self::Withdrawal => "withdrawal",
-            Self::Files => "files",
-            Self::Tmpfiles => "tmpfiles",
-            Self::Sysctl => "sysctl",
-            Self::BeforeStart => "before-start",
-            Self::Command => "command",
-            Self::Restart => "restart",
-            Self::Reload => "reload",
-            Self::AfterStart => "after-start",
-            Self::Health => "health",
-            Self::Hold => "hold",
-            Self::Return => "return",
-            Self::Contact => "contact",
-            Self::Other => "another step",
-        }
-    }
 }
 
 impl Activity {

@@ -66,7 +66,9 @@ impl StepFailure {
         // output. With a truncated name, the wrong key's permissions would be checked.
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);
-        self.cause.iter_mut().for_each(FailureCause::bound);
+        if let Some(path) = self.cause.as_mut().and_then(|cause| cause.path.as_mut()) {
+            clean(path, DETAIL_BYTES_MAX);
+        }
         bound_output(&mut self.output);
     }
 }

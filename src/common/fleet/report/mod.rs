@@ -6,7 +6,6 @@
 //! - [`view`] combines the reports into the list of hosts that the API serves.
 
 mod activity;
-mod cause;
 mod facts;
 mod failure;
 mod hook_source;
@@ -32,9 +31,8 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::api::Api;
 
 pub use self::activity::{
-    ACTIVITY_PATH, Activity, ListedActivity, SHOW_OUTPUT_HEADER, STEPS_MAX, TimedStep, TurnStep,
+    ACTIVITY_PATH, Activity, ListedActivity, SHOW_OUTPUT_HEADER, STEPS_MAX, TimedStep,
 };
-pub use self::cause::{CauseKind, FailureCause};
 pub use self::facts::{
     AnnouncerFacts, Audience, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower,
     StopCause,
@@ -46,8 +44,8 @@ pub use self::notices::{Drift, KeptMode, Leftover, Notices};
 pub use self::redirect::{HealthRedirect, RedirectTarget};
 pub use crate::hook_keys::HookSource;
 use crate::hook_source::SiteSource;
-pub use crate::rollout::StepOutput;
 use crate::rollout::progress::HookProgress;
+pub use crate::rollout::{CauseKind, FailureCause, StepOutput, TurnStep};
 
 /// The words with which a hook reports that it lacks the rights to its keys. Clients search for
 /// them in the reports of agents of any release, so they must not change.

@@ -12,6 +12,7 @@
 //! Submodules:
 //!
 //! - `step`, `queue_status`: the messages between a host and the cluster.
+//! - `baseline`, `cause`: a host's health before its turn, and the type of a failure.
 //! - `view`: the identifier of a version of the keys.
 //! - `change`: the requests that modify the records.
 //! - `overview`: the records as the API shows them.
@@ -32,6 +33,8 @@
 //! - `advice`: the `etcdctl` commands that messages suggest.
 
 pub mod advice;
+mod baseline;
+mod cause;
 pub mod change;
 mod change_queue;
 pub mod history;
@@ -53,6 +56,8 @@ mod step;
 mod untried;
 mod view;
 
+pub use baseline::{Baseline, EarlierHealth};
+pub use cause::{CauseKind, FailureCause, TurnStep};
 pub use change::{Change, FleetRequest, REASON_MAX, Refusal};
 pub use change_queue::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 pub use instances::{

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
-use super::{Group, MinHealthy, Pace, TurnStage, View};
+use super::{Baseline, FailureCause, Group, MinHealthy, Pace, TurnStage, View};
 
 /// The maximum size of a failed command's reported output, in bytes.
 pub const OUTPUT_BYTES_MAX: usize = 2048;
@@ -36,6 +36,13 @@ pub struct HookFacts {
     pub is_broken: bool,
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub has_held: bool,
+    /// The state of the services before the turn whose result the request reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Baseline>,
+    /// The type of the failure that the request reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<FailureCause>,
+    /// The name of the failed step. It is shown, and stands in for `cause` before release 0.7.0.
     pub failed_step: String,
     /// The last output lines of the failed step, as sent by hosts on release 0.3.0.
     ///
@@ -52,11 +59,7 @@ pub struct HookFacts {
     pub affected: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min_healthy: Option<MinHealthy>,
-    /// Whether `verify` was already failing before the change. The leader uses this to avoid
-    /// blaming the change for an existing fault.
-    ///
-    /// `None` if unknown. The hook runs `verify` before a change only if some service on the host
-    /// is already down (see [`TurnTerms::is_degraded`]).
+    /// Whether `verify` was already failing. It stands in for `baseline` before release 0.7.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub was_failing: Option<bool>,
     /// Whether the hook has a command. Releases before 0.5.0 do not send it, and cannot restart.
@@ -201,6 +204,9 @@ pub struct TurnTerms {
     /// Set if a service on the host has already failed, but the coordinator cannot tell whether the
     /// hook's own service is down.
     pub is_degraded: bool,
+    /// Whether all affected instances had failed when the turn was granted.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_down: bool,
     /// Whether root has forced this change with `etcdctl rollout override`. The change then
     /// proceeds even if it causes an outage, or a load balancer's hook is failing.
     pub is_overridden: bool,

@@ -6,7 +6,7 @@ use oxetcd_fleet::rollout::state::{
     Availability, Failure, FleetState, Halt, HaltKind, Participant, Priority, RecoveryFailure,
     Redundancy, Rollout, SetAside, Setback, Watch,
 };
-use oxetcd_fleet::rollout::{Cause, Group, HookFacts, Phase, View};
+use oxetcd_fleet::rollout::{Cause, EarlierHealth, Group, HookFacts, Phase, TurnStep, View};
 
 use super::observations::Evidence;
 use super::redundancy::{Member, list_members};
@@ -18,15 +18,6 @@ use super::rules::Rule;
 /// external cause. But a host that had already been failing for longer than this window does not
 /// count as evidence.
 const SIMULTANEOUS_SECONDS: u64 = 30;
-
-/// The name of the hook step that waits for the host's services to be announced again.
-const RETURN_STEP: &str = "return";
-
-/// The name of the hook step in which the health check must keep passing.
-const HOLD_STEP: &str = "hold";
-
-/// The name of the hook step that installs packages, creates users and runs `prepare`.
-const PREPARE_STEP: &str = "prepare";
 
 pub(super) struct FailureReport<'a> {
     pub(super) group: &'a Group,
@@ -56,6 +47,13 @@ enum Blame {
     /// The failure does not affect the rollout, because the host is drained or new. The host
     /// retries on its own schedule.
     Nobody,
+}
+
+impl FailureReport<'_> {
+    fn step(&self) -> TurnStep {
+        let cause = self.facts.cause.as_ref();
+        cause.map_or(TurnStep::Other, |cause| cause.step)
+    }
 }
 
 /// Records a failed change, and halts the rollout if the change is to blame.
@@ -95,9 +93,9 @@ pub(super) fn record_failure(
         };
         failure.set_aside = act_on_blame(rollout, blame, halt);
 
-        let has_failed_hold = old.hook.pace.is_some() && report.facts.failed_step == HOLD_STEP;
-        let follows_crash = old.state.turn().is_some_and(|turn| turn.follows_crash);
-        failure.has_relapsed = has_failed_hold || follows_crash;
+        let has_failed_hold = old.hook.pace.is_some() && report.step() == TurnStep::Hold;
+        let baseline = report.facts.baseline.unwrap_or_default();
+        failure.has_relapsed = has_failed_hold || baseline.is_crash_loop();
     }
     report.reason.clone_into(&mut failure.reason);
 
@@ -323,14 +321,14 @@ fn assign_blame(
     if let Some(turn) = participant.state.turn()
         && phase != Phase::Rejected
     {
-        let was_down = match turn.availability {
-            Availability::Up => false,
-            Availability::Degraded => report.facts.was_failing == Some(true),
-            // Trust `verify` over the announcements. If `verify` passed before the change, the
-            // hook's own service was up, and the failed instances belong to other services.
-            Availability::Down => report.facts.was_failing != Some(false),
+        let was_down = match report.facts.baseline.unwrap_or_default().health {
+            EarlierHealth::Passing => false,
+            EarlierHealth::Failing => true,
+            EarlierHealth::Unknown => turn.availability == Availability::Down,
         };
-        let keeps_crashing = turn.follows_crash && report.facts.failed_step == HOLD_STEP;
+        // A crash loop explains why a service ends, but not why it never becomes healthy.
+        let keeps_crashing = matches!(report.step(), TurnStep::Hold | TurnStep::Return)
+            && had_own_crash_loop(state, evidence, (host, report.group), report.facts);
         let is_excused =
             was_down || keeps_crashing || fails_only_from_other_hooks(state, participant, report);
         if is_excused && Rule::DownHostsFirst.applies() {
@@ -378,10 +376,35 @@ fn assign_blame(
     }
 }
 
+/// Returns whether `host` reports a crash loop from before its turn, and is itself at fault. That
+/// requires values that have succeeded, and another host on which the service runs steadily.
+pub(super) fn had_own_crash_loop(
+    state: &FleetState,
+    evidence: &Evidence<'_>,
+    (host, group): (&str, &Group),
+    facts: &HookFacts,
+) -> bool {
+    let rollout = &state.rollouts[group];
+    let has_succeeded =
+        |view: &View| view.index <= rollout.succeeded_index() || rollout.is_known_good(view);
+    let is_steady = |(name, other): (&String, &Participant)| {
+        let report = evidence.observed.hosts.get(name);
+        let mut announcers = state
+            .affected_instances(name, &other.hook)
+            .filter(|(_, instance)| instance.health.is_passing() || other.is_running())
+            .filter_map(|(key, _)| report?.service(key));
+        other.state.failure().is_none() && announcers.any(|announcer| !announcer.is_recovering)
+    };
+
+    facts.baseline.unwrap_or_default().is_crash_loop()
+        && rollout.participants[host].passed.iter().all(has_succeeded)
+        && rollout.others(host).any(is_steady)
+}
+
 fn has_failed_to_prepare(report: &FailureReport<'_>) -> bool {
     report.facts.pace.is_some()
         && report.phase == Phase::Rejected
-        && report.facts.failed_step == PREPARE_STEP
+        && (TurnStep::Packages..=TurnStep::Prepare).contains(&report.step())
 }
 
 /// Returns whether other hooks on the same host are the sole cause of this turn's failure. Two
@@ -404,7 +427,7 @@ fn fails_only_from_other_hooks(
         .filter(|(_, instance)| !instance.health.is_passing())
         .peekable();
 
-    report.facts.failed_step == RETURN_STEP
+    report.step() == TurnStep::Return
         && missing.peek().is_some()
         && missing.all(|(key, _)| is_kept_down(key) && !participant.disrupted.contains(key))
 }

@@ -1,5 +1,6 @@
 //! Handling of a hook's rollout messages ("steps"): registration, requests for a turn, and reports of success or failure.
 
+use oxetcd_fleet::compat::read_older_facts;
 use oxetcd_fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
 };
@@ -12,7 +13,7 @@ use oxetcd_fleet::rollout::{
     Verdict, View,
 };
 
-use super::failures::{FailureReport, record_failure};
+use super::failures::{FailureReport, had_own_crash_loop, record_failure};
 use super::observations::Evidence;
 use super::queue::{Answer, admit, is_repair, is_stalled};
 use super::redundancy::note_peers;
@@ -54,7 +55,7 @@ pub(super) fn take_step(
         unregister(state, group, host);
         return Ok(Answer::accepted());
     };
-    let facts = request.hook.clone().unwrap_or_default();
+    let facts = read_older_facts(request.hook.clone().unwrap_or_default());
     if let Some(answer) = follow_stage(state, step, facts.stage) {
         return Ok(answer);
     }
@@ -267,7 +268,7 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
 fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, facts: &HookFacts) {
     let &Step { group, host, .. } = step;
     match &step.request.step {
-        RolloutStep::Applied { view } => record_pass(state, step, view, facts),
+        RolloutStep::Applied { view } => record_pass(state, evidence, step, view, facts),
 
         RolloutStep::Ask {
             view,
@@ -275,6 +276,12 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
             is_retry,
             ..
         } => {
+            if *condition == Condition::Unfinished {
+                state.update_hooks(host, Some(group), |participant| {
+                    participant.confirm_unfinished(view, facts.is_broken);
+                });
+            }
+
             let request = TurnRequest {
                 ticket: Ticket::new(state.next_revision()),
                 wanted: Some(view.clone()),
@@ -375,12 +382,10 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         return;
     };
 
-    // Keep the existing turn for an interrupted or retried change. The turn records the host's
-    // health before the first attempt, which decides whether a failure is blamed on the change.
-    // An assumed turn has no such record, and would make a host that was set aside look healthy.
-    let hides_fault = participant.is_unconfirmed() && participant.set_aside().is_some();
+    // Keep the existing turn for an interrupted or retried change, because it lists the instances
+    // that were working before the first attempt.
     let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
-        || participant.has_failed_with(view) && !hides_fault;
+        || participant.has_failed_with(view);
     let is_edit = participant.is_edit(view);
     let turn = if participant
         .request
@@ -397,7 +402,6 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         note_peers(state, evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
         let is_repair = is_repair(state, &state.rollouts[group], host, &participant);
-        let follows_crash = has_own_crash(state, evidence, step, &participant);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
@@ -405,7 +409,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
             availability: if is_repair {
                 Availability::Down
             } else {
-                rate_before_turn(state, step, &participant, follows_crash)
+                rate_before_turn(state, step, &participant)
             },
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
@@ -413,7 +417,6 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
                 .collect(),
             stage: TurnStage::default(),
             is_repair,
-            follows_crash,
         })
     };
 
@@ -438,48 +441,12 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns whether a site's service has just crashed on the step's host, while it runs steadily on
-/// another. A crash everywhere, as after the restart of a database, shows no fault of this host.
-fn has_own_crash(
-    state: &FleetState,
-    evidence: &Evidence<'_>,
-    step: &Step<'_>,
-    participant: &Participant,
-) -> bool {
-    let has_crashed = |host: &str, participant: &Participant| {
-        let report = evidence.observed.hosts.get(host);
-        state
-            .affected_instances(host, &participant.hook)
-            .filter_map(|(key, _)| report?.service(key))
-            .any(|announcer| announcer.is_recovering)
-    };
-    let is_steady = |(host, other): (&String, &Participant)| {
-        let mut instances = state.affected_instances(host, &other.hook);
-        let is_passing = instances.any(|(_, instance)| instance.health.is_passing());
-        is_passing && other.state.failure().is_none() && !has_crashed(host, other)
-    };
-    let is_due_to_last_change = matches!(participant.watch, Some(Watch::Lost { .. }))
-        || runs_halted_values(&state.rollouts[step.group], participant);
-
-    participant.hook.pace.is_some()
-        && !is_due_to_last_change
-        && has_crashed(step.host, participant)
-        && state.rollouts[step.group].others(step.host).any(is_steady)
-}
-
-fn runs_halted_values(rollout: &Rollout, participant: &Participant) -> bool {
-    rollout
-        .halts()
-        .any(|halt| participant.has_passed_with(&halt.view))
-}
-
-/// Returns the availability of the host's services before its turn. If the turn fails, the result
-/// helps to decide whether the change is to blame.
+/// Returns the availability of the host's services before its turn. The result tells the host
+/// whether its baseline needs a run of `verify`.
 fn rate_before_turn(
     state: &FleetState,
     step: &Step<'_>,
     participant: &Participant,
-    follows_crash: bool,
 ) -> Availability {
     let &Step { group, host, .. } = step;
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
@@ -508,8 +475,7 @@ fn rate_before_turn(
     // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
     // not blamed on the change.
     let availability = state.availability(host, &participant.hook);
-    let has_just_recovered =
-        follows_crash || participant.is_losing_service() || participant.has_failed_repair();
+    let has_just_recovered = participant.is_losing_service() || participant.has_failed_repair();
     if availability == Availability::Up && has_just_recovered {
         return Availability::Degraded;
     }
@@ -518,7 +484,13 @@ fn rate_before_turn(
 
 /// Records that a host has successfully applied the keys in `view`. If this completes a change that
 /// the host had begun, starts monitoring its services for later failures.
-fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &HookFacts) {
+fn record_pass(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    step: &Step<'_>,
+    view: &View,
+    facts: &HookFacts,
+) {
     let &Step { group, host, .. } = step;
     let Some(before) = state.participant(host, group).cloned() else {
         return;
@@ -532,11 +504,11 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     let has_changed = matches!(before.state, ParticipantState::Changing { .. })
         && before.view.content == view.content;
     let turn = before.state.turn();
-    let had_own_fault = turn.is_some_and(|turn| turn.is_repair || turn.follows_crash);
-    let had_halted_values = state
-        .rollouts
-        .get(group)
-        .is_some_and(|rollout| runs_halted_values(rollout, &before));
+    let had_own_fault = turn.is_some_and(|turn| turn.is_repair)
+        || had_own_crash_loop(state, evidence, (host, group), facts);
+    let had_halted_values = state.rollouts[group]
+        .halts()
+        .any(|halt| before.has_passed_with(&halt.view));
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();

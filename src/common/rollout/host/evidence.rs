@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_fleet::rollout::{Baseline, UntriedSteps};
 use serde::{Deserialize, Serialize};
 
 /// The least time that a healthy service gets to pass `verify` after a reload. Two health checks of
@@ -35,6 +35,9 @@ pub struct Evidence {
     /// The ID of the last `etcdctl restart` for which the command has passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted: Option<String>,
+    /// The state of the services before the latest turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Baseline>,
 }
 
 /// The present settings of a hook, in the form in which [`Evidence`] records them.

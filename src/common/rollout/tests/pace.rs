@@ -174,6 +174,7 @@ fn a_host_that_is_set_aside_in_a_backup_tries_once_more_and_then_delays_no_other
     assert_ne!(site.ask("b", restored), "ok");
     assert_eq!(site.send("x", unfinished.clone()), "ok");
 
+    site.facts.baseline = Some(to_baseline(EarlierHealth::Failing, 0));
     site.report_failure("x", restored, Phase::Failed);
     assert!(!site.is_halted());
     assert_eq!(site.send("x", unfinished), WAS_DOWN);
@@ -357,6 +358,10 @@ fn a_host_whose_prepare_has_failed_goes_last_and_halts_no_further_change() {
     assert_eq!(site.ask("x", 3), "ok");
 }
 
+fn to_baseline(health: EarlierHealth, restarts: u32) -> Baseline {
+    Baseline { health, restarts }
+}
+
 /// Returns a site in which the services of the `crashed` hosts have just been restarted, and pass their checks.
 fn after_crashes(crashed: &str) -> Site {
     let mut site = paced("a b x", AtOnce::ONE, false);
@@ -366,15 +371,25 @@ fn after_crashes(crashed: &str) -> Site {
     site
 }
 
-#[test]
-fn a_failed_turn_is_excused_only_by_an_earlier_crash_of_that_host() {
-    for (crashed, halts) in [("x", false), ("a x", false), ("a", true), ("a b x", true)] {
-        let mut site = after_crashes(crashed);
-        assert_eq!(site.ask("x", 2), "ok");
+/// Lets x fail in `step`, after its service has passed its checks between `restarts`.
+fn fail_after_restarts(site: &mut Site, keys: u64, restarts: u32, step: TurnStep) {
+    site.facts.baseline = Some(to_baseline(EarlierHealth::Passing, restarts));
+    site.facts.cause = Some(FailureCause::new(CauseKind::Other, step));
+    site.fail("x", keys, Phase::RolledBack);
+}
 
-        site.facts.was_failing = Some(true);
-        site.report_failure("x", 2, Phase::RolledBack);
-        assert_eq!(site.is_halted(), halts, "{crashed}");
+#[test]
+fn a_failed_turn_is_excused_only_by_an_earlier_crash_loop_of_that_host() {
+    for (crashed, restarts, halts) in [
+        ("x", 2, false),
+        ("a x", 2, false),
+        ("x", 1, true),
+        ("a", 0, true),
+        ("a b x", 2, true),
+    ] {
+        let mut site = after_crashes(crashed);
+        fail_after_restarts(&mut site, 2, restarts, TurnStep::Hold);
+        assert_eq!(site.is_halted(), halts, "{crashed}, {restarts}");
     }
 }
 
@@ -382,17 +397,14 @@ fn a_failed_turn_is_excused_only_by_an_earlier_crash_of_that_host() {
 fn a_dead_host_does_not_make_a_shared_crash_a_local_one() {
     let mut site = after_crashes("a x");
     site.switch_off("b");
-    assert_eq!(site.ask("x", 2), "ok");
-
-    site.facts.was_failing = Some(true);
-    site.report_failure("x", 2, Phase::RolledBack);
+    fail_after_restarts(&mut site, 2, 2, TurnStep::Hold);
     assert!(site.is_halted());
 }
 
 #[test]
-fn a_host_that_has_just_crashed_is_no_canary_for_a_batch() {
+fn a_host_in_a_crash_loop_is_no_canary_for_a_batch() {
     let mut site = paced("a b c x", AtOnce::Percent(50), false);
-    site.reports.get_mut("x").expect("a report").services[0].is_recovering = true;
+    site.facts.baseline = Some(to_baseline(EarlierHealth::Passing, 2));
     site.update("x", 2);
 
     assert_eq!(site.ask("a", 2), "ok");
@@ -400,27 +412,31 @@ fn a_host_that_has_just_crashed_is_no_canary_for_a_batch() {
 }
 
 #[test]
-fn a_host_that_fails_both_before_and_after_its_turn_halts_no_change() {
-    for (crashed, halts) in [("x", false), ("a", true)] {
-        let mut site = after_crashes(crashed);
+fn a_loss_after_the_turn_is_excused_by_a_crash_loop_but_not_by_one_crash() {
+    for (restarts, halts) in [(2, false), (1, true), (0, true)] {
+        let mut site = after_crashes("x");
+        site.facts.baseline = Some(to_baseline(EarlierHealth::Passing, restarts));
         site.update("x", 2);
 
         site.report("x", Down);
         site.wait(40);
-        assert_eq!(site.is_halted(), halts, "{crashed}");
+        assert_eq!(site.is_halted(), halts, "{restarts}");
     }
 }
 
 #[test]
-fn a_crash_loop_that_passes_its_first_check_excuses_only_a_failed_hold() {
-    for (step, halts) in [("hold", false), ("verify", true)] {
-        let mut site = after_crashes("x");
-        assert_eq!(site.ask("x", 2), "ok");
+fn a_crash_loop_that_passes_its_checks_excuses_only_the_end_of_the_service() {
+    use TurnStep::{BeforeStart, Health, Hold, Return};
 
-        site.facts.was_failing = Some(false);
-        site.facts.failed_step = String::from(step);
-        site.report_failure("x", 2, Phase::RolledBack);
-        assert_eq!(site.is_halted(), halts, "{step}");
+    for (step, halts) in [
+        (Hold, false),
+        (Return, false),
+        (Health, true),
+        (BeforeStart, true),
+    ] {
+        let mut site = after_crashes("x");
+        fail_after_restarts(&mut site, 2, 2, step);
+        assert_eq!(site.is_halted(), halts, "{step:?}");
     }
 }
 
@@ -433,10 +449,35 @@ fn a_crash_that_one_change_has_caused_does_not_excuse_the_next() {
     assert!(site.is_halted());
 
     site.report("x", Announced);
-    site.reports.get_mut("x").expect("a report").services[0].is_recovering = true;
-    assert_eq!(site.ask("x", 3), "ok");
-    site.facts.was_failing = Some(false);
-    site.facts.failed_step = String::from("hold");
-    site.report_failure("x", 3, Phase::RolledBack);
+    fail_after_restarts(&mut site, 3, 2, TurnStep::Hold);
     assert!(site.ask("a", 3).starts_with("the change failed on x"));
+}
+
+#[test]
+fn the_baseline_decides_the_blame_for_a_turn_that_the_cluster_has_lost() {
+    use EarlierHealth::{Failing, Passing, Unknown};
+
+    let restored = (100, "2");
+    let losses: [fn(&mut Site); 3] = [
+        |site| site.recover(100, 100),
+        |site| drop(site.apply(&Change::Forget("x".to_owned()))),
+        |site| {
+            site.recover(100, 100);
+            site.pass("a", (99, "1"));
+            site.pass("b", (99, "1"));
+            site.send("x", ask(view(100, "2"), Condition::Unfinished));
+        },
+    ];
+
+    for (case, lose_turn) in losses.iter().enumerate() {
+        for (health, halts) in [(Failing, false), (Passing, true), (Unknown, true)] {
+            let mut site = paced("a b x", AtOnce::ONE, false);
+            site.report("x", Down);
+            lose_turn(&mut site);
+
+            site.facts.baseline = Some(to_baseline(health, 0));
+            site.report_failure("x", restored, Phase::Failed);
+            assert_eq!(site.is_halted(), halts, "{case}, {health:?}");
+        }
+    }
 }

@@ -93,8 +93,8 @@ pub struct Participant {
     pub is_stopped: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setback: Option<Setback>,
-    /// Whether the last turn that has passed was a repair, or followed a crash. If the service then
-    /// fails again, its old fault is the likely cause.
+    /// Whether the last turn that has passed was a repair, or followed a crash loop. If the service
+    /// then fails again, its old fault is the likely cause.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_repaired: bool,
 }
@@ -192,7 +192,8 @@ pub struct Turn {
     pub revision: u64,
     /// The ID of the daemon process that holds the turn, if known.
     pub holder: Option<u64>,
-    /// The combined health of the host's affected service instances before the turn.
+    /// The combined health of the host's affected service instances when the turn was granted. An
+    /// assumed turn has the default, so `Up` is no evidence against a change.
     pub availability: Availability,
     /// The keys of the service instances that the hook affects and that were working before the
     /// turn.
@@ -206,9 +207,6 @@ pub struct Turn {
     /// beside the others, and has no rollback.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repair: bool,
-    /// Whether the host has a [`Pace`], and its service had just been restarted after a crash.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub follows_crash: bool,
 }
 
 /// The combined health of the instances that a hook affects on one host.
@@ -640,6 +638,20 @@ impl Participant {
                 turn: Turn::assumed(revision),
                 in_backup: Box::new(std::mem::take(&mut self.state)),
             };
+        }
+    }
+
+    /// Ends the uncertainty after a cluster restore, because the host reports an unfinished change.
+    /// The assumed turn becomes a real one, unless the host is still as broken as in the backup.
+    pub fn confirm_unfinished(&mut self, view: &View, is_broken: bool) {
+        if !self.is_unconfirmed() {
+            return;
+        }
+
+        if is_broken && self.is_broken() {
+            self.end_turn();
+        } else {
+            self.begin(view, self.state.turn().cloned());
         }
     }
 

@@ -261,6 +261,7 @@ impl<'a> Queue<'a> {
                 Availability::Degraded => true,
                 Availability::Down => settings.services.is_none() || turn.is_repair,
             },
+            is_down: turn.was_down,
             is_overridden,
             is_repair: turn.is_repair,
             needs_lock: settings.has_before_start()

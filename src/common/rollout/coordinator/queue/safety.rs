@@ -103,11 +103,7 @@ impl<'a> Safety<'a> {
         // failed attempt replaced no files (`Rejected`), and so did no harm.
         let is_exempt = request.is_retry || participant.state.phase() == Phase::Rejected;
         let may_retry = failure.may_retry || is_exempt && participant.retries_unasked();
-
-        // A retry may have begun after the backup that the cluster was restored from. Let the host
-        // finish it, because nothing else would end the turn that is assumed for it.
-        let may_finish = participant.is_unconfirmed() && request.is_unfinished;
-        if may_retry || may_finish || !participant.view.is_like(wanted) {
+        if may_retry || !participant.view.is_like(wanted) {
             return None;
         }
         failure.set_aside.map(Blocker::SetAside)

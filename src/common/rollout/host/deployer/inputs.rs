@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use oxetcd_fleet::report::CauseKind;
-use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_fleet::rollout::{FailureCause, UntriedSteps};
 
 use super::Stop;
 use crate::host::Options;
@@ -105,6 +104,8 @@ pub struct ServiceProbe {
 pub struct Findings {
     /// The result of one run of `verify`, or `None` if it timed out.
     pub passes: Option<bool>,
+    /// The number of times in a row that systemd has restarted a unit before the change.
+    pub restarts: u32,
     /// Whether the last good files are in place, and the service works.
     pub has_recovered: bool,
     pub untried: UntriedSteps,
@@ -127,9 +128,7 @@ pub struct Findings {
 #[derive(Clone, Debug)]
 pub struct Fault {
     pub kind: FaultKind,
-    /// The name under which the failed step is reported, such as `verify`.
-    pub step: String,
-    pub cause: CauseKind,
+    pub cause: FailureCause,
     pub(crate) reason: String,
 }
 
@@ -149,8 +148,7 @@ impl Fault {
     pub fn new(kind: FaultKind, reason: &str) -> Self {
         Self {
             kind,
-            step: String::new(),
-            cause: CauseKind::Other,
+            cause: FailureCause::default(),
             reason: reason.to_owned(),
         }
     }

@@ -4,6 +4,7 @@
 //! The deployer owns the [`Machine`], which takes turns and remembers failures, and adds the rest:
 //!
 //! - `trial` orders the steps of a change or a rollback.
+//! - `baseline` records the state of the services before a change.
 //! - `repair` restores files without a turn.
 //! - `drift` keeps drift from restarting a service's only healthy instance.
 //! - `first_run` decides whether a new hook has a service to protect.
@@ -12,6 +13,7 @@
 //! - `reports` derives what the cluster is told.
 //! - `succession` ends a version of the hook.
 
+mod baseline;
 mod cutoff;
 mod drift;
 mod edited_verify;
@@ -241,8 +243,9 @@ impl Deployer {
 
     /// Fails the change without a turn. Call this only if [`Machine::can_reject`] allows it.
     pub fn reject(&mut self, fault: Fault, now: Instant) {
-        self.machine.reject(fault.reason.clone(), now);
-        self.history.fault = Some(fault);
+        self.machine.reject(fault.reason, now);
+        self.machine.set_cause(fault.cause);
+        self.history.fault = Some(fault.kind);
     }
 
     /// Handles an operator's request to retry now.

@@ -1,8 +1,8 @@
 //! Derives what a hook tells the cluster, both in its rollout steps and in its host's report.
 
-use oxetcd_fleet::report::{CauseKind, legacy};
+use oxetcd_fleet::compat::to_was_failing;
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
-use oxetcd_fleet::rollout::{Request, RolloutStep};
+use oxetcd_fleet::rollout::{CauseKind, Request, RolloutStep};
 
 use super::{Deployer, FaultKind, HostFacts};
 use crate::host::{Outcome, Status};
@@ -51,8 +51,8 @@ impl Deployer {
         // Report a local fault, such as a full disk, as `inability` instead of `failure`, so that
         // the key change is not blamed.
         let mut failure = self.find_failure();
-        let fault = self.history.fault.as_ref();
-        let is_host_at_fault = fault.is_some_and(|fault| fault.kind != FaultKind::Failure);
+        let fault = self.history.fault;
+        let is_host_at_fault = fault.is_some_and(|kind| kind != FaultKind::Failure);
         if is_host_at_fault && let Some(failure) = failure.take() {
             progress.inability = Some(failure.reason);
         }
@@ -75,12 +75,12 @@ impl Deployer {
         let hook = request.hook.get_or_insert_default();
         hook.is_edited = Some(self.is_edited(facts));
         hook.restarted.clone_from(&self.evidence.restarted);
+        hook.baseline = self.evidence.baseline;
 
-        // The details of a failure are kept only in memory, so a restarted hook sends none. The
-        // cluster then keeps the details that it received earlier.
-        if let (RolloutStep::Failed { .. }, Some(fault)) = (&request.step, &self.history.fault) {
-            hook.failed_step.clone_from(&fault.step);
-            hook.was_failing = self.history.was_failing;
+        if let RolloutStep::Failed { .. } = request.step {
+            let cause = hook.cause.insert(self.machine.find_cause());
+            hook.failed_step = String::from(cause.step.to_failure_name());
+            hook.was_failing = hook.baseline.and_then(to_was_failing);
         }
 
         if let RolloutStep::Applied { view } = &request.step
@@ -144,12 +144,7 @@ impl Deployer {
         // Replace a template's `fail(...)` message with a generic text, because the message may
         // contain a secret value.
         let mut failure = self.machine.find_failure()?;
-        let cause = match &self.history.fault {
-            Some(fault) if fault.reason == failure.reason => fault.cause,
-            // The state file keeps only the text of a failure from before a restart.
-            Some(_) | None => legacy::read_cause("", &failure.reason).kind,
-        };
-        if cause == CauseKind::FailCall {
+        if self.machine.find_cause().kind == CauseKind::FailCall {
             failure.reason = String::from("template not rendered");
         }
         Some(failure)

@@ -1,7 +1,10 @@
 //! The decisions that the simulation of rollouts does not reach, or cannot judge.
 
 use oxetcd_fleet::contact::{ContactSurvey, MemberPort, PortProbe, PortState};
-use oxetcd_fleet::rollout::{Obstacle, TurnTerms, UntriedSteps, Verdict};
+use oxetcd_fleet::rollout::{
+    Baseline, CauseKind, EarlierHealth, FailureCause, HookProgress, Obstacle, Phase, TurnStep,
+    TurnTerms, UntriedSteps, Verdict,
+};
 
 use super::inputs::Findings;
 use super::*;
@@ -486,5 +489,66 @@ fn drift_that_follows_each_reload_ends_the_reloads() {
         let task = grant_repair(&mut host, false);
         assert!(matches!(task, Task::RepairInPlace { may_reload } if may_reload == expected));
         host.deployer.repaired(RepairResult::Repaired, host.now);
+    }
+}
+
+#[test]
+fn only_a_lasting_fault_makes_the_baseline_failing() {
+    use EarlierHealth::{Failing, Passing, Unknown};
+
+    for (is_down, has_services, passes, restarts, health) in [
+        (false, true, Some(false), 0, Passing),
+        (false, false, Some(false), 0, Unknown),
+        (true, true, Some(true), 1, Passing),
+        (true, true, Some(true), 2, Failing),
+        (true, false, Some(false), 0, Failing),
+        (true, false, None, 0, Failing),
+    ] {
+        let mut host = Host::start("present", false);
+        host.facts.has_services = has_services;
+        host.terms = Some(TurnTerms {
+            is_down,
+            is_degraded: is_down,
+            ..TurnTerms::default()
+        });
+        host.run(
+            Findings {
+                passes,
+                restarts,
+                ..Findings::default()
+            },
+            Some(Step::Activate),
+        );
+
+        let Task::Send(request) = host.next() else {
+            panic!("no request");
+        };
+        assert_eq!(
+            request.hook.expect("facts").baseline,
+            Some(Baseline { health, restarts })
+        );
+    }
+}
+
+#[test]
+fn the_message_of_a_template_stays_hidden_after_a_restart() {
+    let typed = FailureCause::new(CauseKind::FailCall, TurnStep::Template);
+    for (reason, cause) in [("hunter2", Some(typed)), ("template: hunter2", None)] {
+        let saved = Progress::Undone {
+            view: View::default(),
+            phase: Phase::Rejected,
+            reason: reason.to_owned(),
+            cause,
+            is_reported: true,
+        };
+        let facts = HostFacts::default();
+        let deployer = Deployer::new(Settings::default(), saved, Evidence::default(), &facts);
+
+        let mut progress = HookProgress::default();
+        deployer.show_progress(&mut progress, &facts);
+        assert_eq!(
+            progress.failure.expect("a failure").reason,
+            "template not rendered"
+        );
     }
 }

@@ -40,7 +40,7 @@ pub enum TrialKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Record which of the affected services are announced, because they must return. Also record
-    /// which connections with the cluster work.
+    /// which connections with the cluster work. Sets `restarts`.
     NoteServices,
     /// Run `verify` once with the old files. Sets `passes`.
     ProbeBefore,
@@ -137,9 +137,7 @@ pub enum RenewalError {
 #[derive(Debug, Default)]
 pub(super) struct TrialHistory {
     /// The fault of the last change that failed.
-    pub(super) fault: Option<Fault>,
-    /// Whether `verify` was already failing before the last change, if that was tested.
-    pub(super) was_failing: Option<bool>,
+    pub(super) fault: Option<FaultKind>,
     /// Whether the last rollback failed after its command had succeeded.
     has_run_rollback: bool,
     /// Whether the last rollback failed with the files that had succeeded on all hosts.
@@ -234,8 +232,6 @@ impl Deployer {
     pub fn advance(&mut self, trial: &mut Trial, facts: &HostFacts) -> Option<Step> {
         if let Some(step) = trial.running.take() {
             self.complete_step(step, trial, facts);
-        } else if trial.kind == TrialKind::Change && !facts.is_command_pending {
-            self.history.was_failing = None;
         } else if trial.kind == TrialKind::Rollback && self.was_never_healthy(facts) {
             trial.terms.skips_verify = true;
         }
@@ -282,7 +278,7 @@ impl Deployer {
 
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => {
-                let outcome = match result {
+                let outcome = match &result {
                     Ok(()) => Outcome::Passed,
                     Err(fault) => self.judge_fault(fault, facts),
                 };
@@ -290,6 +286,10 @@ impl Deployer {
                     self.machine.forgo_rollback();
                 }
                 self.machine.applied(outcome.clone(), now);
+                if let (Err(fault), Outcome::Failed(_) | Outcome::Untouched(_)) = (result, &outcome)
+                {
+                    self.machine.set_cause(fault.cause);
+                }
                 if let Some(path) = trial.findings.lost_contact {
                     self.begin_cutoff(path);
                 }
@@ -343,12 +343,6 @@ impl Deployer {
         }))
     }
 
-    /// Returns whether a site's service was failing before the change, so that a rollback would repair nothing.
-    fn had_failing_files(&self, trial: &Trial) -> bool {
-        // Trust the host's own test over the cluster's view, which may be some seconds old.
-        trial.terms.granted.is_repair && self.history.was_failing != Some(false)
-    }
-
     /// Returns whether a rollback restores files with which the health check has never passed, such as
     /// the defaults of a package.
     fn was_never_healthy(&self, facts: &HostFacts) -> bool {
@@ -393,6 +387,7 @@ impl Deployer {
     fn complete_step(&mut self, step: Step, trial: &mut Trial, facts: &HostFacts) {
         let found = trial.findings;
         match step {
+            Step::NoteServices => self.note_baseline(trial, facts),
             Step::ProbeBefore => self.note_earlier_health(trial),
             Step::Stage => self.plan_change(trial, facts),
             Step::Check if found.has_checked_all => {
@@ -402,8 +397,7 @@ impl Deployer {
             Step::ProbeRecovery => trial.terms.is_resumed = found.has_recovered,
             Step::ChooseFiles => self.history.has_tried_proven = trial.terms.prefers_proven,
             Step::CheckInPlace | Step::Activate => trial.has_acted = true,
-            Step::NoteServices
-            | Step::Prepare
+            Step::Prepare
             | Step::KeepGoodFiles
             | Step::Check
             | Step::Withdraw
@@ -416,13 +410,9 @@ impl Deployer {
     }
 
     fn note_earlier_health(&mut self, trial: &Trial) {
-        // The leader uses this to avoid blaming the change for an existing fault.
-        let passes = trial.findings.passes;
-        if trial.terms.granted.is_degraded {
-            self.history.was_failing = passes.map(|passes| !passes);
-        }
+        self.note_probe(trial);
 
-        if passes == Some(false)
+        if trial.findings.passes == Some(false)
             && self.has_untested_verify()
             && let Some(edited) = &mut self.edited_verify
         {
@@ -492,7 +482,7 @@ impl Deployer {
         }
     }
 
-    fn judge_fault(&mut self, fault: Fault, facts: &HostFacts) -> Outcome {
+    fn judge_fault(&mut self, fault: &Fault, facts: &HostFacts) -> Outcome {
         let reason = fault.reason.clone();
         let outcome = match fault.kind {
             FaultKind::Superseded => return Outcome::Superseded,
@@ -502,7 +492,7 @@ impl Deployer {
             FaultKind::Failure | FaultKind::MissingKeys => Outcome::Untouched(reason),
         };
 
-        self.history.fault = Some(fault);
+        self.history.fault = Some(fault.kind);
         outcome
     }
 }

@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use oxetcd_fleet::rollout::{
-    HookFacts, ListedBlocker, Obstacle, Phase, QueueStatus, Request, RolloutStep, View,
+    FailureCause, HookFacts, ListedBlocker, Obstacle, Phase, QueueStatus, Request, RolloutStep,
+    View,
 };
 
 use super::Status;
@@ -72,6 +73,8 @@ pub enum Progress {
     Failed {
         attempt: Attempt,
         reason: String,
+        /// The type of the failure. Releases before 0.7.0 omit it.
+        cause: Option<FailureCause>,
     },
     /// The change has failed, and the host has its previous files. `phase` is `RolledBack` if the
     /// files were restored, or `Rejected` if they were never replaced.
@@ -79,6 +82,7 @@ pub enum Progress {
         view: View,
         phase: Phase,
         reason: String,
+        cause: Option<FailureCause>,
         is_reported: bool,
     },
 }
@@ -342,7 +346,9 @@ impl Machine {
         } = &self.progress
             && self.options.at_once.is_none()
         {
+            let cause = self.find_cause();
             self.fail(Attempt::to_undo(view.clone()), reason.clone());
+            self.set_cause(cause);
         }
     }
 
@@ -615,7 +621,11 @@ impl Machine {
 
     /// Records the result of [`Action::RollBack`].
     pub(crate) fn rolled_back(&mut self, result: Result<(), impl Display>, now: Instant) {
-        let Progress::Failed { attempt, reason } = &mut self.progress else {
+        let cause = self.find_cause();
+        let Progress::Failed {
+            attempt, reason, ..
+        } = &mut self.progress
+        else {
             return;
         };
         if let Some(target) = &mut self.target {
@@ -631,6 +641,7 @@ impl Machine {
             let view = attempt.view.clone();
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
+            self.set_cause(cause);
 
             // Keep the retry backoff for a hook that has never succeeded on this host. Its failure
             // does not always halt the rollout, so it could otherwise retry in a tight loop.
@@ -645,8 +656,20 @@ impl Machine {
         }
     }
 
+    /// Records the type of the failure that has just occurred.
+    pub(crate) fn set_cause(&mut self, new: FailureCause) {
+        if let Progress::Failed { cause, .. } | Progress::Undone { cause, .. } = &mut self.progress
+        {
+            *cause = Some(new);
+        }
+    }
+
     fn fail(&mut self, attempt: Attempt, reason: String) {
-        self.progress = Progress::Failed { attempt, reason };
+        self.progress = Progress::Failed {
+            attempt,
+            reason,
+            cause: Some(FailureCause::default()),
+        };
         self.rolling_back = Timer::default();
     }
 
@@ -655,6 +678,7 @@ impl Machine {
             view,
             phase,
             reason,
+            cause: Some(FailureCause::default()),
             is_reported: false,
         };
     }

@@ -144,7 +144,9 @@ impl Machine {
                     .clone();
                 RolloutStep::Applied { view }
             }
-            Progress::Failed { attempt, reason } => {
+            Progress::Failed {
+                attempt, reason, ..
+            } => {
                 let phase = if attempt.can_roll_back && self.rolling_back.failures == 0 {
                     Phase::RollingBack
                 } else {
@@ -157,6 +159,7 @@ impl Machine {
                 phase,
                 reason,
                 is_reported: false,
+                ..
             } => failure(view, *phase, reason, false),
             Progress::Changing(_) | Progress::Undone { .. } => return None,
         };
@@ -339,7 +342,10 @@ impl Machine {
     pub(super) fn drop_forbidden_rollback(&mut self) -> bool {
         let terms = self.queue_status().and_then(|status| status.terms.as_ref());
         let is_forbidden = terms.is_some_and(|terms| terms.forbids_rollback);
-        let Progress::Failed { attempt, reason } = &mut self.progress else {
+        let Progress::Failed {
+            attempt, reason, ..
+        } = &mut self.progress
+        else {
             return false;
         };
 

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
-use oxetcd_fleet::rollout::RolloutStep;
+use oxetcd_fleet::compat::read_cause;
 use oxetcd_fleet::rollout::progress::HookFailure;
+use oxetcd_fleet::rollout::{FailureCause, RolloutStep};
 
 use super::{Machine, Progress};
 
@@ -61,6 +62,21 @@ impl Machine {
         before.is_some_and(|before| before.unfinished().is_none())
     }
 
+    /// Returns whether the change that has just begun continues one that has not failed.
+    pub(crate) fn is_resuming(&self) -> bool {
+        matches!(self.before, Some(Progress::Changing(_)))
+    }
+
+    /// Returns the type of the last change's failure.
+    pub(crate) fn find_cause(&self) -> FailureCause {
+        match &self.progress {
+            Progress::Failed { cause, reason, .. } | Progress::Undone { cause, reason, .. } => {
+                cause.clone().unwrap_or_else(|| read_cause("", reason))
+            }
+            Progress::Settled | Progress::Changing(_) => FailureCause::default(),
+        }
+    }
+
     /// Returns the reason why the host cannot begin a change.
     pub(crate) fn find_inability(&self) -> Option<&String> {
         self.save_error.as_ref().or(self.inability.as_ref())
@@ -71,7 +87,9 @@ impl Machine {
         let (view, reason, is_rolling_back) = match &self.progress {
             Progress::Settled | Progress::Changing(_) => return None,
             Progress::Undone { view, reason, .. } => (view, reason, false),
-            Progress::Failed { attempt, reason } => {
+            Progress::Failed {
+                attempt, reason, ..
+            } => {
                 let is_rolling_back = attempt.can_roll_back && self.rolling_back.failures == 0;
                 (&attempt.view, reason, is_rolling_back)
             }

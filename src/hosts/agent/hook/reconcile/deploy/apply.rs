@@ -261,28 +261,14 @@ impl ApplyError {
         }
     }
 
-    /// Returns the name of the failed step and its output. For a step without output, returns the error message instead.
-    pub(crate) fn explain(&self, output: &OutputTail) -> (&'static str, String) {
-        let (step, has_output) = match self {
-            Self::Prepare(_) | Self::Held(_) => ("template", false),
-            Self::Write(_) | Self::Record(..) | Self::Lost(_) => ("write", false),
-            Self::Check(..) | Self::HookCheck(_) => ("check", true),
-            Self::Command(..) | Self::Interrupted => ("command", true),
-            Self::Verify(..) | Self::Superseded => ("verify", true),
-            Self::PrepareCommand(..) => ("prepare", true),
-            Self::Packages(_) | Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
-            Self::Foreign { .. } | Self::Unit(_) => ("check", false),
-            Self::Relapse(..) => ("hold", true),
-            Self::Return(_) => ("return", false),
-            Self::Contact(_) => ("contact", false),
-            Self::Postponed(_) => ("withdraw", false),
-        };
-
-        if !has_output {
+    /// Returns the output of the failed step. For a step without output, returns the error message instead.
+    pub(crate) fn take_output(&self, output: &OutputTail) -> String {
+        let is_cut_short = matches!(self, Self::Interrupted | Self::Superseded);
+        if !is_cut_short && self.outcome().is_none() {
             output.take();
             output.push(self.to_string().as_bytes());
         }
-        (step, output.take())
+        output.take()
     }
 
     /// Returns the setting whose time limit has expired, if that is the cause.
@@ -326,13 +312,18 @@ impl ApplyError {
 
     /// Returns the exit code of a hook that ends with this error.
     pub(crate) fn code(&self) -> u8 {
+        self.outcome().map_or(1, Outcome::code)
+    }
+
+    /// Returns how the failed command has ended, if a command has failed.
+    fn outcome(&self) -> Option<&Outcome> {
         match self {
             Self::Check(_, outcome)
             | Self::HookCheck(outcome)
             | Self::Command(_, outcome)
             | Self::PrepareCommand(_, outcome)
             | Self::Verify(_, outcome)
-            | Self::Relapse(_, outcome) => outcome.code(),
+            | Self::Relapse(_, outcome) => Some(outcome),
             Self::Prepare(_)
             | Self::Write(_)
             | Self::Held(_)
@@ -347,7 +338,7 @@ impl ApplyError {
             | Self::Postponed(_)
             | Self::Superseded
             | Self::Interrupted
-            | Self::Lost(_) => 1,
+            | Self::Lost(_) => None,
         }
     }
 }

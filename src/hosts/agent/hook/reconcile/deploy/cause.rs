@@ -61,7 +61,7 @@ impl ApplyError {
 /// Returns the cause of a command that has failed in `step`, or in a step that `outcome` names.
 fn explain_outcome(step: TurnStep, outcome: &Outcome) -> FailureCause {
     if let Outcome::InStep(name, inner) = outcome {
-        return explain_outcome(TurnStep::of_command(name).unwrap_or_default(), inner);
+        return explain_outcome(TurnStep::of_command(name).unwrap_or(step), inner);
     }
     let Outcome::TimedOut(limit) = outcome else {
         return FailureCause::new(CauseKind::Other, step);
@@ -77,10 +77,9 @@ fn explain_outcome(step: TurnStep, outcome: &Outcome) -> FailureCause {
 mod tests {
     use std::time::Duration;
 
-    use oxetcd_fleet::report::legacy::read_cause;
+    use oxetcd_fleet::compat::read_cause;
 
     use super::*;
-    use crate::hook::tail::OutputTail;
 
     /// The replicated records keep only the text, so that must lead to the same cause.
     #[test]
@@ -129,7 +128,7 @@ mod tests {
             };
             assert_eq!((cause.kind, cause.step), (kind, step), "{error}");
 
-            let (name, _) = error.explain(&OutputTail::default());
+            let name = step.to_failure_name();
             assert_eq!(read_cause(name, &error.summary()), cause, "{error}");
         }
     }

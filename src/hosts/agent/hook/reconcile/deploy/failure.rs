@@ -1,6 +1,6 @@
-//! Describes a failure outside a turn, as in a retirement or while a balancer follows its backends.
+//! Describes a failure for the host's report.
 
-use oxetcd_fleet::report::{StepFailure, StepOutput, bound_output};
+use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, bound_output};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 
 use super::apply::{ApplyError, Attempt};
@@ -9,7 +9,19 @@ use crate::hook::status;
 impl Attempt {
     /// Returns `error` with the output of the last command, for the host's report.
     pub(crate) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        let (step, text) = error.explain(&self.output);
+        let text = error.take_output(&self.output);
+        let mut failure = self.describe_failure(error.to_cause(), error.summary(), text);
+        failure.index = index;
+        failure
+    }
+
+    /// Returns a failure that quotes `text` as its output, as far as `show-output` allows.
+    pub(super) fn describe_failure(
+        &self,
+        cause: FailureCause,
+        reason: String,
+        text: String,
+    ) -> StepFailure {
         let audience = self.plan.hook.turn.show_output;
 
         let mut output = StepOutput::default();
@@ -21,11 +33,11 @@ impl Attempt {
 
         let subjects = self.plan.subjects().into_iter();
         StepFailure {
-            step: step.to_owned(),
-            reason: error.summary(),
-            cause: Some(error.to_cause()),
+            step: cause.step.to_failure_name().to_owned(),
+            reason,
+            cause: Some(cause),
             time: status::now(),
-            index,
+            index: 0,
             api: self.plan.subject.api,
             keys: subjects.map(|subject| subject.key).collect(),
             output,

@@ -106,7 +106,7 @@ async fn confirm_survival(calls: &[Call], units: &[UnitFacts], watched: &[String
         // Some daemons reject their configuration with exit status 0.
         let must_stay_up = !unit.is_oneshot && unit.triggered_by.is_empty();
         let has_quit = must_stay_up && state.is_stopped() && !was_stopped_by_request(name).await;
-        if state.has_failed() || state.has_restarted || has_quit {
+        if state.has_failed() || state.restarts > 0 || has_quit {
             return Outcome::NotLoaded(format!(
                 "{name} has failed right after its start or reload; see journalctl -u {}",
                 quote(name)

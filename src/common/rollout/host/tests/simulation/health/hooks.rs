@@ -46,7 +46,7 @@ pub(super) struct Hook {
     pub(super) has_failed_rollback: bool,
     pub(super) is_restart_queued: bool,
     progress: Progress,
-    evidence: Evidence,
+    pub(super) evidence: Evidence,
     pub(super) deployer: Option<Deployer>,
     pub(super) starts_at: Millis,
     /// The time at which it notices changed keys or an edited file.

@@ -1,5 +1,6 @@
 //! The hooks without `rollout`. They read the keys of the first deployment, and carry out the tasks of the real deployer.
 
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::HookProgress;
 
 use super::config::{Config, Version};
@@ -119,7 +120,7 @@ impl World {
             .any(|value| self.qualities[*value].breaks_plain_hooks);
         let result = if has_bad_value || hook.broken_until > self.now {
             self.note_plain_failure(hook.files, hook.wanted);
-            Err(to_failure("check", "the check failed"))
+            Err(to_failure(TurnStep::Check, "the check failed"))
         } else {
             hook.files = hook.wanted;
             Ok(())

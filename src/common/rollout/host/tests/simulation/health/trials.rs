@@ -1,6 +1,6 @@
 //! The effect of each step of a trial on a simulated host. The real deployer chooses the steps.
 
-use oxetcd_fleet::rollout::TurnTerms;
+use oxetcd_fleet::rollout::{CauseKind, FailureCause, TurnStep, TurnTerms};
 
 use super::World;
 use super::announcers::Life;
@@ -9,9 +9,9 @@ use super::hosts::Release;
 use crate::host::Outcome;
 use crate::host::deployer::{Fault, FaultKind, Step, Trial, TrialKind, end_attempt};
 
-pub(super) fn to_failure(step: &str, reason: &str) -> Fault {
+pub(super) fn to_failure(step: TurnStep, reason: &str) -> Fault {
     Fault {
-        step: step.to_owned(),
+        cause: FailureCause::new(CauseKind::Other, step),
         ..Fault::new(FaultKind::Failure, reason)
     }
 }
@@ -61,13 +61,14 @@ impl World {
     fn run_step(&mut self, id: usize, step: Step, trial: &mut Trial) -> Result<(), Fault> {
         let is_new_version = self.has_previous_version(id);
         let hook = &mut self.hooks[id];
+        hook.evidence.baseline = hook.deployer().evidence().baseline;
         match step {
             Step::NoteServices => self.note_owed_services(id),
             Step::ProbeBefore | Step::ProbeInterrupted => {
                 trial.findings.passes = self.probe_service(id)
             }
             Step::Stage if hook.wanted.effect() == Effect::Rejected => {
-                return Err(to_failure("check", "the check failed"));
+                return Err(to_failure(TurnStep::Check, "the check failed"));
             }
             Step::Stage => {
                 trial.findings.has_changes = hook.files != Some(hook.wanted);

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use oxetcd_fleet::rollout::Request;
 use oxetcd_fleet::rollout::presence::AnnouncerState;
+use oxetcd_fleet::rollout::{Request, TurnStep};
 
 use super::announcers::{Life, STOP_DELAY, Stop, Withholding};
 use super::config::{Config, Effect};
@@ -188,10 +188,10 @@ impl World {
                 Err(Fault::new(FaultKind::Postponed, &reason))
             }
             TurnEnd::Superseded => Err(Fault::new(FaultKind::Superseded, &reason)),
-            TurnEnd::CommandFailed => Err(to_failure("command", &reason)),
-            TurnEnd::VerifyFailed => Err(to_failure("verify", &reason)),
-            TurnEnd::Relapsed(_) => Err(to_failure("hold", &reason)),
-            TurnEnd::NotBack(_) => Err(to_failure("return", &reason)),
+            TurnEnd::CommandFailed => Err(to_failure(TurnStep::Command, &reason)),
+            TurnEnd::VerifyFailed => Err(to_failure(TurnStep::Health, &reason)),
+            TurnEnd::Relapsed(_) => Err(to_failure(TurnStep::Hold, &reason)),
+            TurnEnd::NotBack(_) => Err(to_failure(TurnStep::Return, &reason)),
         };
         self.continue_trial(id, result);
     }

@@ -4,9 +4,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_client::report::read_own_report;
-use oxetcd_fleet::report::{
-    CauseKind, FailureCause, StepFailure, StepOutput, TurnStep, bound_output,
-};
+use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, TurnStep, bound_output};
 use oxetcd_fleet::rollout::{ListedHalt, View, matches_service_name};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_hookfile::units::list_named_units;
@@ -17,16 +15,6 @@ use crate::hook::status;
 use crate::journal::read_last_lines;
 use crate::services::to_unit;
 use crate::unit::UnitState;
-
-/// The steps whose failure report includes the service's systemd journal. The other steps run
-/// before the service reads the new files, so its journal would not explain their failure.
-const STEPS_WITH_JOURNAL: [&str; 5] = [
-    "command",
-    "verify",
-    "hold",
-    "return",
-    ListedHalt::OBSERVATION,
-];
 
 pub(super) struct CauseContext {
     /// The Unix time, in seconds, from which a failure report quotes the systemd journal. It is set
@@ -52,24 +40,23 @@ impl Guard {
     /// Reports why applying the current keys failed. The report quotes the end of the systemd
     /// journal, so call this before a rollback adds its own lines there.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
-        let (step, mut text) = error.explain(&self.attempt.output);
+        let mut text = error.take_output(&self.attempt.output);
         if let Some(note) = self.explain_held_daemons(error).await {
             text = format!("{}\n{note}\n", text.trim_end());
         }
-        self.report_failure(step, error.to_cause(), error.summary(), text)
+        self.report_failure(error.to_cause(), error.summary(), text)
             .await
     }
 
-    /// Records in the hook's status that applying the current keys has failed at `step`, such as
-    /// `verify`. Returns the recorded details.
+    /// Records in the hook's status that applying the current keys has failed.
+    /// Returns the recorded details.
     pub(super) async fn report_failure(
         &self,
-        step: &str,
         cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
-        let mut failure = self.capture_failure(step, cause, reason, text).await;
+        let mut failure = self.capture_failure(cause, reason, text).await;
         if let Some(prepared) = &self.prepared {
             failure.index = prepared.index;
             failure.output.state.clone_from(&prepared.state);
@@ -98,10 +85,10 @@ impl Guard {
         };
 
         let reason = String::from("a service went down after the host had passed");
-        let cause = FailureCause::new(CauseKind::Other, TurnStep::Other);
         let mut failure = self
-            .capture_failure(ListedHalt::OBSERVATION, cause, reason, String::new())
+            .capture_failure(FailureCause::default(), reason, String::new())
             .await;
+        failure.step = String::from(ListedHalt::OBSERVATION);
         failure.index = passed.index;
         failure.output.state.clone_from(&passed.state);
         self.update(|status| status.failure = Some(failure));
@@ -124,38 +111,19 @@ impl Guard {
 
     async fn capture_failure(
         &self,
-        step: &str,
         cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
-        let plan = &self.attempt.plan;
-        let audience = plan.hook.turn.show_output;
+        // The service's journal explains a failure only once the service has read the new files.
+        let is_of_service = cause.step > TurnStep::Files && cause.step != TurnStep::Contact;
+        let mut failure = self.attempt.describe_failure(cause, reason, text);
 
-        let mut output = StepOutput::default();
-        if audience != ShowOutput::Nobody {
-            output.is_for_readers = audience == ShowOutput::Readers;
-            output.text = text;
-            if STEPS_WITH_JOURNAL.contains(&step) {
-                output.journal = Box::pin(self.read_journal()).await;
-            }
-            bound_output(&mut output);
+        if is_of_service && self.attempt.plan.hook.turn.show_output != ShowOutput::Nobody {
+            failure.output.journal = Box::pin(self.read_journal()).await;
+            bound_output(&mut failure.output);
         }
-
-        StepFailure {
-            step: step.to_owned(),
-            reason,
-            cause: Some(cause),
-            time: status::now(),
-            index: 0,
-            api: plan.subject.api,
-            keys: plan
-                .subjects()
-                .into_iter()
-                .map(|subject| subject.key)
-                .collect(),
-            output,
-        }
+        failure
     }
 
     /// Reads recent systemd journal lines of the hook's services, for a failure report.

@@ -36,7 +36,7 @@ impl Guard {
     async fn reject_verify(&self, outcome: &Outcome) -> String {
         let reason = format!("edited verify: {}", outcome.summary());
         let cause = FailureCause::new(CauseKind::Other, TurnStep::Health);
-        self.report_failure("verify", cause, reason.clone(), self.attempt.output.take())
+        self.report_failure(cause, reason.clone(), self.attempt.output.take())
             .await;
         self.update(|status| status.fail(reason.clone(), status::now()));
 

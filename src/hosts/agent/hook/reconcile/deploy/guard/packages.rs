@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use oxetcd_fleet::report::TurnStep;
+
 use super::Guard;
 use crate::hook::command::Outcome;
 use crate::hook::plan::TIMEOUT;
@@ -129,7 +131,7 @@ impl Guard {
         let has_failed_check = matches!(error, ApplyError::HookCheck(_));
         let note = if has_failed_check {
             NEVER_STARTED
-        } else if matches!(error, ApplyError::PrepareCommand("prepare", _)) {
+        } else if error.to_cause().step == TurnStep::Prepare {
             STARTS_LATER
         } else {
             return None;

@@ -174,7 +174,7 @@ impl Guard {
         self.follow_during(Box::pin(waiting)).await
     }
 
-    async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+    pub(super) async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
         let Some(mut request) = trial.terms.confirmation.clone() else {
             return Ok(());
         };
@@ -190,8 +190,8 @@ impl Guard {
                 Ok(()) => return Ok(()),
                 Err(error) => error.to_string(),
             },
-            Ok(Err(error)) => format!("cannot confirm the turn after prepare: {error}"),
-            Err(_) => String::from("cannot confirm the turn after prepare: no response"),
+            Ok(Err(error)) => format!("cannot confirm the turn: {error}"),
+            Err(_) => String::from("cannot confirm the turn: no response"),
         };
         Err(ApplyError::Postponed(reason))
     }

@@ -11,7 +11,6 @@ use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
 use super::Guard;
-use crate::crashes::is_any_recovering;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
 use crate::hook::reconcile::deploy::contact::{ContactWatch, note_baseline};
@@ -73,6 +72,9 @@ impl Guard {
                 self.print("warning: keeping the earlier `timeout` and `verify-timeout` until a change has met the shorter limits");
                 self.attempt.plan = plan;
             }
+
+            // The baseline must reach the disk with the record that precedes the new files.
+            self.attempt.record.evidence.baseline = self.deployer.evidence().baseline;
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
             self.attempt.output.end_step();
         }
@@ -96,21 +98,13 @@ impl Guard {
         let attempt = &mut self.attempt;
         match step {
             Step::NoteServices => {
-                Box::pin(note_baseline(attempt)).await;
+                Box::pin(self.count_restarts(trial)).await?;
+                Box::pin(note_baseline(&mut self.attempt)).await;
                 self.note_services(trial.terms.must_withdraw).await?;
             }
-            Step::ProbeBefore => {
-                // A unit in a crash loop passes most probes, so they cannot refute the leader's doubt.
-                let units = attempt.plan.hook.site_units();
-                let is_crashing =
-                    trial.terms.granted.is_degraded && Box::pin(is_any_recovering(units)).await;
-                trial.findings.passes = if is_crashing {
-                    Some(false)
-                } else {
-                    attempt.probe_service().await
-                };
+            Step::ProbeBefore | Step::ProbeInterrupted => {
+                trial.findings.passes = attempt.probe_service().await
             }
-            Step::ProbeInterrupted => trial.findings.passes = attempt.probe_service().await,
             Step::Prepare => {
                 let result = Box::pin(self.run_prepare(trial)).await;
                 result.and(self.attempt.note_prepared_files().await)?;

@@ -107,9 +107,7 @@ impl Guard {
             if self.attempt.plan.stops && fault.kind != FaultKind::MissingKeys {
                 self.code = Some(error.code());
             }
-            let failure = self.report_error(error).await;
-            fault.step.clone_from(&failure.step);
-            self.turn.failure = Some(failure);
+            self.turn.failure = Some(self.report_error(error).await);
         }
 
         self.fail(error);
@@ -213,6 +211,6 @@ fn to_fault(error: &ApplyError) -> Fault {
     };
 
     let mut fault = Fault::new(kind, &error.summary());
-    fault.cause = error.to_cause().kind;
+    fault.cause = error.to_cause();
     fault
 }

@@ -15,9 +15,10 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::Status;
-use oxetcd_rollout::host::deployer::ServiceProbe;
+use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
 
 use super::Guard;
+use crate::crashes::count_restarts;
 use crate::hook::reconcile::deploy::apply::ApplyError;
 use crate::hook::reconcile::keys::rewind::read_past;
 use crate::hook::reconcile::plan::StatePlan;
@@ -27,6 +28,7 @@ use crate::hook::reconcile::service_names::ServiceNames;
 use crate::hook::reconcile::site::in_place::stays_down;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::reconcile::units::has_running_unit;
+use crate::hook::shutdown::Stage;
 use crate::services::{list_announced, list_reported, read_complete_report};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
@@ -124,6 +126,32 @@ impl Guard {
             affected: self.attempt.plan.list_affected_services(),
             ..HookFacts::default()
         }
+    }
+
+    /// Finds out whether a unit that has just crashed is in a crash loop, which takes up to 20 s.
+    pub(super) async fn count_restarts(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+        if self.attempt.record.is_command_pending {
+            return Ok(());
+        }
+
+        // A further unit may exit on purpose. If it is in a loop, the announcer has already failed.
+        let hook = &self.attempt.plan.hook;
+        let mut units = hook.site_units().to_vec();
+        units.retain(|unit| trial.terms.granted.is_degraded || hook.site_unit() == Some(unit));
+
+        let mut stage = self.attempt.stage.clone();
+        let counting = async {
+            tokio::select! {
+                biased;
+                count = count_restarts(&units) => Ok(count),
+                _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => Err(ApplyError::Interrupted),
+            }
+        };
+        trial.findings.restarts = self.follow_during(counting).await?;
+        if trial.findings.restarts > 0 {
+            self.renew_turn(trial).await?;
+        }
+        Ok(())
     }
 
     /// Records which of the services that the hook affects are announced now. After the change, the

@@ -141,6 +141,8 @@ pub enum FaultKind {
     /// The keys that the hook can read may be incomplete.
     MissingKeys,
     Postponed,
+    /// The change is no longer wanted, and has replaced no file.
+    Cancelled,
     Superseded,
 }
 

@@ -157,6 +157,10 @@ impl Deployer {
 
     /// Sets the version of the keys that the host should apply. Do not call this during a task.
     pub fn observe(&mut self, view: View, comparison: Comparison) {
+        if comparison.is_current {
+            self.history.cancellations = 0;
+        }
+
         self.is_held = false;
         self.rendering = Some((view, comparison));
         self.repair.is_unchecked = true;

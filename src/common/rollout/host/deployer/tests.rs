@@ -2,8 +2,8 @@
 
 use oxetcd_fleet::contact::{ContactSurvey, MemberPort, PortProbe, PortState};
 use oxetcd_fleet::rollout::{
-    Baseline, CauseKind, EarlierHealth, FailureCause, HookProgress, Obstacle, Phase, TurnStep,
-    TurnTerms, UntriedSteps, Verdict,
+    Baseline, CauseKind, Condition, EarlierHealth, FailureCause, HookProgress, Obstacle, Phase,
+    TurnStep, TurnTerms, UntriedSteps, Verdict,
 };
 
 use super::inputs::Findings;
@@ -550,5 +550,29 @@ fn the_message_of_a_template_stays_hidden_after_a_restart() {
             progress.failure.expect("a failure").reason,
             "template not rendered"
         );
+    }
+}
+
+#[test]
+fn keys_that_keep_changing_cannot_cancel_every_turn() {
+    let mut host = Host::start("present", false);
+    for can_cancel in [true, true, false] {
+        let step = host.answer(Verdict::Accepted, false);
+        assert!(matches!(
+            step,
+            RolloutStep::Ask {
+                condition: Condition::Working,
+                ..
+            }
+        ));
+
+        let Task::Run(trial) = host.next() else {
+            panic!("no trial");
+        };
+        assert_eq!(host.deployer.can_cancel(&trial), can_cancel);
+
+        let cancelled = Fault::new(FaultKind::Cancelled, "");
+        host.deployer
+            .finish(&trial, Err(cancelled), &host.facts, host.now);
     }
 }

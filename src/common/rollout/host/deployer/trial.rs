@@ -21,6 +21,10 @@ const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 /// a single check is no evidence.
 const SHORTEST_HOLD: Duration = Duration::from_secs(1);
 
+/// The number of changes in a row that a host drops for newer keys. Without a limit, it would install
+/// nothing while the keys keep changing.
+const CANCELLATIONS_MAX: u8 = 2;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TrialKind {
     /// Applies the rendered files.
@@ -60,7 +64,8 @@ pub enum Step {
     /// Begin a turn, and drive it until the files may be replaced. If the turn restarts a site's
     /// units, first call [`Deployer::hold_after_restart`].
     Withdraw,
-    /// Put the new files in place.
+    /// Put the new files in place. This is the commit point: until then, the caller ends a change
+    /// that is no longer wanted with [`FaultKind::Cancelled`], if [`Deployer::can_cancel`] allows it.
     Replace,
     /// Drive the turn to its end. Sets `is_after_command`, `durations`, `lost_contact` and
     /// `has_regained_contact`.
@@ -138,6 +143,8 @@ pub enum RenewalError {
 pub(super) struct TrialHistory {
     /// The fault of the last change that failed.
     pub(super) fault: Option<FaultKind>,
+    /// The number of changes that were cancelled since the host last replaced files or was up to date.
+    pub(super) cancellations: u8,
     /// Whether the last rollback failed after its command had succeeded.
     has_run_rollback: bool,
     /// Whether the last rollback failed with the files that had succeeded on all hosts.
@@ -248,6 +255,14 @@ impl Deployer {
             self.history.has_run_rollback = false;
         }
         trial.running
+    }
+
+    /// Returns whether newer keys or a newer version of the hook cancel `trial` before its commit point.
+    pub fn can_cancel(&self, trial: &Trial) -> bool {
+        let installs_files = trial.kind == TrialKind::Change && !trial.terms.is_resumed;
+        installs_files
+            && self.machine.queue_status().is_some()
+            && self.history.cancellations < CANCELLATIONS_MAX
     }
 
     /// Extends the hold of `trial`, whose turn is going to restart the units of a site's service.
@@ -396,12 +411,12 @@ impl Deployer {
             Step::ProbeInterrupted => trial.terms.is_resumed = found.passes == Some(true),
             Step::ProbeRecovery => trial.terms.is_resumed = found.has_recovered,
             Step::ChooseFiles => self.history.has_tried_proven = trial.terms.prefers_proven,
+            Step::Replace => self.history.cancellations = 0,
             Step::CheckInPlace | Step::Activate => trial.has_acted = true,
             Step::Prepare
             | Step::KeepGoodFiles
             | Step::Check
             | Step::Withdraw
-            | Step::Replace
             | Step::Commit
             | Step::MarkPending
             | Step::Restore
@@ -485,6 +500,11 @@ impl Deployer {
     fn judge_fault(&mut self, fault: &Fault, facts: &HostFacts) -> Outcome {
         let reason = fault.reason.clone();
         let outcome = match fault.kind {
+            FaultKind::Cancelled => {
+                self.history.cancellations += 1;
+                self.machine.cancel();
+                return Outcome::Superseded;
+            }
             FaultKind::Superseded => return Outcome::Superseded,
             FaultKind::Postponed => return Outcome::Postponed(reason),
             _ if facts.is_command_pending => Outcome::Failed(reason),

@@ -121,8 +121,8 @@ pub enum Outcome {
     /// Holds the reason. This does not count as a failed change.
     Postponed(String),
     Failed(String),
-    /// The change was abandoned for a newer version of the keys, which the host applies in the same
-    /// turn.
+    /// The change was abandoned for a newer version of the keys. If it has replaced files, the host
+    /// applies that version in the same turn.
     Superseded,
 }
 

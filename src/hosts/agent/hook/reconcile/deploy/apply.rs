@@ -210,6 +210,10 @@ pub(crate) enum ApplyError {
     /// service's announcement could not be withdrawn.
     #[error("postponed: {0}")]
     Postponed(String),
+    #[error(
+        "cancelled the change, because the keys or the hook have changed; no file was replaced"
+    )]
+    Cancelled,
     #[error("stopped waiting for the service, because a key change alters the rendered files")]
     Superseded,
     #[error("stopped before the files had passed; going on at the next start")]
@@ -235,7 +239,9 @@ impl ApplyError {
                 None => String::from("template not rendered"),
             },
             Self::Write(error) => format!("file not written: {error}"),
-            Self::Record(..) | Self::Postponed(_) | Self::Superseded => self.to_string(),
+            Self::Record(..) | Self::Postponed(_) | Self::Cancelled | Self::Superseded => {
+                self.to_string()
+            }
             Self::Relapse(seconds, outcome) => format!(
                 "verify: {} after passing for {seconds} s",
                 outcome.summary()
@@ -336,6 +342,7 @@ impl ApplyError {
             | Self::Return(_)
             | Self::Contact(_)
             | Self::Postponed(_)
+            | Self::Cancelled
             | Self::Superseded
             | Self::Interrupted
             | Self::Lost(_) => None,

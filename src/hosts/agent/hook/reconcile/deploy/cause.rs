@@ -40,7 +40,7 @@ impl ApplyError {
             },
             Self::Lost(_) => FailureCause::new(CauseKind::Write, TurnStep::Files),
 
-            Self::Postponed(_) => plain(TurnStep::Withdrawal),
+            Self::Postponed(_) | Self::Cancelled => plain(TurnStep::Withdrawal),
             Self::Command(_, outcome) => explain_outcome(TurnStep::Command, outcome),
             Self::Interrupted => plain(TurnStep::Command),
             Self::Verify(limit, outcome) => FailureCause {

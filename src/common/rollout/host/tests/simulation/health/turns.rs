@@ -59,6 +59,10 @@ impl World {
                     request.hook.get_or_insert_default().stage = Some(stage);
                     self.send_step(id, request);
                 }
+                TurnAction::Replace if observed.has_newer_files && self.can_cancel(id) => {
+                    self.withhold(id, running.earlier_withholding);
+                    return self.continue_trial(id, Err(Fault::new(FaultKind::Cancelled, "")));
+                }
                 TurnAction::Replace => self.continue_trial(id, Ok(())),
                 TurnAction::RunCommand => {
                     self.check_before_start(id);
@@ -72,6 +76,13 @@ impl World {
             }
         }
         self.hooks[id].turn = Some(running);
+    }
+
+    fn can_cancel(&self, id: usize) -> bool {
+        let hook = &self.hooks[id];
+        let running = hook.deployer.as_ref().zip(hook.trial.as_ref());
+        self.hosts[hook.host].release == Release::Current
+            && running.is_some_and(|(deployer, trial)| deployer.can_cancel(trial))
     }
 
     /// Ends the turn of a hook that is killed. systemd completes a restart that the command has queued.

@@ -71,7 +71,7 @@ impl Guard {
         }
     }
 
-    fn has_newer_rendering(&self) -> bool {
+    pub(super) fn has_newer_rendering(&self) -> bool {
         let to_digest = |prepared: &Prepared| prepared.digest.clone();
         let present = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         self.targets.borrow().as_ref().map(to_digest) != present.map(to_digest)

@@ -15,6 +15,7 @@ use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
 use crate::hook::reconcile::deploy::contact::{ContactWatch, note_baseline};
 use crate::hook::reconcile::storage::good::FileSet;
+use crate::hook::shutdown::Stage;
 use crate::hook::status;
 use crate::hook::step_log::TrialStyle;
 
@@ -135,6 +136,7 @@ impl Guard {
             }
 
             Step::Withdraw => {
+                Box::pin(self.end_if_cancelled(trial, work)).await?;
                 Box::pin(self.plan_units(trial, work)).await?;
                 if let (Some(prepared), false) = (&self.prepared, trial.kind.is_return()) {
                     Box::pin(self.attempt.plan_health_check(prepared.index)).await?;
@@ -157,8 +159,10 @@ impl Guard {
                 Box::pin(self.replace_after_checks(trial, work)).await?
             }
             Step::Replace => {
+                Box::pin(self.end_if_cancelled(trial, work)).await?;
                 if work.is_check_deferred {
                     Box::pin(self.check_while_withdrawn(trial, work)).await?;
+                    Box::pin(self.end_if_cancelled(trial, work)).await?;
                 }
                 self.replace(work).await?;
             }
@@ -224,6 +228,24 @@ impl Guard {
             digest,
             files: None,
         })
+    }
+
+    /// Discards the staged files if they are no longer wanted, and returns the unchanged instance to its balancers.
+    async fn end_if_cancelled(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
+        let is_hook_ending = *self.attempt.stage.borrow() != Stage::Running;
+        // A hook without files has nothing to cancel, because its command reads the latest keys.
+        let has_newer_files = self.attempt.plan.has_templates() && self.has_newer_rendering();
+        let is_unwanted = is_hook_ending || has_newer_files;
+        if !is_unwanted || !self.deployer.can_cancel(trial) {
+            return Ok(());
+        }
+
+        work.staged = None;
+        if !self.attempt.record.is_command_pending {
+            self.attempt.return_unchanged().await;
+            self.attempt.record.services.clear();
+        }
+        Err(ApplyError::Cancelled)
     }
 
     /// Runs the checks that need the new files in place.

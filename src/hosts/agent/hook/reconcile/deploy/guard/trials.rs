@@ -94,7 +94,7 @@ impl Guard {
 
     async fn fail_change(&mut self, error: &ApplyError) -> Fault {
         let mut fault = to_fault(error);
-        if fault.kind == FaultKind::Superseded {
+        if matches!(fault.kind, FaultKind::Cancelled | FaultKind::Superseded) {
             self.print(&error.to_string());
             return fault;
         }
@@ -204,6 +204,8 @@ fn to_fault(error: &ApplyError) -> Fault {
         FaultKind::MissingKeys
     } else if matches!(error, ApplyError::Postponed(_)) {
         FaultKind::Postponed
+    } else if matches!(error, ApplyError::Cancelled) {
+        FaultKind::Cancelled
     } else if matches!(error, ApplyError::Superseded) {
         FaultKind::Superseded
     } else {

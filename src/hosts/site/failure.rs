@@ -22,6 +22,19 @@ const SETUP_FAILURES: [(&str, &str); 3] = [
     ("217/USER", "User="),
 ];
 
+/// The results of a health check that a service can give while it is still starting.
+const SIGNS_OF_START: [&str; 6] = [
+    "connection refused",
+    "no response within",
+    "response with status 502",
+    "response with status 503",
+    "response with status 504",
+    "the `health` command failed",
+];
+
+/// The results that more time cannot change: an ended unit, or a command that the shell cannot run.
+const SIGNS_OF_MISTAKE: [&str; 3] = ["is not active", "(exit status: 126)", "(exit status: 127)"];
+
 /// A host's report of a failed change.
 pub struct HostFailure<'a> {
     pub host: &'a str,
@@ -116,7 +129,7 @@ impl Origins {
             found.push(Diagnostic::error(
                 &self.file,
                 *line,
-                format!("`{name}` failed on {host}{}", explain_limit(cause)),
+                format!("`{name}` failed on {host}{}", explain_limit(failure)),
             ));
         }
 
@@ -362,10 +375,19 @@ fn can_render(line: &str, rendered: &str) -> bool {
 }
 
 /// Names the setting whose time limit has ended the failed step, as the end of a sentence.
-fn explain_limit(cause: &FailureCause) -> String {
-    let advice = if cause.step == TurnStep::Health {
+fn explain_limit(failure: &HostFailure<'_>) -> String {
+    let cause = &failure.cause;
+    let is_of_health = matches!(cause.step, TurnStep::Health | TurnStep::Hold);
+    let may_be_starting = SIGNS_OF_START
+        .iter()
+        .any(|sign| failure.output.contains(sign))
+        && !SIGNS_OF_MISTAKE
+            .iter()
+            .any(|sign| failure.output.contains(sign));
+
+    let advice = if cause.step == TurnStep::Health && may_be_starting {
         "if the service only needs longer to start, raise `health-timeout`"
-    } else if cause.step != TurnStep::Hold && cause.kind == CauseKind::Timeout {
+    } else if !is_of_health && cause.kind == CauseKind::Timeout {
         "if it only needs longer, raise `timeout`"
     } else {
         return String::new();

@@ -507,6 +507,42 @@ fn the_type_of_a_failure_decides_and_not_its_words() {
 }
 
 #[test]
+fn only_a_service_that_may_be_starting_gets_the_advice_to_wait_longer() {
+    let compiled = compile_example(&[]);
+    for (step, output, is_advised) in [
+        (TurnStep::Health, "10.0.0.4:80: connection refused", true),
+        (TurnStep::Health, "response with status 503", true),
+        (TurnStep::Health, "response with status 404", false),
+        (TurnStep::Health, "response with status 500", false),
+        (TurnStep::Health, "more than 5 redirects", false),
+        (
+            TurnStep::Health,
+            "nginx.service is not active: failed",
+            false,
+        ),
+        (
+            TurnStep::Health,
+            "the `health` command failed (exit status: 127)",
+            false,
+        ),
+        (TurnStep::Hold, "response with status 503", false),
+    ] {
+        let failure = HostFailure {
+            host: "h4",
+            cause: FailureCause::new(CauseKind::Other, step),
+            reason: "verify: exit 1",
+            output,
+            diffs: &[],
+        };
+        let found = compiled.locate_failure("edge", &failure);
+        let has_advice = found
+            .iter()
+            .any(|error| error.message.contains("health-timeout"));
+        assert_eq!(has_advice, is_advised, "{output}");
+    }
+}
+
+#[test]
 fn a_stored_http_response_may_have_crlf() {
     let file = "services/edge/files/etc/haproxy/errors/403.http";
     for (text, warnings) in [("HTTP/1.0 403 Forbidden\r\n\r\n", 0), ("a = 1\r\n", 1)] {

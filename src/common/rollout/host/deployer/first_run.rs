@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use oxetcd_fleet::rollout::EarlierHealth;
+
 use super::{HostFacts, ServiceProbe, Settings};
 
 /// The time after which a service that was found down is probed again.
@@ -9,30 +11,21 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(super) struct FirstRun {
-    liveness: Liveness,
+    /// The health of the service before the hook's first successful run, once a probe has found
+    /// that it may be running.
+    health: Option<EarlierHealth>,
     probed_at: Option<Instant>,
 }
 
-/// The state of the service before the hook's first successful run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Liveness {
-    /// The first run disrupts nothing, so it normally needs no turn.
-    #[default]
-    Down,
-    /// The service may be running, so the first run needs a turn.
-    Unknown,
-    /// The service works without the files that the hook creates. The first run can therefore be
-    /// rolled back by deleting those files.
-    Live,
-}
-
 impl FirstRun {
+    /// Returns whether the first run disrupts nothing, so that it normally needs no turn.
     pub(super) fn is_service_down(&self) -> bool {
-        self.liveness == Liveness::Down
+        self.health.is_none()
     }
 
+    /// Returns whether the service works without the hook's files, so that a rollback can delete them.
     pub(super) fn is_service_live(&self) -> bool {
-        self.liveness == Liveness::Live
+        self.health == Some(EarlierHealth::Passing)
     }
 
     /// Returns whether to probe the service before asking for a turn. The probe is repeated while
@@ -59,9 +52,9 @@ impl FirstRun {
 
         let has_timed_out = probe.passes.is_none() && settings.definition.has_verify;
         if probe.passes == Some(true) || probe.is_announced {
-            self.liveness = Liveness::Live;
+            self.health = Some(EarlierHealth::Passing);
         } else if settings.needs_first_turn || has_timed_out {
-            self.liveness = Liveness::Unknown;
+            self.health = Some(EarlierHealth::Unknown);
         }
     }
 }

@@ -90,13 +90,15 @@ def test_a_new_profile_shows_an_undone_and_a_running_change(site, console, page)
     page.open(console.url)
     page.wait_text("#mode", "admin.production (certificate, role root), Read-only")
     page.click("[data-column=Applied] a")
+    page.wait_text("[data-change]", "Open the shop")
+
+    page.click("#to-changes")
     row = f"[data-change='{failed['id']}']"
     time = failed["time"].replace("T", " ")
     for text in "admin.production", time, MARKUP, f"failed; undone by change {undo['id']}", "w2 shop: failed", "w1 shop: halted":
         page.wait_text(row, text)
     assert page.evaluate("!window.hacked && !document.querySelector('[data-change] :is(img, b)')")
 
-    page.click("#to-changes")
     hold = site.hosts["w2"].root / "run/hold"
     hold.touch()
     site.write("services/shop/files/srv/shop", "second")
@@ -195,7 +197,9 @@ def test_only_the_reads_of_the_page_pass(site, console):
 def test_a_login_with_a_password_reads_both_keyspaces_and_offers_no_edit(site, page):
     site.ctl("user", "add", "bob:a-long-password")
     site.ctl("user", "grant", "bob", "--roles", "root")
-    console = Console(site.add_client("laptop", "production.plan"), "--username", "bob:a-long-password")
+    files = site.fleet.add_client("laptop", "production.plan")
+    certificate = [f"--{kind}-file={files}/etcd.{kind}" for kind in ("ca", "cert", "key")]
+    console = Console(site, *certificate, "--username", "bob:a-long-password")
 
     assert console.request("GET", "/v2/keys/greeting")[0] == 200
     assert console.request("POST", "/v3/kv/range", '{"key": "YQ=="}')[0] == 200

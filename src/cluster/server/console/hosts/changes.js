@@ -70,13 +70,14 @@ async function readHooks({ id, outcome }, known) {
 
 /**
  * Creates the table of the changes that contain the lower-case text `wanted`.
- * @type {(list: ChangeList, wanted: string) => {nodes: HTMLElement[], summary: string}}
+ * @type {(list: ChangeList, place: import('./elements.js').Place, wanted: string) => {nodes: HTMLElement[], summary: string}}
  */
-export function createChanges({ changes, more }, wanted) {
+export function createChanges({ changes, more }, { before }, wanted) {
   const rows = changes.map(createRow).filter((row) => row.textContent?.toLowerCase().includes(wanted));
   const head = element('tr', {}, ...COLUMNS.map((title) => element('th', { scope: 'col' }, title)));
 
   const nodes = [];
+  if (before) nodes.push(element('p', { class: 'empty' }, element('a', { href: '#changes' }, 'Latest changes')));
   if (rows.length > 0) nodes.push(element('table', {}, element('thead', {}, head), element('tbody', {}, ...rows)));
   if (more) {
     const href = toHash({ list: 'changes', before: String(changes.at(-1)?.id) });

@@ -185,7 +185,7 @@ export class HostsView {
     if (place.list === 'services') {
       page = this.#services && { nodes: createServices(this.#services, wanted), summary: summarizeServices(this.#services) };
     } else if (place.list === 'changes') {
-      page = this.#changes && createChanges(this.#changes, wanted);
+      page = this.#changes && createChanges(this.#changes, place, wanted);
     } else {
       const list = this.#makeList(place.list);
       page = list && { nodes: this.#createContent(list, place, wanted), summary: list.summary };

@@ -12,6 +12,9 @@ use super::sandbox::{DemoError, Sandbox};
 
 pub(super) const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
+/// The election timeout. It is longer than the default, because the members share one computer that may be busy.
+const ELECTION_TIMEOUT_MS: u32 = 1000;
+
 /// The number of lines of each log that are printed after a failure.
 const LOG_LINES: usize = 5;
 
@@ -79,6 +82,7 @@ impl Host {
              unix_socket = \"{directory}/{name}/socket\"\n\
              peers = {peers:?}\n\
              cluster.size = {}\n\
+             peer.election_timeout = {ELECTION_TIMEOUT_MS}\n\
              peer.addr = \"{peer_address}\"\n",
             all.len()
         );

@@ -43,7 +43,9 @@ mod watch;
 
 use std::time::Duration;
 
-pub use self::changes::{Departure, FleetHooks, OrderRequest, Survey, list_halt_suspects};
+pub use self::changes::{
+    Departure, FleetHooks, OrderRequest, ProgressRequest, Survey, list_halt_suspects,
+};
 pub use self::followers::FOLLOWER_GRACE;
 pub use self::hook_reports::{HookReports, ReportedHook, ReportedHooks, ReportedSite};
 use self::observations::Evidence;

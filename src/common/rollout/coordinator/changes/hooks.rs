@@ -79,7 +79,7 @@ impl<'a> FleetHooks<'a> {
     }
 
     /// Returns the outcome of `change` and the results of its hooks, as a client gets them.
-    pub fn report_change(self, change: &'a ChangeRecord) -> ChangeProgress {
+    pub(crate) fn report_change(self, change: &'a ChangeRecord) -> ChangeProgress {
         let present = self.rate_covered(change);
         let mut stages = present.iter().map(|hook| hook.stage);
         let is_rolling_back = stages.any(|stage| stage == HookStage::RollingBack);
@@ -233,7 +233,7 @@ impl<'a> KnownHook<'a> {
     }
 
     /// Returns whether the hook has yet to apply the change after `since` for the first time, or to leave its host.
-    pub fn is_behind(&self, since: u64) -> bool {
+    pub(super) fn is_behind(&self, since: u64) -> bool {
         self.applied_index() <= since || self.is_leaving()
     }
 

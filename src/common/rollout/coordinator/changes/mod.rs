@@ -15,6 +15,7 @@
 //! - `suspects` lists the possible causes of a failure.
 //! - `verdict` decides the outcome.
 //! - `open` lists the changes that a guarded change must wait for.
+//! - `progress` answers the queries of waiting clients.
 //! - `order` decides which hooks of a change wait for each other.
 
 mod baseline;
@@ -23,6 +24,7 @@ mod hooks;
 mod intake;
 mod open;
 mod order;
+mod progress;
 mod results;
 mod sites;
 mod sole_backend;
@@ -40,6 +42,7 @@ pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
 pub(super) use self::intake::take_new_changes;
 pub use self::order::OrderRequest;
+pub use self::progress::ProgressRequest;
 pub use self::survey::Survey;
 pub use self::suspects::list_halt_suspects;
 use self::verdict::Judge;

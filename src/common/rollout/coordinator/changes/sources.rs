@@ -22,7 +22,7 @@ const LOADS_MAX: usize = 256;
 
 impl<'a> FleetHooks<'a> {
     /// Lists each host's `hooks-from` prefixes, from which it loads hook definitions.
-    pub fn list_source_scopes(self) -> impl Iterator<Item = KeyScope> {
+    pub(super) fn list_source_scopes(self) -> impl Iterator<Item = KeyScope> {
         let reports = self.reports.hosts.values();
         let sites = reports.filter_map(|report| Some(&report.site.as_ref()?.source));
         let sources = self.list_sources().map(|(_, source)| source).chain(sites);
@@ -35,7 +35,7 @@ impl<'a> FleetHooks<'a> {
     /// - `is_selected` chooses which prefixes and definitions to include.
     /// - `find_since` returns the store index just before the last change to a prefix or
     ///   definition. A host must get past that index to be up to date.
-    pub fn rate_sources(
+    pub(super) fn rate_sources(
         self,
         is_selected: impl Fn(&KeyScope) -> bool,
         mut find_since: impl FnMut(KeyScope) -> u64,

@@ -25,7 +25,7 @@ impl<'a> FleetHooks<'a> {
     }
 
     /// Returns a result for each host whose unreported hooks may watch a key below `prefixes`.
-    pub fn rate_unreported(self, api: Api, prefixes: &[String]) -> Vec<HookResult> {
+    pub(super) fn rate_unreported(self, api: Api, prefixes: &[String]) -> Vec<HookResult> {
         let group = to_group(api);
         self.list_incomplete_hosts()
             .filter(|(_, report)| prefixes.iter().any(|prefix| may_read(report, api, prefix)))

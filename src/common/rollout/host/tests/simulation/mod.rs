@@ -4,7 +4,7 @@
 //! bad values must stop at the first. `seeds` has the variables that select the runs.
 //!
 //! Its hosts announce nothing, and crash at every step. `fleet` adds the queue of cluster version 5, and `health` adds the
-//! services and the balancer on which cluster version 6 decides.
+//! services and the balancer on which cluster version 6 decides. `site` adds `after`, retirement and the verdicts of jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,6 +22,7 @@ mod process;
 mod replica;
 mod requests;
 mod seeds;
+mod site;
 
 /// The duration of the faults, and the limit for a good value to reach all hosts, in milliseconds.
 const FAULTS: u64 = 20_000;

@@ -1,0 +1,250 @@
+//! The promises, judged by the values that the hosts truly run.
+
+use std::collections::BTreeSet;
+
+use super::member::to_group;
+use super::store::{SiteFile, Write, is_bad};
+use super::{DB, HOSTS, Millis, SERVICES, WEB, World, list_places};
+use crate::verdict::{ChangeVerdict, JobObservations};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Promise {
+    /// A job succeeds only after each reachable host has run its values or later ones, and has retired what it has lost.
+    SucceedsTruly,
+    /// A job with good values succeeds if no fault and no other job disturbs it.
+    FailsWithCause,
+    /// An apply does not succeed beside an instance that was down all the time.
+    NoticesDownInstances,
+    /// An undisturbed apply says of each service whether it has altered the host.
+    ReportsEffects,
+    /// A change passes on all working hosts of a predecessor before it begins on a successor. An undo goes in reverse.
+    KeepsOrder,
+    /// A working instance of a service that stays in the site retires only while one of its remaining hosts works.
+    RetiresLast,
+    /// A good site reaches all hosts once the faults have ended.
+    Converges,
+}
+
+/// The truth that a job's verdict must agree with.
+pub(super) struct Expectation {
+    pub(super) since: Millis,
+    pub(super) file: SiteFile,
+    /// The index at which the keys equalled `file`.
+    pub(super) index: u64,
+    /// Whether all hosts had the earlier keys, and no other job ran.
+    was_calm: bool,
+    /// The hosts and services that have not yet had the job's values, or later ones.
+    unmet: BTreeSet<(usize, usize)>,
+    /// The hosts and services that have been down since the job began.
+    down: BTreeSet<(usize, usize)>,
+}
+
+impl World {
+    pub(super) fn to_expectation(
+        &self,
+        mut unmet: BTreeSet<(usize, usize)>,
+        was_calm: bool,
+    ) -> Expectation {
+        let file = self.store.file();
+        unmet.retain(|&(host, service)| !self.has_file(host, service, file));
+
+        Expectation {
+            since: self.now,
+            file,
+            index: self.store.index(),
+            was_calm,
+            unmet,
+            down: list_places().collect(),
+        }
+    }
+
+    pub(super) fn has_converged(&self) -> bool {
+        list_places().all(|(host, service)| self.has_file(host, service, self.store.file()))
+    }
+
+    pub(super) fn is_calm(&self) -> bool {
+        let is_idle = |(host, service): (usize, usize)| {
+            let host = &self.hosts[host];
+            host.hooks[service].is_none() || host.is_working(service, self.now)
+        };
+        self.jobs.is_empty() && self.has_converged() && list_places().all(is_idle)
+    }
+
+    /// Updates the expectations of all jobs after a step of one hook.
+    pub(super) fn note_truth(&mut self, host: usize, service: usize) {
+        let hook = self.hosts[host].hooks[service].as_ref();
+        let is_installed = hook.is_some_and(|hook| hook.good.is_some() && hook.work.is_none());
+        let is_down = is_installed && !self.hosts[host].is_working(service, self.now);
+
+        let mut jobs = std::mem::take(&mut self.jobs);
+        for expected in jobs.iter_mut().map(|job| &mut job.expected) {
+            let later = self.store.list_after(expected.index).iter();
+            let applies =
+                later.filter(|write| write.change.undoes.is_none_or(|id| id >= expected.index));
+            let mut files = applies.map(|write| write.after).chain([expected.file]);
+
+            if files.any(|file| self.has_file(host, service, file)) {
+                expected.unmet.remove(&(host, service));
+            }
+            if !is_down {
+                expected.down.remove(&(host, service));
+            }
+        }
+        self.jobs = jobs;
+    }
+
+    pub(super) fn check_verdict(
+        &mut self,
+        seen: &JobObservations,
+        expected: &Expectation,
+        verdict: &ChangeVerdict,
+    ) {
+        let job = format!(
+            "the job {:?} since {} ms gets {verdict:?}",
+            seen.job().goal,
+            expected.since
+        );
+        let is_undisturbed = expected.was_calm
+            && expected.index == self.store.index()
+            && !expected.file.iter().any(|service| is_bad(service.value))
+            && !self.has_had_fault(expected.since);
+
+        if *verdict != ChangeVerdict::InForce {
+            self.count("judged: failure");
+            if is_undisturbed {
+                self.fail(Promise::FailsWithCause, job);
+            }
+            return;
+        }
+
+        let was_reachable =
+            |(host, _): &&(usize, usize)| !self.hosts[*host].was_off_since(expected.since);
+        let unmet = expected.unmet.iter().find(was_reachable);
+        let down = expected.down.iter().find(was_reachable);
+        let is_apply = seen.job().lists_effects;
+
+        if let Some(&(host, service)) = unmet {
+            self.fail(
+                Promise::SucceedsTruly,
+                format!("{job}, but {} lags on h{host}", SERVICES[service]),
+            );
+        } else if let Some(&(host, service)) = down
+            && is_apply
+        {
+            self.fail(
+                Promise::NoticesDownInstances,
+                format!("{job}, but {} is down on h{host}", SERVICES[service]),
+            );
+        } else if !is_undisturbed {
+            self.count("judged: disturbed success");
+        } else if is_apply {
+            self.check_effects(seen);
+        }
+    }
+
+    fn check_effects(&mut self, seen: &JobObservations) {
+        let own = seen.job().change.and_then(|id| self.store.find(id));
+        let Some(&Write { before, after, .. }) = own else {
+            return;
+        };
+        let results = seen.list_results();
+
+        for (host, service) in list_places() {
+            let value = after[service].value_on(host);
+            if value.is_none() || before[service] == after[service] {
+                continue;
+            }
+
+            self.count("judged: effect");
+            let group = to_group(service);
+            let result = results
+                .iter()
+                .find(|hook| hook.group == group && hook.host == HOSTS[host]);
+            let is_altered = before[service].value_on(host) != value;
+            if result.and_then(|hook| hook.changed) != Some(is_altered) {
+                self.fail(
+                    Promise::ReportsEffects,
+                    format!("{} on h{host}: {result:?}", group.hook),
+                );
+            }
+        }
+    }
+
+    /// Judges a turn that begins, if the last change has given both services other values.
+    pub(super) fn check_order(&mut self, host: usize, service: usize, value: u64) {
+        let last = self.store.writes.last().expect("a change");
+        let Write { before, after, .. } = *last;
+        let changes_both = [DB, WEB]
+            .iter()
+            .all(|&any| before[any].value != after[any].value);
+        if !changes_both || value != after[service].value || self.has_had_fault(0) {
+            return;
+        }
+
+        let undone = last.change.undoes.and_then(|id| self.store.find(id));
+        let is_reversed = undone.is_some_and(|undone| undone.change.undoes.is_none());
+        let mut others = self.hosts.iter().enumerate();
+
+        let (kind, is_early) = if service == WEB && undone.is_none() {
+            let lacks_change = others.any(|(number, other)| {
+                let wanted = after[DB].value_on(number);
+                wanted.is_some() && other.passed(DB) != wanted
+            });
+            ("judged: order", lacks_change)
+        } else if service == DB && is_reversed && !is_bad(after[WEB].value) {
+            let lacks_undo = others.any(|(_, other)| other.passed(WEB) == Some(before[WEB].value));
+            ("judged: order of an undo", lacks_undo)
+        } else {
+            return;
+        };
+
+        self.count(kind);
+        if is_early {
+            self.fail(
+                Promise::KeepsOrder,
+                format!("{} begins {value} on h{host}", SERVICES[service]),
+            );
+        }
+    }
+
+    pub(super) fn check_retirement(&mut self, host: usize, service: usize) {
+        let stored = self.store.file()[service];
+        if stored.hosts == 0 {
+            return self.count("removed service");
+        }
+        if !self.hosts[host].is_working(service, self.now) || self.has_had_fault(self.now) {
+            return;
+        }
+
+        self.count("judged: retirement");
+        let mut keepers = (0..HOSTS.len()).filter(|other| stored.value_on(*other).is_some());
+        let has_substitute = keepers.any(|keeper| self.hosts[keeper].is_working(service, self.now));
+        if !has_substitute || stored.value_on(host).is_some() {
+            self.fail(
+                Promise::RetiresLast,
+                format!("h{host} retires {}", SERVICES[service]),
+            );
+        }
+    }
+
+    pub(super) fn check_convergence(&mut self) {
+        if !self.has_converged() {
+            let lagging = self.read_progress(None).lagging;
+            self.fail(Promise::Converges, format!("{lagging:?}"));
+        }
+    }
+
+    fn has_file(&self, host: usize, service: usize, file: SiteFile) -> bool {
+        self.hosts[host].passed(service) == file[service].value_on(host)
+    }
+
+    fn has_had_fault(&self, since: Millis) -> bool {
+        self.hosts.iter().any(|host| host.is_troubled_since(since))
+    }
+
+    fn fail(&mut self, promise: Promise, mut detail: String) {
+        self.trace(format_args!("!! {promise:?}: {detail}"));
+        detail += &format!(" at {} ms", self.now);
+        self.violation.get_or_insert((promise, detail));
+    }
+}

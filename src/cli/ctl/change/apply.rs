@@ -7,18 +7,17 @@ use tokio::time::timeout;
 
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
-use super::applied_file::{AppliedFile, ReportPolicy};
+use super::ChangeFlags;
 use super::check::{CheckedChange, ShownWarnings, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
 use super::interruption::explain_interruptions;
 use super::queue::QueueWait;
 use super::report::ChangeReport;
 use super::unused_hooks::UnusedHooks;
-use super::wait::{Awaited, ChangeWait};
+use super::wait::{ChangeWait, find_hooks};
 use super::write::PendingWrite;
-use super::{ChangeFlags, legacy_wait};
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::print_progress;
+use crate::rollout::{AppliedFile, AwaitedHooks, ReportPolicy, print_progress};
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions};
 
@@ -69,7 +68,7 @@ struct ApplyFlags {
 struct WrittenChange {
     change: AppliedChange,
     plan: PlannedChange,
-    awaited: Option<Awaited>,
+    awaited: Option<AwaitedHooks>,
     warnings: ShownWarnings,
     unused: UnusedHooks,
 }
@@ -146,15 +145,14 @@ async fn apply(
         limit,
         report,
     };
-    let result = match &awaited {
-        Some(Awaited::Hooks(hooks)) => {
-            let following = Box::pin(wait.follow(hooks, queue.deadline()));
-            unused.guard_wait(session, following).await
-        }
-        Some(Awaited::Rollouts(rollouts)) => {
-            Box::pin(legacy_wait::run(&mut wait, rollouts, &plan)).await
-        }
-        None => return Ok(()),
+    let Some(hooks) = &awaited else {
+        return Ok(());
+    };
+    let following = Box::pin(wait.follow(hooks, queue.deadline()));
+    let result = if hooks.has_outcomes {
+        unused.guard_wait(session, following).await
+    } else {
+        following.await
     };
 
     // Print any template warnings that have appeared since the change was applied. Use a timeout,
@@ -183,10 +181,11 @@ async fn try_write(
 
     let mut awaited = None;
     if flags.change.wait {
-        awaited = Some(Awaited::find(session, wanted.api, &wanted.prefixes).await?);
+        awaited = Some(find_hooks(session, wanted.api, &wanted.prefixes).await?);
     }
 
-    let is_guarded = flags.undo_on_failure && matches!(awaited, Some(Awaited::Hooks(_)));
+    let is_guarded =
+        flags.undo_on_failure && awaited.as_ref().is_some_and(|hooks| hooks.has_outcomes);
     let request = ApplyRequest {
         wanted: wanted.clone(),
         expect: Some(plan.state.clone()),

@@ -10,11 +10,10 @@ use oxetcd_fleet::rollout::advice::{format_command, format_host_command};
 use oxetcd_fleet::services::view::{ServiceHost, ServiceView};
 use oxetcd_rollout::verdict::{AwaitedInstances, Job, list_down};
 
-use super::observer::{Observer, describe_down};
 use super::report::ChangeReport;
 use crate::Exit;
 use crate::rollout::explain::{RESPONSE_TIMEOUT, to_line};
-use crate::rollout::{AwaitedHooks, WaitDeadline, print_progress};
+use crate::rollout::{AwaitedHooks, Observer, WaitDeadline, describe_down, print_progress};
 use crate::session::Session;
 
 /// The instances whose fate the outcome of a change does not tell: those that were not down before it,

@@ -1,17 +1,14 @@
 //! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes.
 
-mod applied_file;
 pub(super) mod apply;
 mod check;
+mod compat;
 pub(super) mod diff;
 mod file;
 mod hook_keys;
 mod instances;
 mod interruption;
 mod leftovers;
-mod legacy_queue;
-mod legacy_wait;
-mod observer;
 mod queue;
 mod report;
 mod revert;
@@ -27,7 +24,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-pub(super) use self::applied_file::{AppliedFile, ReportPolicy};
 pub(super) use self::instances::{Bystanders, report_doubts};
 pub(super) use self::interruption::explain_interruptions;
 pub(super) use self::queue::QueueWait;

@@ -9,7 +9,6 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_base::api::Api;
-use oxetcd_client::RecordError;
 use oxetcd_fleet::history::{PlannedChange, WantedKeys};
 use oxetcd_fleet::rollout::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 
@@ -18,7 +17,7 @@ use super::revert::list_reverted;
 use super::verb::Verb;
 use crate::Exit;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{POLL_INTERVAL, WaitDeadline, print_progress};
+use crate::rollout::{POLL_INTERVAL, WaitDeadline, fetch_queue, print_progress};
 use crate::session::Session;
 
 /// The grace period before a job overtakes a stuck change. The restart of a hook service or a
@@ -273,17 +272,6 @@ fn list_affected_keys(
 
     let changed = plan.keys.iter().map(|diff| diff.key.to_text().into_owned());
     changed.chain(watched.iter().cloned()).collect()
-}
-
-pub(super) async fn fetch_queue(
-    session: &Session,
-    wanted: &WantedKeys,
-    query: &ChangeQueueQuery,
-) -> Result<ChangeQueue, RecordError> {
-    match session.client.fetch_change_queue(query).await {
-        Err(error) if error.is_final() => super::legacy_queue::fetch(session, wanted).await,
-        result => result,
-    }
 }
 
 fn describe_wait(change: &OpenChange) -> String {

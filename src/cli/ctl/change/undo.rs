@@ -15,7 +15,7 @@ use super::instances::Bystanders;
 use super::report::ChangeReport;
 use super::site_undo::refuse_retirement;
 use super::verb::Verb;
-use super::wait::{Awaited, ChangeWait, add_note};
+use super::wait::{ChangeWait, add_note, find_hooks};
 use crate::rollout::{AwaitedHooks, WaitDeadline};
 use crate::session::{self, Session};
 use crate::site_names::{find_site, name_keys_in_error};
@@ -83,9 +83,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             // Skip looking up the affected hooks if the history lacks some of the change's keys or
             // values (`is_partial`). The server will refuse that undo anyway, and say why.
             if let Some(site) = &site {
-                awaited = Some(Awaited::Hooks(
-                    AwaitedHooks::find_in_site(session, site).await?,
-                ));
+                awaited = Some(AwaitedHooks::find_in_site(session, site).await?);
                 bystanders = Some(Box::pin(find_bystanders(session, site, &entry)).await);
             } else if let Some(api) = entry.api
                 && !entry.is_partial
@@ -114,12 +112,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             report: &mut report,
         };
         let deadline = WaitDeadline::new(limit);
-        let hooks = match &awaited {
-            Some(Awaited::Hooks(hooks)) => hooks,
-            Some(Awaited::Rollouts(rollouts)) => {
-                return wait.wait_for_keys(rollouts, deadline).await?.to_result();
-            }
-            None => return Ok(()),
+        let Some(hooks) = &awaited else {
+            return Ok(());
         };
         let waited = Box::pin(wait.follow(hooks, deadline.clone())).await;
 
@@ -165,7 +159,11 @@ async fn find_bystanders(session: &Session, site: &str, change: &HistoryEntry) -
 }
 
 /// Finds the hooks that watch the keys of a change. Fails if there is none.
-async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<Awaited, Exit> {
+async fn find_hooks_of(
+    session: &Session,
+    api: Api,
+    keys: &[KeyDiff],
+) -> Result<AwaitedHooks, Exit> {
     let mut paths: Vec<String> = keys
         .iter()
         .map(|diff| diff.key.to_text().into_owned())
@@ -187,5 +185,5 @@ async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<
         }
     }
 
-    Awaited::find(session, api, &paths).await
+    find_hooks(session, api, &paths).await
 }

@@ -1,7 +1,7 @@
 //! The `--wait` option of `apply` and `undo`.
 //!
 //! From cluster version 6 on, the leader records the outcome of each change, and performs any
-//! automatic undo. `observer` polls until the job has a verdict, and this module reports it.
+//! automatic undo. The `Observer` polls until the job has a verdict, and this module reports it.
 
 use std::time::Duration;
 
@@ -16,36 +16,24 @@ use oxetcd_fleet::rollout::{
 use oxetcd_fleet::services::view::ServiceView;
 use oxetcd_rollout::verdict::{
     AwaitedInstances, ChangeRole, ChangeVerdict, Fault, Goal, Job, Question, ValueLoss,
-    find_decisive_change, find_lost_value,
+    find_decisive_change,
 };
 
-use super::applied_file::{AppliedFile, ReportPolicy};
+use super::compat::UnguardedChange;
 use super::instances::explain_down;
 use super::interruption::{PendingWork, set_pending};
 use super::leftovers::report_leftovers;
-use super::observer::Observer;
 use super::report::ChangeReport;
 use super::running_units::report_running_units;
 use super::verb::Verb;
+use crate::Exit;
 use crate::rollout::explain::{describe, to_line};
 use crate::rollout::{
-    AwaitedHooks, AwaitedRollouts, FollowedChange, WaitDeadline, WaitReport, explain_lagging,
-    find_overlapping, print_progress,
+    AppliedFile, AwaitedHooks, FollowedChange, KeysReport, Observer, ReportPolicy, WaitDeadline,
+    explain_lagging, print_progress,
 };
 use crate::session::Session;
 use crate::terminal::diff::to_safe_line;
-use crate::{Exit, Output};
-
-pub(super) const NO_CHANGE: &str =
-    "this run changed no key; etcdctl history lists the earlier changes";
-
-#[expect(clippy::large_enum_variant, reason = "a process has only one")]
-pub(super) enum Awaited {
-    Hooks(AwaitedHooks),
-    /// Only the hooks that set `rollout`. Used below cluster version 6, which does not track the
-    /// progress of other hooks.
-    Rollouts(AwaitedRollouts),
-}
 
 pub(crate) struct ChangeWait<'a> {
     pub(crate) session: &'a Session,
@@ -66,30 +54,16 @@ pub(crate) struct AppliedSite {
     pub(crate) health: Result<(), Exit>,
 }
 
-impl Awaited {
-    /// Finds the hooks that watch `prefixes`, and fails if there are none. Call this before writing
-    /// the change, because the error tells the user that nothing was changed.
-    pub(super) async fn find(
-        session: &Session,
-        api: Api,
-        prefixes: &[String],
-    ) -> Result<Self, Exit> {
-        let search = async {
-            let overview = session.client.fetch_rollouts().await?;
-            if overview.has_coordinator {
-                AwaitedHooks::find(session, api, prefixes)
-                    .await
-                    .map(Self::Hooks)
-            } else {
-                find_overlapping(session, api, prefixes, overview.has_shared_queue)
-                    .await
-                    .map(Self::Rollouts)
-            }
-        };
-
-        let note = "nothing was changed, since --wait found no rollout or hook to follow";
-        Box::pin(search).await.map_err(|exit| add_note(exit, note))
-    }
+/// Finds the hooks that watch `prefixes`, and fails if there are none. Call this before writing
+/// the change, because the error tells the user that nothing was changed.
+pub(super) async fn find_hooks(
+    session: &Session,
+    api: Api,
+    prefixes: &[String],
+) -> Result<AwaitedHooks, Exit> {
+    let found = Box::pin(AwaitedHooks::find(session, api, prefixes)).await;
+    let note = "nothing was changed, since --wait found no rollout or hook to follow";
+    found.map_err(|exit| add_note(exit, note))
 }
 
 impl<'a> ChangeWait<'a> {
@@ -139,44 +113,17 @@ impl<'a> ChangeWait<'a> {
         })
     }
 
-    /// Fails if a value of the file was undone during the wait, or was replaced by a failed change.
-    /// Only a wait below cluster version 6 needs this, because it has no verdict.
-    pub(super) async fn confirm_values(&mut self) -> Result<(), Exit> {
-        let Some(file) = self.file else {
-            return Ok(());
-        };
-
-        let exit = match Box::pin(file.compare_again()).await {
-            Ok((differing, later)) => match find_lost_value(&differing, &later) {
-                Some((key, loss)) => self.explain_missing(&describe_loss(key, loss)),
-                None => return Ok(()),
-            },
-            Err(error) => self.explain_error(error.into()),
-        };
-        self.report.mark_incomplete();
-        Err(exit)
-    }
-
-    /// Waits until the hosts have applied the current keys, and adds each host's status to the
-    /// report.
-    pub(super) async fn wait_for_keys(
-        &mut self,
-        rollouts: &AwaitedRollouts,
-        deadline: WaitDeadline,
-    ) -> Result<WaitReport, Exit> {
-        let waited = rollouts.wait(self.session, deadline).await;
-        let waited = waited.map_err(|exit| self.explain_error(exit))?;
-        self.report_keys(&waited)?;
-        Ok(waited)
-    }
-
     fn to_job(&self, hooks: &AwaitedHooks) -> Job {
         Job {
             goal: match self.verb {
                 Verb::Apply { .. } | Verb::Revert => Goal::File,
                 Verb::Undo => Goal::Undo,
             },
-            change: self.change.id,
+            change: if hooks.has_outcomes {
+                self.change.id
+            } else {
+                None
+            },
             start: hooks.start.clone(),
             allows_no_hooks: hooks.policy.allows_no_hooks,
             ..Job::default()
@@ -212,7 +159,9 @@ impl<'a> ChangeWait<'a> {
             let is_undo = self.verb == Verb::Undo;
             self.report_change("wait", is_undo, decisive).await?;
         } else if let Some(keys) = &observer.keys {
-            self.report_keys(keys)?;
+            let hosts = self.select_hosts(keys.format_hosts(), keys.to_result().is_ok());
+            let json = keys.to_json(self.session).await;
+            self.report.add("wait", &hosts, json)?;
         }
 
         match ended {
@@ -228,9 +177,17 @@ impl<'a> ChangeWait<'a> {
         observer: &Observer<'_>,
         fault: Fault,
     ) -> Exit {
+        if let Some(waited) = &observer.keys
+            && let Err(exit) = waited.to_result()
+        {
+            return self.explain_keys(hooks, waited, exit).await;
+        }
+
         let exit = match fault {
             Fault::Change(id) => return Box::pin(self.explain_change(hooks, observer, id)).await,
-            Fault::Keys => return self.explain_keys(observer),
+            Fault::Halted | Fault::Reversed(_) => {
+                unreachable!("only the present keys have this fault")
+            }
             Fault::Unconfirmed => {
                 return Exit::incomplete("no host has confirmed the keys: start or resume a host");
             }
@@ -249,7 +206,8 @@ impl<'a> ChangeWait<'a> {
                     "not all hooks have applied its other keys".to_owned()
                 };
                 let lagging = observer.seen.lagging_results();
-                let reason = Box::pin(explain_lagging(self.session, summary, lagging)).await;
+                let causes = Box::pin(explain_lagging(self.session, lagging)).await;
+                let reason = [vec![summary], causes].concat().join("\n");
                 note_success(observer, self.explain_missing(&reason))
             }
             Fault::LostValue(key, loss) => self.explain_missing(&describe_loss(&key, loss)),
@@ -302,18 +260,34 @@ impl<'a> ChangeWait<'a> {
         format!("{cause}\nchange {id} {state}, and it has keys of this {noun}")
     }
 
-    fn explain_keys(&self, observer: &Observer<'_>) -> Exit {
-        let note = match self.change.id {
-            Some(id) => {
-                format!("change {id} was not undone, because the failure is about other keys")
-            }
-            None => NO_CHANGE.to_owned(),
+    /// Adds to `exit`, the failure of the present keys, what has become of the job's change.
+    async fn explain_keys(
+        &mut self,
+        hooks: &AwaitedHooks,
+        waited: &KeysReport,
+        exit: Exit,
+    ) -> Exit {
+        let Some(id) = self.change.id else {
+            let note = "this run changed no key; etcdctl history lists the earlier changes";
+            return add_note(exit, note);
         };
-
-        match observer.keys.as_ref().map(WaitReport::to_result) {
-            Some(Err(exit)) => add_note(exit, &note),
-            Some(Ok(())) | None => Exit::incomplete(note),
+        if hooks.has_outcomes {
+            let note =
+                format!("change {id} was not undone, because the failure is about other keys");
+            return add_note(exit, &note);
         }
+
+        let Some(file) = self.file else {
+            return exit;
+        };
+        let failed = UnguardedChange {
+            session: self.session,
+            hooks,
+            id,
+            plan: file.plan,
+            limit: self.limit,
+        };
+        Box::pin(failed.conclude(self.verb, waited, exit, self.report)).await
     }
 
     /// Builds the error for values that are not in force, although the job's change has not failed.
@@ -342,15 +316,10 @@ impl<'a> ChangeWait<'a> {
             Question::Change(..)
             | Question::Leftovers(_)
             | Question::Keys
+            | Question::Reversals
             | Question::OtherJobs
             | Question::Values => self.explain_error(exit),
         }
-    }
-
-    fn report_keys(&mut self, waited: &WaitReport) -> Result<(), Exit> {
-        let has_succeeded = waited.to_result().is_ok();
-        let hosts = self.select_hosts(waited.format_hosts(), has_succeeded);
-        self.report.add("wait", &hosts, waited.to_json())
     }
 
     /// Drops the states of the hosts after a success that has a summary of its own.
@@ -414,10 +383,7 @@ impl<'a> ChangeWait<'a> {
         is_undo: bool,
         followed: &FollowedChange,
     ) -> Result<(), Exit> {
-        let mut json = json!(null);
-        if self.session.output == Output::Json {
-            json = followed.to_json(self.session).await;
-        }
+        let json = followed.to_json(self.session).await;
         let hosts = self.select_hosts(followed.format_hosts(), followed.has_succeeded());
         self.report.add(field, &hosts, json)?;
         report_leftovers(self.session, &followed.progress, self.report)?;

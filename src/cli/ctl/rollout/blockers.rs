@@ -1,9 +1,8 @@
 //! Explains why hosts are waiting for their turn, and which commands unblock them.
 
 use oxetcd_fleet::rollout::advice::format_command;
-use oxetcd_fleet::rollout::{
-    ListedBlocker, ListedHost, ListedRollout, Obstacle, OutCause, Overview,
-};
+use oxetcd_fleet::rollout::{ListedBlocker, ListedRollout, Obstacle, OutCause, Overview};
+use oxetcd_rollout::verdict::awaits_retry;
 
 use super::explain::{SilentHosts, to_line};
 
@@ -63,14 +62,6 @@ pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
         })
     });
     waiters.collect()
-}
-
-/// Returns whether a host has failed and is waiting to retry, while the rollout continues without
-/// it.
-pub(super) fn awaits_retry(host: &ListedHost) -> bool {
-    host.blocker
-        .as_ref()
-        .is_some_and(|blocker| blocker.kind == ListedBlocker::SET_ASIDE)
 }
 
 impl Waiters<'_> {

@@ -11,7 +11,7 @@ use oxetcd_fleet::rollout::{HookResult, HookStage, Overview, Phase};
 
 use super::blockers::{Waiters, list_waiting_hooks};
 use super::explain::RESPONSE_TIMEOUT;
-use super::hooks::list_unregistered;
+use super::hooks::find_participant;
 use crate::session::Session;
 
 /// How long etcdctl waits without seeing progress before it gives up, unless `--timeout` is set.
@@ -132,8 +132,9 @@ impl WaitDeadline {
 /// timeout. `idle` is the time since the last progress.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     // Look for a hook that is applying or rolling back a change outside any rollout.
-    let is_running = list_unregistered(overview, hooks)
+    let is_running = hooks
         .iter()
+        .filter(|hook| find_participant(overview, hook).is_none())
         .any(|hook| matches!(hook.stage, HookStage::Changing | HookStage::RollingBack));
     // Also look for a hook that has applied the change, but whose service the leader has yet to
     // confirm as healthy.

@@ -132,7 +132,7 @@ pub(crate) async fn detail_halt(
 }
 
 /// Describes the failure that halted a rollout: its time, step and output, and the change that led to it.
-pub(super) async fn describe_cause(
+pub(crate) async fn describe_cause(
     session: &Session,
     rollout: &ListedRollout,
     halt: &ListedHalt,
@@ -177,7 +177,7 @@ pub(super) fn format_time(seconds: u64) -> Option<String> {
     Some(time.strftime("%F %TZ").to_string())
 }
 
-pub(super) fn indent(lines: Vec<String>) -> impl Iterator<Item = String> {
+pub(crate) fn indent(lines: Vec<String>) -> impl Iterator<Item = String> {
     lines.into_iter().map(|line| format!("  {line}"))
 }
 

@@ -1,5 +1,4 @@
-//! Finds the hooks that `apply --wait` and `undo --wait` wait for, and reads their progress. Needs
-//! cluster version 6.
+//! Finds the hooks that a command waits for, and reads their progress.
 
 use std::time::Duration;
 
@@ -8,7 +7,9 @@ use tokio::time::{sleep, timeout};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_client::{Fault, RecordError};
-use oxetcd_fleet::rollout::{ChangeProgress, Group, HookResult, HookStage, ProgressQuery};
+use oxetcd_fleet::rollout::{
+    ChangeProgress, Group, HookResult, HookStage, Overview, Phase, ProgressQuery, RolloutQuery,
+};
 use oxetcd_rollout::verdict::list_lagging_at_start;
 
 use super::deadline::WaitDeadline;
@@ -18,7 +19,6 @@ use super::followed::FollowedChange;
 use super::hooks::{DETAILED_FAILURES_MAX, detail_hook, summarize_hook};
 use super::progress::WaitProgress;
 use super::selection::RolloutSelection;
-use super::wait::{AwaitedRollouts, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
 use crate::Exit;
 use crate::session::Session;
 use crate::steps::StepDisplay;
@@ -28,10 +28,19 @@ use crate::steps::StepDisplay;
 /// first host reports.
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The state hooks that `apply --wait` or `undo --wait` waits for. They are selected by the key
-/// prefixes that they watch.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The minimum time to wait for hosts to confirm that they have reread their keys and hook files.
+/// It applies even if `--timeout` is shorter.
+pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
+
+/// The state hooks that a command waits for.
 pub(crate) struct AwaitedHooks {
-    pub(crate) rollouts: AwaitedRollouts,
+    pub(super) selection: RolloutSelection,
+    /// Whether the cluster can probe hosts, which needs cluster version 5.
+    has_shared_queue: bool,
+    /// Whether the leader records the outcome of each change, which needs cluster version 6.
+    pub(crate) has_outcomes: bool,
     query: ProgressQuery,
     /// The rollouts whose hooks are asked to reread their keys at once.
     groups: Vec<Group>,
@@ -72,6 +81,19 @@ pub(crate) struct ChangePoller {
 }
 
 impl AwaitedHooks {
+    /// Selects hooks for a job that follows no change.
+    pub(super) fn new(selection: RolloutSelection, overview: &Overview) -> Self {
+        Self {
+            selection,
+            has_shared_queue: overview.has_shared_queue,
+            has_outcomes: overview.has_coordinator,
+            query: ProgressQuery::default(),
+            groups: Vec::new(),
+            start: ChangeProgress::default(),
+            policy: HookPolicy::HAND_WRITTEN,
+        }
+    }
+
     /// Finds the hooks whose watched keys overlap any of `prefixes`.
     ///
     /// # Errors
@@ -82,7 +104,17 @@ impl AwaitedHooks {
         api: Api,
         prefixes: &[String],
     ) -> Result<Self, Exit> {
-        Self::discover(session, api, prefixes, HookPolicy::HAND_WRITTEN).await
+        let overview = session.client.fetch_rollouts().await?;
+        if overview.has_coordinator {
+            return Self::discover(session, api, prefixes, HookPolicy::HAND_WRITTEN).await;
+        }
+
+        let prefixes = prefixes.to_vec();
+        let hooks = Self::new(RolloutSelection::Overlapping { api, prefixes }, &overview);
+        hooks
+            .selection
+            .filter(hooks.fetch_rollouts(session, &[]).await?)?;
+        Ok(hooks)
     }
 
     /// Finds the hooks of a site. There may be none yet, because the change itself creates them.
@@ -130,26 +162,55 @@ impl AwaitedHooks {
             sleep(POLL_INTERVAL).await;
         };
 
-        let rollouts = AwaitedRollouts {
+        let mut hooks = Self {
             selection: RolloutSelection::Overlapping {
                 api,
                 prefixes: prefixes.to_vec(),
             },
             has_shared_queue: true,
-            may_end_empty: policy.allows_no_hooks,
-        };
-        let overview = deadline
-            .retry(session, || rollouts.fetch(session, &[]))
-            .await?;
-        let selected = rollouts.selection.filter(overview)?.rollouts;
-
-        Ok(Self {
-            rollouts,
+            has_outcomes: true,
             query,
-            groups: selected.into_iter().map(|rollout| rollout.group).collect(),
+            groups: Vec::new(),
             start: progress,
             policy,
-        })
+        };
+        let selected = hooks.fetch_selected(session, &deadline).await?.rollouts;
+        hooks.groups = selected.into_iter().map(|rollout| rollout.group).collect();
+        Ok(hooks)
+    }
+
+    pub(crate) async fn fetch_selected(
+        &self,
+        session: &Session,
+        deadline: &WaitDeadline,
+    ) -> Result<Overview, Exit> {
+        let read = || self.fetch_rollouts(session, &[]);
+        self.selection.filter(deadline.retry(session, read).await?)
+    }
+
+    /// Fetches the rollouts. From cluster version 5 on, also asks the hosts of the rollouts in
+    /// `probed` to reread their keys and hook files, and to confirm that they are up to date.
+    pub(super) async fn fetch_rollouts(
+        &self,
+        session: &Session,
+        probed: &[Group],
+    ) -> Result<Overview, RecordError> {
+        if !self.has_shared_queue {
+            return session.client.fetch_rollouts().await;
+        }
+
+        let query = RolloutQuery {
+            prefixes: self.selection.list_prefixes(),
+            probe: probed.to_vec(),
+        };
+        let mut overview = session.client.query_rollouts(&query).await?;
+
+        for rollout in &mut overview.rollouts {
+            for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
+                session.mask(&mut halt.output);
+            }
+        }
+        Ok(overview)
     }
 
     pub(crate) fn to_display<'a>(&'a self, session: &'a Session) -> StepDisplay<'a> {
@@ -172,7 +233,7 @@ impl AwaitedHooks {
     /// Asks the hooks to reread their keys without waiting for the debounce delay. Ignores an
     /// error, because the request only saves time.
     pub(crate) async fn skip_debounce(&self, session: &Session) {
-        let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
+        let _ = timeout(RESPONSE_TIMEOUT, self.fetch_rollouts(session, &self.groups)).await;
     }
 
     /// Fetches the present state of the hooks, and the changes in progress.
@@ -217,19 +278,6 @@ impl AwaitedHooks {
         let read = || session.client.fetch_progress(&query);
         deadline.retry(session, read).await
     }
-
-    /// Returns whether the time for the `lagging` hooks is over. A running turn extends it.
-    pub(crate) async fn is_overdue(
-        &self,
-        session: &Session,
-        lagging: &[HookResult],
-        deadline: &mut WaitDeadline,
-    ) -> Result<bool, Exit> {
-        let read = || self.rollouts.fetch(session, &[]);
-        let overview = deadline.retry(session, read).await?;
-        let overview = self.rollouts.selection.filter(overview)?;
-        Ok(deadline.check(session, &overview, lagging).await)
-    }
 }
 
 impl ChangePoller {
@@ -261,12 +309,12 @@ impl ChangePoller {
         // rollouts then already include the resulting halt.
         let read = || async {
             let progress = session.client.fetch_progress(&query).await?;
-            Ok::<_, RecordError>((progress, hooks.rollouts.fetch(session, &[]).await?))
+            Ok::<_, RecordError>((progress, hooks.fetch_rollouts(session, &[]).await?))
         };
         match deadline.retry(session, read).await {
             Ok((progress, overview)) => {
                 followed.progress = progress;
-                followed.overview = hooks.rollouts.selection.filter(overview)?;
+                followed.overview = hooks.selection.filter(overview)?;
             }
             Err(error) if error.fault() == Fault::Refused => return Err(error.into()),
             Err(error) => {
@@ -297,13 +345,23 @@ impl ChangePoller {
     }
 }
 
-/// Describes each of the hooks that have not caught up, below the line `summary`.
-pub(crate) async fn explain_lagging(
-    session: &Session,
-    summary: String,
-    hooks: &[HookResult],
-) -> String {
-    let mut lines = vec![summary];
+/// Returns the delay before the next poll. The delay grows with the number of waiting hosts,
+/// because each of them makes a poll more expensive.
+pub(super) fn choose_pause(
+    overview: &Overview,
+    elapsed: Duration,
+    remaining: Duration,
+) -> Duration {
+    let hosts = overview.rollouts.iter().flat_map(|rollout| &rollout.hosts);
+    let waiting = hosts.filter(|host| host.phase == Phase::Waiting);
+    let pause: Duration = waiting.take(40).map(|_| POLL_INTERVAL / 5).sum();
+    let longest = elapsed.min(remaining);
+    pause.min(longest).max(POLL_INTERVAL)
+}
+
+/// Describes each of the hooks that have not caught up.
+pub(crate) async fn explain_lagging(session: &Session, hooks: &[HookResult]) -> Vec<String> {
+    let mut lines = Vec::new();
 
     for (position, hook) in hooks.iter().enumerate() {
         lines.push(summarize_hook(hook));
@@ -311,7 +369,7 @@ pub(crate) async fn explain_lagging(
             lines.extend(indent(detail_hook(session, hook, 0).await));
         }
     }
-    lines.join("\n")
+    lines
 }
 
 /// Builds the error to report when no state hook watches `query.prefixes`. The message includes the

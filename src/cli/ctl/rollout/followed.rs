@@ -13,7 +13,7 @@ use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
 use super::faults::describe_lost_instances;
 use super::hooks::{
     DETAILED_FAILURES_MAX, HookLine, RETIRED, detail_hook, find_participant, find_rollout,
-    is_unfinished, list_hosts_at, name_stage, summarize_hook,
+    list_hosts_at, name_stage, summarize_hook, to_wait_json,
 };
 use super::status::list_notes;
 use super::suspects::{describe_suspects, read_change};
@@ -151,27 +151,12 @@ impl FollowedChange {
                 }
             }
         }
-        if session.hides_values() {
-            explain::hide_output(&mut rollouts);
-        }
 
-        let silent = if self.has_succeeded() {
-            None
-        } else {
-            SilentHosts::read(session, &rollouts).await.names
-        };
-        json!({
-            "rollouts": rollouts,
-            "silent": silent,
-            "complete": self.has_succeeded(),
-            "pending": list_hosts_at(hooks, is_unfinished),
-            "drained": list_hosts_at(hooks, |stage| stage == HookStage::Drained),
-            "leftOut": list_hosts_at(hooks, HookStage::is_left_out),
-            "hooks": hooks,
-            "change": self.id,
-            "outcome": self.progress.outcome,
-            "undoneBy": self.progress.undone_by,
-        })
+        let mut json = to_wait_json(session, rollouts, hooks, self.has_succeeded()).await;
+        json["change"] = json!(self.id);
+        json["outcome"] = json!(self.progress.outcome);
+        json["undoneBy"] = json!(self.progress.undone_by);
+        json
     }
 
     /// Returns a multi-line message that says why the change has not succeeded. Also suggests

@@ -3,12 +3,15 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::{Value, json};
+
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::report::legacy::tells_of_foreign_file;
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 
-use super::explain::{advise_diff, describe, to_line};
+use super::explain::{SilentHosts, advise_diff, describe, hide_output, to_line};
+use crate::Output;
 use crate::failures::describe_failure;
 use crate::session::Session;
 use crate::site_names::{find_service, name_keys_of};
@@ -126,14 +129,30 @@ pub(super) fn find_participant<'a>(
     rollout.hosts.iter().find(|host| host.name == hook.host)
 }
 
-pub(super) fn list_unregistered<'a>(
-    overview: &Overview,
-    hooks: &'a [HookResult],
-) -> Vec<&'a HookResult> {
-    hooks
-        .iter()
-        .filter(|hook| find_participant(overview, hook).is_none())
-        .collect()
+/// Returns the JSON fields that the results of all waits have.
+pub(super) async fn to_wait_json(
+    session: &Session,
+    mut rollouts: Vec<ListedRollout>,
+    hooks: &[HookResult],
+    is_complete: bool,
+) -> Value {
+    if session.hides_values() {
+        hide_output(&mut rollouts);
+    }
+
+    let mut silent = None;
+    if !is_complete && session.output == Output::Json {
+        silent = SilentHosts::read(session, &rollouts).await.names;
+    }
+    json!({
+        "rollouts": rollouts,
+        "silent": silent,
+        "complete": is_complete,
+        "pending": list_hosts_at(hooks, is_unfinished),
+        "drained": list_hosts_at(hooks, |stage| stage == HookStage::Drained),
+        "leftOut": list_hosts_at(hooks, HookStage::is_left_out),
+        "hooks": hooks,
+    })
 }
 
 /// Returns the sorted, unique names of the hosts on which some hook's stage satisfies
@@ -148,7 +167,7 @@ pub(super) fn list_hosts_at(
 }
 
 /// Returns whether a hook in this stage is pending or has failed, either of which keeps `--wait` from succeeding.
-pub(super) fn is_unfinished(stage: HookStage) -> bool {
+fn is_unfinished(stage: HookStage) -> bool {
     stage.is_pending() || stage.is_failure()
 }
 

@@ -1,6 +1,8 @@
 //! `etcdctl rollout`: shows, pauses, resumes and waits for the changes that hosts apply in turns.
 
+mod applied_file;
 pub(super) mod blockers;
+mod compat;
 mod deadline;
 mod early_causes;
 pub(super) mod explain;
@@ -8,14 +10,15 @@ pub(super) mod faults;
 mod follow;
 mod followed;
 mod hooks;
+mod keys_poller;
+mod keys_report;
+mod observer;
 mod operator;
-mod outcome;
 mod progress;
 pub(super) mod restart;
 mod selection;
 mod status;
 mod suspects;
-mod targets;
 mod wait;
 
 use clap::{Arg, ArgMatches, Command};
@@ -23,15 +26,16 @@ use clap::{Arg, ArgMatches, Command};
 use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
 
+pub(crate) use self::applied_file::{AppliedFile, ReportPolicy, fetch_queue};
 pub(crate) use self::deadline::WaitDeadline;
-pub(crate) use self::follow::{AwaitedHooks, ChangePoller, explain_lagging};
+pub(crate) use self::follow::{AwaitedHooks, POLL_INTERVAL, explain_lagging};
 pub(crate) use self::followed::FollowedChange;
-pub(crate) use self::outcome::{WaitOutcome, WaitReport};
+pub(crate) use self::keys_report::KeysReport;
+pub(crate) use self::observer::{Observer, await_keys, describe_down};
 pub(crate) use self::progress::print_progress;
 use self::selection::RolloutSelection;
 pub(crate) use self::status::explain_host;
 pub(crate) use self::suspects::name_suspects;
-pub(crate) use self::wait::{AwaitedRollouts, POLL_INTERVAL, find_overlapping};
 use super::{Exit, GlobalOptions, args, global, session};
 
 pub(crate) fn command() -> Command {

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
+use oxetcd_rollout::verdict::AwaitedKeys;
 use oxetcd_system::host::stderr;
 
 use super::blockers::{describe_absent_followers, list_waiting_hooks};
 use super::explain::{SilentHosts, describe, name_phase};
-use super::hooks::{HookLine, format_label, list_unregistered, name_stage};
-use super::targets::WaitTargets;
+use super::hooks::{HookLine, format_label, name_stage};
 use crate::Output;
 use crate::session::Session;
 use crate::site_names::name_keys_of;
@@ -204,27 +204,17 @@ pub(crate) fn print_progress(session: &Session, line: &str) {
 
 /// Lists the current status line of each hook on each host. For hooks that take part in a rollout,
 /// omits drained hosts.
-pub(super) fn list_steps<'a>(
-    targets: &'a WaitTargets,
-    overview: &'a Overview,
-) -> Vec<HookLine<'a>> {
-    let mut steps = Vec::new();
-    for rollout in &overview.rollouts {
-        let hosts = rollout.hosts.iter().filter(|host| !host.is_drained);
-        steps.extend(hosts.map(|host| find_step(targets, rollout, host)));
-    }
-
-    steps.extend(
-        list_unregistered(overview, &targets.hooks)
-            .into_iter()
-            .map(HookLine::new),
-    );
-    steps
+pub(super) fn list_steps(keys: &AwaitedKeys) -> Vec<HookLine<'_>> {
+    keys.list_hosts()
+        .filter(|(_, host)| !host.is_drained)
+        .map(|(rollout, host)| find_step(keys, rollout, host))
+        .chain(keys.list_others().map(HookLine::new))
+        .collect()
 }
 
 /// Returns a host's status line while `etcdctl` waits for a rollout.
 fn find_step<'a>(
-    targets: &WaitTargets,
+    keys: &AwaitedKeys,
     rollout: &'a ListedRollout,
     host: &'a ListedHost,
 ) -> HookLine<'a> {
@@ -233,17 +223,17 @@ fn find_step<'a>(
         host: &host.name,
         state: name_stage(HookStage::Waiting),
         detail: None,
-        is_left_out: targets.is_left_out(rollout, host),
+        is_left_out: keys.rate(rollout, host).is_left_out(),
     };
     let is_running = matches!(host.phase, Phase::Changing | Phase::RollingBack);
 
     if step.is_left_out {
         step.state = name_stage(HookStage::Silent);
-    } else if targets.is_unconfirmed(rollout, host) && !is_running {
+    } else if keys.is_unconfirmed(rollout, host) && !is_running {
         // Show "waiting" until the host confirms that it has reread its keys. Its recorded state
         // could still belong to an earlier change.
         return step;
-    } else if !targets.is_pending(rollout, host) {
+    } else if !keys.is_pending(rollout, host) {
         step.state = name_stage(HookStage::Applied);
     } else if host.phase != Phase::Applied || host.waits_for.is_some() {
         step.state = name_phase(rollout, host);

@@ -9,10 +9,11 @@ use oxetcd_base::api::Api;
 use oxetcd_client::random_key;
 use oxetcd_fleet::rollout::advice::format_resume;
 use oxetcd_fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
+use oxetcd_rollout::verdict::Fault;
 
 use super::explain::{describe, to_line};
 use super::selection::RolloutSelection;
-use super::{AwaitedRollouts, WaitDeadline, WaitOutcome, WaitReport, timeout_option};
+use super::{AwaitedHooks, KeysReport, await_keys, timeout_option};
 use crate::session::{self, Session};
 use crate::site_names::{find_service, name_keys_of};
 use crate::steps::{StepDisplay, show_output_option};
@@ -63,7 +64,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let restart = async {
             request(session, &before.group).await?;
             let report = Box::pin(wait(session, &before.group, overview, limit)).await?;
-            conclude(session, &before, &report)
+            conclude(session, &before, &report).await
         };
         restart.await.map_err(|mut exit: Exit| {
             exit.message = name_keys_of(&before.group, &exit.message);
@@ -125,29 +126,31 @@ async fn wait(
     group: &Group,
     overview: Overview,
     limit: Option<Duration>,
-) -> Result<WaitReport, Exit> {
-    let awaited = AwaitedRollouts {
-        selection: RolloutSelection::Named {
-            key: Some(group.key.clone()),
-            api: Some(group.api),
-            hook: Some(group.hook.clone()),
-        },
-        has_shared_queue: true,
-        may_end_empty: false,
+) -> Result<KeysReport, Exit> {
+    let selection = RolloutSelection::Named {
+        key: Some(group.key.clone()),
+        api: Some(group.api),
+        hook: Some(group.hook.clone()),
     };
+    let hooks = AwaitedHooks::new(selection, &overview);
     let display = StepDisplay {
         session,
         api: group.api,
         prefixes: std::slice::from_ref(&group.key),
     };
-    let following = awaited.follow(session, overview, WaitDeadline::new(limit), false);
-    display.during(following).await
+    display
+        .during(await_keys(session, &hooks, overview, limit))
+        .await
 }
 
 /// Prints the hosts that have restarted, and fails unless those are all hosts of `before`, the
 /// rollout before the request.
-fn conclude(session: &Session, before: &ListedRollout, report: &WaitReport) -> Result<(), Exit> {
-    let present = report.list_hosts();
+async fn conclude(
+    session: &Session,
+    before: &ListedRollout,
+    report: &KeysReport,
+) -> Result<(), Exit> {
+    let present = Vec::from_iter(report.keys.list_hosts());
     let mut restarted = Vec::new();
     let mut missing = Vec::new();
 
@@ -167,7 +170,7 @@ fn conclude(session: &Session, before: &ListedRollout, report: &WaitReport) -> R
     }
 
     let result = to_result(&before.group, report, &missing);
-    let mut json = report.to_json();
+    let mut json = report.to_json(session).await;
     json["complete"] = json!(result.is_ok());
     json["restarted"] = json!(restarted);
     json["pending"] = json!(missing);
@@ -179,7 +182,7 @@ fn conclude(session: &Session, before: &ListedRollout, report: &WaitReport) -> R
     Ok(printed?)
 }
 
-fn to_result(group: &Group, report: &WaitReport, missing: &[String]) -> Result<(), Exit> {
+fn to_result(group: &Group, report: &KeysReport, missing: &[String]) -> Result<(), Exit> {
     if missing.is_empty() {
         return report.to_result();
     }
@@ -191,7 +194,7 @@ fn to_result(group: &Group, report: &WaitReport, missing: &[String]) -> Result<(
         )));
     };
 
-    exit.message += &if matches!(report.outcome, WaitOutcome::Halted { .. }) {
+    exit.message += &if report.verdict == Fault::Halted.into() {
         format!(
             "\n{summary}; repair the failed host, and the restart continues when its retry passes, or after {}",
             format_resume(group)

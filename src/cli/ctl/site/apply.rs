@@ -22,12 +22,12 @@ use super::output::fold_repeats;
 use super::print::report_plan;
 use super::{adoption, consent, failure, results};
 use crate::change::{
-    AppliedFile, Bystanders, ChangeReport, ChangeWait, PendingWrite, QueueWait, ReportPolicy,
-    apply as keys_apply, explain_interruptions, report_doubts,
+    Bystanders, ChangeReport, ChangeWait, PendingWrite, QueueWait, apply as keys_apply,
+    explain_interruptions, report_doubts,
 };
 use crate::global::SHOW_OUTPUT;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AwaitedHooks, print_progress};
+use crate::rollout::{AppliedFile, AwaitedHooks, ReportPolicy, print_progress};
 use crate::session::{self, Session};
 use crate::site_names::name_keys_in_error;
 use crate::steps::show_output_option;

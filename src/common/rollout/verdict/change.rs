@@ -7,6 +7,7 @@ use oxetcd_fleet::rollout::state::ChangeRecord;
 use oxetcd_fleet::rollout::{ChangeOutcome, ChangeProgress, HookStage, Suspect};
 
 use super::job::{ChangeRole, Question};
+use super::keys::Reversal;
 use super::values::ValueLoss;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,19 +25,21 @@ pub enum ChangeVerdict {
 pub enum Fault {
     /// The change that decides the job has failed, was superseded, or has not ended in time.
     Change(u64),
-    /// The job's undo has succeeded, but the change `by` has undone it.
+    /// The hosts have finished, but the change `by` has undone the awaited change.
     Undone {
         id: u64,
         by: u64,
     },
     /// A change that has other keys of the file was taken back, or has not ended in time.
     OtherChange(u64),
-    /// Hooks that lack other keys of the file have failed, or have not caught up in time.
+    /// Hooks that lack awaited keys have failed, or have not caught up in time.
     Lagging {
         is_overdue: bool,
     },
-    /// The hosts have not applied the present keys.
-    Keys,
+    /// A halt keeps hosts from applying the present keys.
+    Halted,
+    /// The hosts have finished, but with other values than the awaited ones.
+    Reversed(Vec<Reversal>),
     /// All hosts are silent or drained.
     Unconfirmed,
     LostValue(ByteString, ValueLoss),

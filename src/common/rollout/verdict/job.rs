@@ -37,6 +37,8 @@ pub enum Goal {
     Undo,
     /// All keys of a file or a site, including those that already had their values.
     File,
+    /// The keys that some rollouts have when the job begins, whoever has written them.
+    Rollouts,
 }
 
 /// An observation that a verdict lacks. Each has a `record_` method in `JobObservations`.
@@ -54,6 +56,8 @@ pub enum Question {
     Lagging,
     /// The hosts' confirmation of the present keys.
     Keys,
+    /// The writes that have taken those keys back during the wait.
+    Reversals,
     /// The other jobs that have run, and may have failed the confirmation of the keys.
     OtherJobs,
     /// The keys that differ from the file now, and the changes that have written them.

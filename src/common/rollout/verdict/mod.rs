@@ -9,11 +9,13 @@
 //! - `job` says what a command waits for, and `observations` holds what it has seen so far.
 //! - `rules` decides the verdict of a job.
 //! - `change` has the verdicts, and the rule for one change, which the history and the status use too.
+//! - `keys` turns the hosts' confirmations into results, for a job whose keys have no outcome.
 //! - `values` and `instances` have the rules for replaced values and for the instances of a site.
 
 mod change;
 mod instances;
 mod job;
+mod keys;
 mod observations;
 mod rules;
 #[cfg(test)]
@@ -23,6 +25,10 @@ mod values;
 pub use self::change::{ChangeVerdict, Fault, list_exceptions};
 pub use self::instances::{AwaitedInstances, INSTANCE_GRACE, REPORT_DELAY, list_down};
 pub use self::job::{ChangeRole, Goal, Job, Question, list_lagging_at_start};
-pub use self::observations::{JobObservations, KeysResult};
-pub use self::rules::{RESTART_GRACE, RETRY_GRACE, decide, find_decisive_change};
-pub use self::values::{ValueLoss, find_lost_value};
+pub use self::keys::{
+    AwaitedKeys, KeysProgress, KeysVersion, Reversal, awaits_retry, has_halted_by_loss,
+};
+pub use self::observations::JobObservations;
+pub(crate) use self::rules::{RESTART_GRACE, RETRY_GRACE};
+pub use self::rules::{decide, find_decisive_change, judge_keys};
+pub use self::values::ValueLoss;

@@ -14,6 +14,7 @@ use super::job::{
     ChangeRole, HookId, Job, Question, is_absent, is_unfinished, list_lagging_at_start,
     list_unfinished, to_id,
 };
+use super::keys::{KeysProgress, Reversal};
 
 #[derive(Clone, Debug, Default)]
 pub struct JobObservations {
@@ -30,7 +31,10 @@ pub struct JobObservations {
     pub(super) overlaps: BTreeMap<u64, bool>,
     pub(super) present: Option<ChangeProgress>,
     pub(super) lag: Option<Lag>,
-    pub(super) keys: Option<KeysResult>,
+    pub(super) keys: Option<KeysProgress>,
+    pub(super) reversals: Option<Vec<Reversal>>,
+    /// The IDs of a change that was in progress when the hosts were probed, and of its later undo.
+    pub(super) undo: Option<(u64, u64)>,
     /// The IDs of other jobs' changes, each with whether the keys were checked again after it.
     other_jobs: BTreeMap<u64, bool>,
     /// The keys that differ from the file, and the changes since the job's write.
@@ -40,7 +44,7 @@ pub struct JobObservations {
     pub(super) instances: Option<ServiceView>,
 }
 
-/// The state of the hooks that lack values of the file, although the job's change did not reach them.
+/// The state of the hooks that lack awaited values, for which the job has no outcome.
 #[derive(Clone, Debug)]
 pub(super) struct Lag {
     /// The hooks that have not caught up since the job began.
@@ -49,15 +53,6 @@ pub(super) struct Lag {
     pub(super) results: Vec<HookResult>,
     /// The last time at which not all of them had failed.
     pub(super) pending_at: Duration,
-}
-
-/// The result of asking the hosts to confirm the present keys.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeysResult {
-    Confirmed,
-    /// All hosts are silent or drained.
-    Unconfirmed,
-    Failed,
 }
 
 impl JobObservations {
@@ -114,6 +109,11 @@ impl JobObservations {
         }
         let has_advanced = remaining.len() < before.len();
 
+        self.note_lag(remaining, results);
+        has_advanced
+    }
+
+    fn note_lag(&mut self, remaining: BTreeSet<HookId>, results: Vec<HookResult>) {
         let is_pending = results.is_empty() || results.iter().any(|hook| hook.stage.is_pending());
         let pending_at = match &self.lag {
             Some(lag) if !is_pending => lag.pending_at,
@@ -124,11 +124,29 @@ impl JobObservations {
             results,
             pending_at,
         });
-        has_advanced
     }
 
-    pub fn record_keys(&mut self, result: KeysResult) {
-        self.keys = Some(result);
+    pub fn record_keys(&mut self, keys: KeysProgress) {
+        let mut results = keys.results.clone();
+        results.retain(is_unfinished);
+        self.note_lag(results.iter().map(to_id).collect(), results);
+        self.keys = Some(keys);
+    }
+
+    /// Records the reversals whose keys have changed, and the history since the changes that were `open` at first.
+    pub fn record_reversals(
+        &mut self,
+        reversals: Vec<Reversal>,
+        open: &[u64],
+        mut history: Vec<HistoryEntry>,
+    ) {
+        // Do not rely on `undone_by`, which is set only after the leader has processed the undo.
+        history.retain(|entry| !open.contains(&entry.id));
+        let mut undos = history
+            .iter()
+            .filter_map(|entry| Some((entry.undoes?, entry.id)));
+        self.undo = undos.find(|(undone, _)| open.contains(undone));
+        self.reversals = Some(reversals);
     }
 
     /// Records the changes of other jobs that are in progress.
@@ -151,6 +169,10 @@ impl JobObservations {
         }
 
         self.keys = None;
+        self.lag = None;
+        self.reversals = None;
+        self.asked_at.remove(&Question::Keys);
+        self.overdue.remove(&Question::Keys);
         for is_checked in self.other_jobs.values_mut() {
             *is_checked = true;
         }

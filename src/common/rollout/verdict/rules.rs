@@ -11,14 +11,14 @@ use oxetcd_fleet::rollout::{ChangeOutcome, ChangeProgress, HookStage, Supersessi
 use super::change::{ChangeVerdict, Fault, judge_change};
 use super::instances::{choose_grace, list_down};
 use super::job::{ChangeRole, Goal, Question};
-use super::observations::{JobObservations, KeysResult};
+use super::observations::JobObservations;
 use super::values::find_lost_value;
 
 /// The time that a failed hook gets to retry. The cluster does not say whether it will.
-pub const RETRY_GRACE: Duration = Duration::from_secs(3);
+pub(crate) const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// The time that a hook which cannot begin gets to restart or reconnect.
-pub const RESTART_GRACE: Duration = Duration::from_secs(20);
+pub(crate) const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 /// The longest wait for the reports with the leftovers of an undo. A host normally reports within two seconds.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -151,22 +151,28 @@ fn check_lagging(seen: &JobObservations) -> Check {
     if seen.list_lagging().is_empty() {
         return Ok(());
     }
-    let lag = seen.lag.as_ref().ok_or(Question::Lagging)?;
+    Err(judge_lag(seen, Question::Lagging))
+}
 
-    let mut stages = lag.results.iter().map(|hook| hook.stage);
-    let grace = if stages.any(|stage| stage == HookStage::Unable) {
+/// Returns the verdict while hooks lack awaited values. `question` asks for their progress.
+fn judge_lag(seen: &JobObservations, question: Question) -> ChangeVerdict {
+    let stages = || seen.lagging_results().iter().map(|hook| hook.stage);
+    let have_failed = stages().next().is_some() && stages().all(HookStage::is_failure);
+    let grace = if stages().any(|stage| stage == HookStage::Unable) {
         RESTART_GRACE
     } else {
         RETRY_GRACE
     };
 
-    if seen.measure_since(lag.pending_at) >= grace {
-        Err(Fault::Lagging { is_overdue: false }.into())
-    } else if seen.is_overdue(Question::Lagging) {
-        Err(Fault::Lagging { is_overdue: true }.into())
-    } else {
-        Err(Question::Lagging.into())
+    let is_lasting = seen
+        .lag
+        .as_ref()
+        .is_some_and(|lag| seen.measure_since(lag.pending_at) >= grace);
+    if have_failed && is_lasting || seen.is_overdue(question) {
+        let is_overdue = !have_failed;
+        return Fault::Lagging { is_overdue }.into();
     }
+    question.into()
 }
 
 /// Checks that the hosts confirm the present keys, for a job that has no outcome to go by.
@@ -179,11 +185,44 @@ fn check_present_keys(seen: &JobObservations) -> Check {
     }
 
     let may_blame_other_job = seen.job.goal == Goal::File && !seen.is_overdue(Question::OtherJobs);
-    match seen.keys.ok_or(Question::Keys)? {
-        KeysResult::Confirmed => Ok(()),
-        KeysResult::Unconfirmed => Err(Fault::Unconfirmed.into()),
-        KeysResult::Failed if may_blame_other_job => Err(Question::OtherJobs.into()),
-        KeysResult::Failed => Err(Fault::Keys.into()),
+    let has_skipped_all = seen.keys.as_ref().is_some_and(|keys| keys.has_skipped_all);
+    match judge_keys(seen) {
+        ChangeVerdict::Waiting(question) => Err(question.into()),
+        ChangeVerdict::InForce if has_skipped_all && seen.job.goal != Goal::Rollouts => {
+            Err(Fault::Unconfirmed.into())
+        }
+        ChangeVerdict::InForce => Ok(()),
+        _ if may_blame_other_job => Err(Question::OtherJobs.into()),
+        verdict @ (ChangeVerdict::InForceExcept(..) | ChangeVerdict::Failed(_)) => Err(verdict),
+    }
+}
+
+/// Returns the verdict on the present keys by themselves.
+pub fn judge_keys(seen: &JobObservations) -> ChangeVerdict {
+    let Some(keys) = &seen.keys else {
+        return judge_lag(seen, Question::Keys);
+    };
+    if keys.is_halted && (!keys.awaits_failed_host || seen.is_overdue(Question::Keys)) {
+        return Fault::Halted.into();
+    }
+
+    let unfinished = seen.lagging_results().iter();
+    let hosts = BTreeSet::from_iter(unfinished.map(|hook| hook.host.clone()));
+    let failure = Fault::Lagging { is_overdue: false };
+    if !hosts.is_empty() || keys.may_miss_hook {
+        let verdict = judge_lag(seen, Question::Keys);
+        if verdict != failure.clone().into() || !keys.has_only_faulty_hosts {
+            return verdict;
+        }
+    }
+
+    // The rollouts are complete, but that may be because the keys were taken back.
+    match (&seen.reversals, seen.undo) {
+        (None, _) => Question::Reversals.into(),
+        (Some(reversals), _) if !reversals.is_empty() => Fault::Reversed(reversals.clone()).into(),
+        _ if !hosts.is_empty() => ChangeVerdict::InForceExcept(hosts, failure),
+        (_, Some((id, by))) => Fault::Undone { id, by }.into(),
+        (_, None) => ChangeVerdict::InForce,
     }
 }
 

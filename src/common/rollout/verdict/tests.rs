@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use oxetcd_fleet::history::HistoryEntry;
 use oxetcd_fleet::rollout::ChangeProgress;
 
 use super::ChangeRole::{Adopted, OtherKeys, Own, Replaces};
 use super::ChangeVerdict::{Failed, InForce, InForceExcept, Waiting};
 use super::change::judge_change;
 use super::{
-    AwaitedInstances, ChangeVerdict, Fault, Goal, Job, JobObservations, KeysResult, Question,
+    AwaitedInstances, ChangeVerdict, Fault, Goal, Job, JobObservations, KeysProgress, Question,
     decide,
 };
 
@@ -196,11 +197,53 @@ fn a_job_without_a_change_checks_the_keys_again_after_each_other_job() {
 
     for undone in [vec![5], vec![5, 7], vec![5, 7]] {
         ask(&mut seen, Question::Keys, 0);
-        seen.record_keys(KeysResult::Failed);
+        seen.record_keys(KeysProgress {
+            is_halted: true,
+            ..KeysProgress::default()
+        });
         ask(&mut seen, Question::OtherJobs, 0);
         seen.record_ended_jobs(undone);
     }
-    assert_eq!(decide(&seen), Failed(Fault::Keys));
+    assert_eq!(decide(&seen), Failed(Fault::Halted));
+}
+
+#[test]
+fn an_undo_fails_a_wait_before_the_leader_has_processed_it() {
+    let history = [(8, Some(7)), (7, None), (6, None)].map(|(id, undoes)| HistoryEntry {
+        id,
+        undoes,
+        ..HistoryEntry::default()
+    });
+
+    for (open, expected) in [
+        (vec![7], Failed(Fault::Undone { id: 7, by: 8 })),
+        (vec![6], InForce),
+        (vec![7, 8], InForce),
+    ] {
+        let mut seen = begin(Goal::Rollouts, None, json!({}));
+        seen.record_keys(KeysProgress::default());
+        ask(&mut seen, Question::Reversals, 0);
+        seen.record_reversals(Vec::new(), &open, history.to_vec());
+        assert_eq!(decide(&seen), expected, "{open:?}");
+    }
+}
+
+#[test]
+fn a_wait_without_a_response_or_without_all_reports_never_succeeds() {
+    for has_response in [false, true] {
+        let mut seen = begin(Goal::Rollouts, None, json!({}));
+        if has_response {
+            seen.record_keys(KeysProgress {
+                may_miss_hook: true,
+                ..KeysProgress::default()
+            });
+        }
+
+        ask(&mut seen, Question::Keys, 0);
+        ask(&mut seen, Question::Keys, 100);
+        seen.give_up(Question::Keys);
+        assert_eq!(decide(&seen), Failed(Fault::Lagging { is_overdue: true }));
+    }
 }
 
 #[test]

@@ -18,7 +18,7 @@ pub enum ValueLoss {
 
 /// Returns the first of the keys that differ from the file for which the job must fail. `later` has
 /// the changes since the job's write, newest first.
-pub fn find_lost_value<'a>(
+pub(super) fn find_lost_value<'a>(
     differing: &'a [ByteString],
     later: &[HistoryEntry],
 ) -> Option<(&'a ByteString, ValueLoss)> {

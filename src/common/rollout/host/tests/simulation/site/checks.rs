@@ -58,7 +58,7 @@ impl World {
         }
     }
 
-    pub(super) fn has_converged(&self) -> bool {
+    fn has_converged(&self) -> bool {
         list_places().all(|(host, service)| self.has_file(host, service, self.store.file()))
     }
 

@@ -8,11 +8,11 @@ use oxetcd_fleet::rollout::ChangeOutcome;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 
 use super::checks::Expectation;
+use super::probes::Probing;
 use super::store::{SiteFile, compare};
 use super::{Defect, Millis, SECOND, SITE, World, list_places};
 use crate::verdict::{
-    AwaitedInstances, ChangeRole, ChangeVerdict, Goal, Job, JobObservations, KeysResult, Question,
-    decide,
+    AwaitedInstances, ChangeRole, ChangeVerdict, Goal, Job, JobObservations, Question, decide,
 };
 
 /// The `--timeout` of each job.
@@ -21,6 +21,7 @@ const TIMEOUT: Millis = 90 * SECOND;
 pub(super) struct RunningJob {
     pub(super) seen: JobObservations,
     pub(super) expected: Expectation,
+    probing: Option<Probing>,
 }
 
 impl World {
@@ -73,11 +74,37 @@ impl World {
         self.begin_job(job, touched.collect(), was_calm);
     }
 
+    /// Runs `rollout wait`, which covers the hosts that have registered the service, and keep it.
+    pub(super) fn await_rollout(&mut self, service: usize) {
+        let stored = self.store.file()[service];
+        let places = BTreeSet::from_iter(list_places().filter(|&(host, other)| {
+            let is_registered = self.hosts[host].hooks[service]
+                .as_ref()
+                .is_some_and(|hook| hook.good.is_some() && hook.reported.has_rollout);
+            other == service && is_registered && stored.value_on(host).is_some()
+        }));
+        if places.is_empty() {
+            return;
+        }
+
+        self.count("rollout wait");
+        self.trace(format_args!("** wait for {places:?}"));
+        self.jobs.push(RunningJob {
+            seen: JobObservations::new(Job {
+                goal: Goal::Rollouts,
+                ..Job::default()
+            }),
+            expected: self.to_expectation(places, self.is_calm()),
+            probing: Some(self.begin_probing(Some(service))),
+        });
+    }
+
     fn begin_job(&mut self, job: Job, places: BTreeSet<(usize, usize)>, was_calm: bool) {
         self.trace(format_args!("** job {:?} of {:?}", job.goal, job.change));
         self.jobs.push(RunningJob {
             seen: JobObservations::new(job),
             expected: self.to_expectation(places, was_calm),
+            probing: None,
         });
     }
 
@@ -126,7 +153,11 @@ impl World {
     }
 
     fn answer(&mut self, job: &mut RunningJob, question: Question) {
-        let RunningJob { seen, expected } = job;
+        let RunningJob {
+            seen,
+            expected,
+            probing,
+        } = job;
 
         match question {
             Question::Change(id, _) | Question::Leftovers(id) => {
@@ -143,9 +174,19 @@ impl World {
             Question::Lagging => {
                 seen.record_lagging(&self.read_progress(None));
             }
-            // The rules for this answer are in etcdctl, so the truth stands in for them.
-            Question::Keys if self.has_converged() => seen.record_keys(KeysResult::Confirmed),
-            Question::Keys => seen.record_keys(KeysResult::Failed),
+            Question::Keys => {
+                let waited = Duration::from_millis(self.now - expected.since);
+                let keys = probing.get_or_insert_with(|| self.begin_probing(None));
+                seen.record_keys(self.poll_keys(keys).to_progress(waited));
+            }
+            Question::Reversals => {
+                let probing = probing.as_ref().expect("the hosts have confirmed");
+                seen.record_reversals(
+                    self.list_reversals(probing),
+                    &probing.open,
+                    self.read_history(1),
+                );
+            }
 
             Question::OtherJobs => {
                 let open = self.list_open_jobs();
@@ -160,6 +201,7 @@ impl World {
                         .as_ref()
                         .is_some_and(ChangeOutcome::is_undone_automatically)
                 });
+                *probing = None;
                 seen.record_ended_jobs(later.iter().map(|change| change.id));
             }
             Question::Values => {
@@ -205,6 +247,7 @@ fn name_question(question: Question) -> &'static str {
         Question::Present => "question: present",
         Question::Lagging => "question: lagging",
         Question::Keys => "question: keys",
+        Question::Reversals => "question: reversals",
         Question::OtherJobs => "question: other jobs",
         Question::Values => "question: values",
         Question::Effects => "question: effects",

@@ -8,6 +8,7 @@ mod checks;
 mod hosts;
 mod jobs;
 mod member;
+mod probes;
 mod store;
 
 use std::collections::BTreeSet;
@@ -92,6 +93,10 @@ impl World {
                 self.inject_fault();
             }
             self.run_command();
+            if self.random.permille(200) {
+                let service = self.random.index(SERVICES.len());
+                self.await_rollout(service);
+            }
 
             if self.random.permille(500) {
                 self.await_jobs();

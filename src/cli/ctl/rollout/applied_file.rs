@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use oxetcd_client::RecordError;
 use oxetcd_fleet::history::{ByteString, HistoryEntry, HistoryQuery, PlannedChange, WantedKeys};
-use oxetcd_fleet::rollout::{ChangeOutcome, ChangeQueueQuery, OpenChange, OpenState};
+use oxetcd_fleet::rollout::{ChangeOutcome, ChangeQueue, ChangeQueueQuery, OpenChange, OpenState};
 use oxetcd_template::watched::tree::is_within;
 
-use super::queue::fetch_queue;
-use crate::rollout::WaitDeadline;
+use super::compat::estimate_queue;
+use super::deadline::WaitDeadline;
 use crate::session::Session;
 
 /// The number of changes in one request for the history. It is low, because they include values.
@@ -32,13 +32,13 @@ pub(crate) struct AppliedFile<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct ReportPolicy {
     /// The word for what was applied.
-    pub(super) noun: &'static str,
+    pub(crate) noun: &'static str,
     /// The statement that the write has succeeded.
-    pub(super) stored: &'static str,
+    pub(crate) stored: &'static str,
     /// Whether a success has a summary of its own, in place of the state of each hook.
-    pub(super) has_host_summary: bool,
+    pub(crate) has_host_summary: bool,
     /// Whether a failure is undone without `--undo-on-failure`, unless that would be harmful.
-    pub(super) undoes_by_default: bool,
+    pub(crate) undoes_by_default: bool,
 }
 
 impl ReportPolicy {
@@ -149,5 +149,16 @@ impl AppliedFile<'_> {
                 return Ok(later);
             }
         }
+    }
+}
+
+pub(crate) async fn fetch_queue(
+    session: &Session,
+    wanted: &WantedKeys,
+    query: &ChangeQueueQuery,
+) -> Result<ChangeQueue, RecordError> {
+    match session.client.fetch_change_queue(query).await {
+        Err(error) if error.is_final() => estimate_queue(session, wanted).await,
+        result => result,
     }
 }

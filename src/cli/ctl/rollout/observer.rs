@@ -6,31 +6,34 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_client::RecordError;
-use oxetcd_fleet::rollout::OpenState;
+use oxetcd_fleet::rollout::{OpenState, Overview};
 use oxetcd_fleet::services::view::ServiceView;
 use oxetcd_rollout::verdict::{
-    ChangeRole, ChangeVerdict, INSTANCE_GRACE, Job, JobObservations, KeysResult, Question,
-    REPORT_DELAY, decide, list_down,
+    ChangeRole, ChangeVerdict, Goal, INSTANCE_GRACE, Job, JobObservations, Question, REPORT_DELAY,
+    decide, judge_keys, list_down,
 };
 
 use super::applied_file::AppliedFile;
+use super::deadline::WaitDeadline;
+use super::explain::{RESPONSE_TIMEOUT, to_line};
+use super::follow::{AwaitedHooks, ChangePoller, POLL_INTERVAL};
+use super::followed::FollowedChange;
+use super::keys_poller::KeysPoller;
+use super::keys_report::KeysReport;
+use super::progress::print_progress;
 use crate::Exit;
-use crate::rollout::explain::{RESPONSE_TIMEOUT, to_line};
-use crate::rollout::{
-    AwaitedHooks, ChangePoller, FollowedChange, POLL_INTERVAL, WaitDeadline, WaitReport,
-    print_progress,
-};
 use crate::session::Session;
 
-pub(super) struct Observer<'a> {
+pub(crate) struct Observer<'a> {
     session: &'a Session,
     hooks: &'a AwaitedHooks,
     file: Option<&'a AppliedFile<'a>>,
-    pub(super) deadline: WaitDeadline,
-    pub(super) seen: JobObservations,
+    pub(crate) deadline: WaitDeadline,
+    pub(crate) seen: JobObservations,
     pollers: BTreeMap<u64, ChangePoller>,
+    keys_poller: Option<KeysPoller<'a>>,
     /// The result of the last request that the hosts confirm the present keys.
-    pub(super) keys: Option<WaitReport>,
+    pub(crate) keys: Option<KeysReport>,
     has_named_down_instances: bool,
 }
 
@@ -46,7 +49,7 @@ struct Attempt {
 
 impl<'a> Observer<'a> {
     /// `file` is needed for a job whose goal is the whole file.
-    pub(super) fn new(
+    pub(crate) fn new(
         session: &'a Session,
         hooks: &'a AwaitedHooks,
         file: Option<&'a AppliedFile<'a>>,
@@ -60,13 +63,14 @@ impl<'a> Observer<'a> {
             deadline,
             seen: JobObservations::new(job),
             pollers: BTreeMap::new(),
+            keys_poller: None,
             keys: None,
             has_named_down_instances: false,
         }
     }
 
     /// Observes the cluster until the job has a verdict. Fails with the question that the cluster has not answered.
-    pub(super) async fn await_verdict(&mut self) -> Result<ChangeVerdict, (Question, Exit)> {
+    pub(crate) async fn await_verdict(&mut self) -> Result<ChangeVerdict, (Question, Exit)> {
         let start = Instant::now();
         let mut previous = None;
         let mut pause = Duration::ZERO;
@@ -93,7 +97,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Returns the last state of a change that the job has followed.
-    pub(super) fn find_change(&self, id: u64) -> Option<&FollowedChange> {
+    pub(crate) fn find_change(&self, id: u64) -> Option<&FollowedChange> {
         Some(&self.pollers.get(&id)?.followed)
     }
 
@@ -115,11 +119,13 @@ impl<'a> Observer<'a> {
                 self.seen.record_present(present.await?);
             }
             Question::Lagging => self.poll_lagging().await?,
-            Question::Keys => self.confirm_keys().await?,
+            Question::Keys | Question::Reversals => {
+                return Box::pin(self.confirm_keys(attempt)).await;
+            }
 
             Question::OtherJobs => {
                 // If the other jobs cannot be read, report the failure that is known.
-                if self.poll_other_jobs(attempt).await.is_err() {
+                if !self.hooks.has_outcomes || self.poll_other_jobs(attempt).await.is_err() {
                     self.seen.give_up(attempt.question);
                 }
             }
@@ -206,32 +212,50 @@ impl<'a> Observer<'a> {
         }
 
         let lagging = self.seen.lagging_results();
-        let checking = self
+        let overview = self
             .hooks
-            .is_overdue(self.session, lagging, &mut self.deadline);
-        if checking.await? {
+            .fetch_selected(self.session, &self.deadline)
+            .await?;
+        if self.deadline.check(self.session, &overview, lagging).await {
             self.seen.give_up(Question::Lagging);
         }
         Ok(())
     }
 
-    async fn confirm_keys(&mut self) -> Result<(), Exit> {
+    async fn confirm_keys(&mut self, attempt: Attempt) -> Result<Duration, Exit> {
         if self.keys.take().is_some() {
             let line = "another job has run; checking the hosts again";
             print_progress(self.session, line);
         }
 
-        let rollouts = &self.hooks.rollouts;
-        let waited = rollouts.wait(self.session, self.deadline.clone()).await?;
-        self.seen.record_keys(if waited.to_result().is_err() {
-            KeysResult::Failed
-        } else if waited.has_skipped_all() {
-            KeysResult::Unconfirmed
+        let mut poller = match self.keys_poller.take() {
+            Some(poller) => poller,
+            None => {
+                let first = self.hooks.fetch_selected(self.session, &self.deadline);
+                KeysPoller::begin(
+                    self.session,
+                    self.hooks,
+                    first.await?,
+                    self.deadline.clone(),
+                )
+                .await?
+            }
+        };
+        let mut pause = POLL_INTERVAL;
+        if attempt.question == Question::Reversals {
+            poller.read_reversals(&mut self.seen).await?;
         } else {
-            KeysResult::Confirmed
-        });
-        self.keys = Some(waited);
-        Ok(())
+            pause = poller.poll(&mut self.seen, attempt.waited).await?;
+        }
+
+        // Explain a failure at once, because the job may go on to wait for other jobs.
+        let verdict = judge_keys(&self.seen);
+        if matches!(verdict, ChangeVerdict::Waiting(_)) {
+            self.keys_poller = Some(poller);
+        } else {
+            self.keys = Some(KeysReport::new(self.session, poller, verdict).await);
+        }
+        Ok(pause)
     }
 
     async fn poll_other_jobs(&mut self, attempt: Attempt) -> Result<(), RecordError> {
@@ -289,8 +313,29 @@ impl<'a> Observer<'a> {
     }
 }
 
+/// Waits until the hosts in `first` have applied the present keys and hook files, or cannot do so within `limit`.
+pub(crate) async fn await_keys(
+    session: &Session,
+    hooks: &AwaitedHooks,
+    first: Overview,
+    limit: Option<Duration>,
+) -> Result<KeysReport, Exit> {
+    let job = Job {
+        goal: Goal::Rollouts,
+        ..Job::default()
+    };
+    let mut observer = Observer::new(session, hooks, None, job, WaitDeadline::new(limit));
+    let poller = KeysPoller::begin(session, hooks, first, observer.deadline.clone());
+    observer.keys_poller = Some(poller.await?);
+
+    observer.await_verdict().await.map_err(|(_, exit)| exit)?;
+    Ok(observer
+        .keys
+        .expect("this goal has no verdict without the keys"))
+}
+
 /// Returns a text such as `shop is down on h2`, unless no instance is down.
-pub(super) fn describe_down(view: &ServiceView) -> Option<String> {
+pub(crate) fn describe_down(view: &ServiceView) -> Option<String> {
     let down = list_down(view).into_iter();
     let parts = Vec::from_iter(down.map(|(service, host)| format!("{service} is down on {host}")));
     if parts.is_empty() {

@@ -1,7 +1,4 @@
-//! Estimates the queue of changes at a member of release 0.4.0, which cannot list that queue.
-//!
-//! The estimate has the open changes below the file's prefixes, and the last change of each rollout
-//! that watches those prefixes.
+//! Makes up for the answers that older members and hosts cannot give to a waiting command.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +8,36 @@ use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeQueue, ListedRollout, OpenChange, OpenState, ProgressQuery,
     RolloutQuery,
 };
+use oxetcd_rollout::verdict::AwaitedKeys;
 
+use super::suspects::find_change;
 use crate::session::Session;
 
-pub(super) async fn fetch(
+/// Lowers each awaited index to that of the last recorded change, if a host answers no probe and
+/// its digest is hidden. Only its index then shows its progress, and it may never reach a later one.
+pub(super) async fn backdate_versions(session: &Session, keys: &mut AwaitedKeys) {
+    if !keys
+        .list_hosts()
+        .any(|(_, host)| host.lacks_rule && host.state.is_empty())
+    {
+        return;
+    }
+
+    for (scope, version) in &mut keys.versions {
+        // An incomplete entry may not be the last change of these keys.
+        if let Some(change) = find_change(session, scope.api, &scope.keys, version.index).await
+            && !change.is_partial
+        {
+            version.index = change.index;
+        }
+    }
+}
+
+/// Estimates the queue of changes at a member of release 0.4.0, which cannot list that queue.
+///
+/// The estimate has the open changes below the file's prefixes, and the last change of each rollout
+/// that watches those prefixes.
+pub(super) async fn estimate_queue(
     session: &Session,
     wanted: &WantedKeys,
 ) -> Result<ChangeQueue, RecordError> {

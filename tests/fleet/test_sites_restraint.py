@@ -105,3 +105,4 @@ def test_the_cause_is_printed_while_the_rollback_runs(programs, processes):
 
     w1.open_gate("start")
     assert apply.wait(60) == FAILED
+    assert processes.read_log("apply").count("\n  | a wrong option") == 1

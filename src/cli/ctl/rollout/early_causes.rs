@@ -13,6 +13,8 @@ use super::suspects::read_change;
 use crate::Output;
 use crate::failures::describe_failure;
 use crate::session::Session;
+use crate::site_names::name_keys_of;
+use crate::terminal::repeats::fold_repeats;
 
 #[derive(Default)]
 pub(super) struct EarlyCauses {
@@ -21,7 +23,7 @@ pub(super) struct EarlyCauses {
 }
 
 impl EarlyCauses {
-    pub(super) async fn print(&mut self, session: &Session, followed: &FollowedChange) {
+    pub(super) async fn print(&mut self, session: &Session, followed: &mut FollowedChange) {
         if session.output == Output::Json {
             return;
         }
@@ -41,8 +43,9 @@ impl EarlyCauses {
             let cause = describe_failure(session, &hook.host, &hook.group.hook, change.index).await;
             if !cause.is_empty() {
                 let mut lines = vec![summarize_hook(hook)];
-                lines.extend(indent(cause));
-                print_progress(session, &lines.join("\n"));
+                lines.extend(indent(fold_repeats(&cause.join("\n"))));
+                print_progress(session, &name_keys_of(&hook.group, &lines.join("\n")));
+                followed.printed_causes.extend(cause);
             }
         }
     }

@@ -323,13 +323,13 @@ impl ChangePoller {
             }
         }
 
-        let overview = &followed.overview;
         let steps = followed.list_live_steps(&previous);
-        if self.steps.print(session, overview, steps) {
+        if self.steps.print(session, &followed.overview, steps) {
             deadline.note_progress();
         }
         Box::pin(self.causes.print(session, followed)).await;
 
+        let overview = &followed.overview;
         let results = &followed.progress.hooks;
         let is_overdue = deadline.check(session, overview, results).await;
         let is_early = waited < CONFIRMATION_MIN && followed.awaits_confirmation();

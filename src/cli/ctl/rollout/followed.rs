@@ -27,6 +27,8 @@ pub(crate) struct FollowedChange {
     pub(super) overview: Overview,
     /// The error of the last poll, if the wait timed out without a response from the cluster.
     pub(super) last_error: Option<String>,
+    /// The lines that have explained failures during the wait.
+    pub(super) printed_causes: Vec<String>,
 }
 
 impl FollowedChange {
@@ -39,6 +41,7 @@ impl FollowedChange {
             },
             overview: Overview::default(),
             last_error: None,
+            printed_causes: Vec::new(),
         }
     }
 
@@ -349,10 +352,24 @@ impl FollowedChange {
         for (position, hook) in self.progress.hooks.iter().filter(is_cause).enumerate() {
             lines.push(summarize_hook(hook));
             if position < DETAILED_FAILURES_MAX {
-                lines.extend(indent(self.detail_cause(session, hook, min_index).await));
+                let details = self.detail_cause(session, hook, min_index).await;
+                lines.extend(indent(self.omit_printed(details)));
             }
         }
         lines
+    }
+
+    /// Removes the lines of a failure that were printed during the wait. A failed rollback or a
+    /// late journal can add others.
+    fn omit_printed(&self, mut details: Vec<String>) -> Vec<String> {
+        let has_output = |lines: &[String]| lines.iter().any(|line| line.starts_with('|'));
+        let had_output = has_output(&details);
+        details.retain(|line| !self.printed_causes.contains(line));
+
+        if had_output && !has_output(&details) {
+            return vec!["its output is above".to_owned()];
+        }
+        details
     }
 
     async fn detail_cause(

@@ -18,7 +18,6 @@ use super::input::{
     secrets_option,
 };
 use super::locate::{choose_site, is_keys_file};
-use super::output::fold_repeats;
 use super::print::report_plan;
 use super::{adoption, consent, failure, results};
 use crate::change::{
@@ -31,6 +30,7 @@ use crate::rollout::{AppliedFile, AwaitedHooks, ReportPolicy, print_progress};
 use crate::session::{self, Session};
 use crate::site_names::name_keys_in_error;
 use crate::steps::show_output_option;
+use crate::terminal::repeats::fold_repeats;
 use crate::{Exit, GlobalOptions, Output, args};
 
 /// The longest wait for hosts that are still joining.

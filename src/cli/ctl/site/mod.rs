@@ -20,7 +20,6 @@ mod input;
 mod join;
 mod locate;
 mod login;
-mod output;
 pub(super) mod plan;
 mod print;
 mod probe;

@@ -15,9 +15,9 @@ use oxetcd_site::{Header, find_site_file, read_name_and_members};
 use super::comparison::check_cluster;
 use super::credentials::connect_options;
 use super::locate::{choose_site, find_enclosing_site};
-use super::output::fold_repeats;
 use crate::rollout::explain::to_line;
 use crate::session::Session;
+use crate::terminal::repeats::fold_repeats;
 use crate::terminal::table;
 use crate::{Exit, GlobalOptions, Output};
 

@@ -5,5 +5,6 @@ pub(super) mod live;
 pub(super) mod output;
 pub(super) mod password;
 pub(super) mod progress;
+pub(super) mod repeats;
 pub(super) mod table;
 pub(super) mod unreachable;

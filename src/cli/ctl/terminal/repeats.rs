@@ -2,7 +2,7 @@
 
 /// Replaces each run of equal lines with one line and a count. A service often logs the same line
 /// for each health check, which would push the cause off the screen.
-pub(super) fn fold_repeats(text: &str) -> Vec<String> {
+pub(crate) fn fold_repeats(text: &str) -> Vec<String> {
     let lines = Vec::from_iter(text.lines());
     let mut folded = Vec::new();
 

@@ -111,3 +111,20 @@ def test_a_fault_after_a_success_names_the_change_and_its_undo(site):
     site.ctl(*shlex.split(command)[1:])
     assert [host.read("/srv/shop") for host in site.hosts.values()] == ["one"] * 3
     wait_for(lambda: site.attempt("status", ".").returncode == 0, "the service is healthy", interval=0.5)
+
+
+def test_a_new_health_check_counts_as_a_change(site):
+    site.replace("services/shop/service.yaml", HEALTH, f"true && {HEALTH}")
+    assert site.apply() == dict.fromkeys(HOSTS, "changed")
+    assert site.apply() == dict.fromkeys(HOSTS, "unchanged")
+
+
+def test_status_names_a_failed_new_service_until_the_next_change(site):
+    site.write_service("cache", {"/srv/cache": "one"}, restart="cache", check="false")
+    site.write_groups({"web": {"hosts": HOSTS, "services": ["shop"]}, "cache": {"hosts": ["w1"], "services": ["cache"]}})
+    change = re.search(r"change (\d+) was undone", site.ctl("apply", ".", status=FAILED))[1]
+    assert f"cache: change {change} has added it, and was undone after it failed on w1: " in site.ctl("status", ".")
+
+    site.write_service("cache", {"/srv/cache": "one"}, restart="cache")
+    site.apply()
+    assert "undone" not in site.ctl("status", ".")

@@ -127,12 +127,13 @@ fn is_faulty(service: &ListedService) -> bool {
 }
 
 fn format_view(site: &str, view: &ServiceView) -> String {
-    if view.services.is_empty() {
-        return format!("the cluster has no service of the site {site}: see etcdctl plan\n");
-    }
-
     let rows = Vec::from_iter(view.services.iter().map(to_row));
-    let mut text = table::aligned(["SERVICE", "STATE", "HEALTHY", "APPLIED", "HOSTS"], &rows);
+    let mut text = if rows.is_empty() {
+        format!("the cluster has no service of the site {site}: see etcdctl plan\n")
+    } else {
+        table::aligned(["SERVICE", "STATE", "HEALTHY", "APPLIED", "HOSTS"], &rows)
+    };
+
     let mut printed = BTreeSet::new();
     for finding in &view.findings {
         // During a rollback, the failed host and the undone change have the same output.

@@ -20,9 +20,9 @@ use oxetcd_fleet::services::facts::{
     ChangeFacts, Contact, HookState, HostFacts, InstanceFacts, LastChangeFacts, ServiceFacts,
 };
 use oxetcd_fleet::services::summarize;
-use oxetcd_fleet::services::view::{ServiceView, Version};
+use oxetcd_fleet::services::view::{Finding, ServiceView, Version};
 use oxetcd_fleet::site::Assignments;
-use oxetcd_fleet::site_names::{shorten_commit, split_commit};
+use oxetcd_fleet::site_names::{name_keys, name_steps, shorten_commit, split_commit};
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_rollout::coordinator::{FleetHooks, HookReports};
 use oxetcd_store::Store;
@@ -108,7 +108,14 @@ impl Service {
                     .map(|heard| (heard.report.name.clone(), heard))
                     .collect(),
             };
-            Ok(summarize(&survey.collect(site.as_deref())))
+            let mut view = summarize(&survey.collect(site.as_deref()));
+            for name in survey.hooks.sites.keys() {
+                if survey.shows_site(name, site.as_deref()) {
+                    view.findings
+                        .extend(survey.explain_failed_addition(name, &view));
+                }
+            }
+            Ok(view)
         })
         .await
     }
@@ -122,10 +129,7 @@ impl Survey<'_> {
         self.add_assignments(&mut services);
 
         services.retain(|(owner, _), _| match owner {
-            Some(owner) => {
-                site.is_none_or(|site| site == owner.as_str())
-                    && self.store.check_site_reader(self.caller, owner).is_ok()
-            }
+            Some(owner) => self.shows_site(owner, site),
             None => site.is_none(),
         });
         if services.is_empty() {
@@ -137,6 +141,53 @@ impl Survey<'_> {
             .iter()
             .map(|(id, parts)| self.describe_service(id, parts, &history))
             .collect()
+    }
+
+    fn shows_site(&self, site: &str, selected: Option<&str>) -> bool {
+        selected.is_none_or(|selected| selected == site)
+            && self.store.check_site_reader(self.caller, site).is_ok()
+    }
+
+    /// Names a new service that has failed, if the last change of `site` has undone its addition.
+    /// Its hosts have retired it, so only the record of the failed change remains.
+    fn explain_failed_addition(&self, site: &str, view: &ServiceView) -> Option<Finding> {
+        let find_service = |group: &Group| match layout::parse_key(&group.key) {
+            Some((owner, Some(service))) if owner == site => Some(service.to_owned()),
+            Some(_) | None => None,
+        };
+        let mut changes = self.state.changes.values();
+        let last = changes.rfind(|change| {
+            change
+                .list_hooks()
+                .any(|(group, _)| find_service(group).is_some())
+        });
+        let id = last?.undoes?;
+
+        let mut results = self.state.changes.get(&id)?.exceptions.iter();
+        let (service, failed) = results.find_map(|result| {
+            let name = find_service(&result.group)?;
+            let mut listed = view.services.iter();
+            let is_listed =
+                listed.any(|other| other.name == name && other.site.as_deref() == Some(site));
+            (result.stage == HookStage::Failed && !is_listed).then_some((name, result))
+        })?;
+
+        let mut reason = failed.reason.clone()?;
+        if !self.is_root {
+            mask_instances(self.store, self.caller, vec![&mut reason]);
+        }
+        let text = format!(
+            "change {id} has added it, and was undone after it failed on {}: {reason}",
+            failed.host
+        );
+        Some(Finding {
+            services: vec![service],
+            level: Level::Warning,
+            text: name_keys(site, &name_steps(&text)),
+            output: None,
+            advice: Vec::new(),
+            is_caveat: false,
+        })
     }
 
     /// Adds the state hooks that are reported, or are registered in a rollout.

@@ -284,7 +284,7 @@ impl<'a> KnownHook<'a> {
         if self.find_placement().is_none() || progress.applied <= since {
             return None;
         }
-        Some(progress.acted_at? > since)
+        Some(progress.find_last_alteration()? > since)
     }
 
     fn is_assigned(&self, site: &str, service: &str) -> bool {

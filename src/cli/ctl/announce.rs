@@ -135,10 +135,8 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     };
     let interval = seconds("check-interval").unwrap_or(SECOND.max(ttl / 3));
     let command = args::text(matches, "check").filter(|command| !command.is_empty());
-    let check = command.map(|command| Check {
-        command,
-        timeout: seconds("check-timeout").unwrap_or(interval),
-    });
+    let timeout = seconds("check-timeout").unwrap_or(interval);
+    let check = command.map(|command| Check::new(command, timeout));
     let thresholds = Thresholds {
         failures: number("check-failures").unwrap_or(1),
         successes: number("check-successes").unwrap_or(1),

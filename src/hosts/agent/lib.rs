@@ -3,7 +3,8 @@
 //!
 //! - `hook` runs commands and writes files when keys change.
 //! - `announce` keeps a service's key while the service is healthy.
-//! - `probe` checks a service's port by TCP or HTTP.
+//! - `health` judges a service's health, for announcers and turns.
+//! - `systemd` reads the state of units.
 //! - `lock` runs a command while it holds a lock.
 //! - `reboot` coordinates a reboot with the other hosts.
 //! - `drain` follows whether this host is drained.
@@ -11,17 +12,16 @@
 
 pub mod announce;
 pub mod backups;
-mod crashes;
+mod compat;
 pub mod drain;
+pub mod health;
 #[doc(hidden)]
 pub mod hook;
 mod inherit;
 mod journal;
 pub mod lock;
-pub mod probe;
 mod process;
 pub mod reboot;
 mod saved_file;
 pub mod services;
-pub(crate) mod unit;
-pub mod unit_properties;
+mod systemd;

@@ -13,7 +13,7 @@ use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Item, NOT_RUNNING, Report, STOPPING};
 use oxetcd_fleet::rollout::{matches_service_name, to_service_keys};
 
-use super::unit::{UnitState, run_systemctl};
+use super::systemd::{UnitState, list_jobs};
 
 /// The interval between reads of the host report. It can be short, because the reads are local.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -201,8 +201,9 @@ pub(crate) fn is_only_drained(service: &Item) -> bool {
 /// Returns whether systemd has a queued job for an announcer. The job may be waiting for a service
 /// that is slow to start.
 pub(crate) async fn has_queued_announcer() -> bool {
-    let jobs = run_systemctl(&["list-jobs", "--no-legend", "etcd-announce@*"]).await;
-    jobs.is_some_and(|jobs| jobs.contains('@'))
+    let jobs = list_jobs().await.unwrap_or_default();
+    jobs.iter()
+        .any(|job| job.unit.starts_with("etcd-announce@"))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ const QUADLET_DIRECTORIES: [&str; 3] = [
 /// The files of systemd's own generators.
 const GENERATOR_INPUTS: [&str; 3] = ["/etc/crypttab", "/etc/fstab", "/etc/init.d"];
 
-const UNIT_TYPES: [&str; 9] = [
+pub const UNIT_TYPES: [&str; 9] = [
     "automount",
     "mount",
     "path",

@@ -1,20 +1,14 @@
 //! `etcdctl site probe`: the health check of a site's service. Stored hooks and announcers call it, so its flags are
 //! permanent.
 
-use std::fs;
-use std::io::{self, Write};
+use std::collections::BTreeMap;
 use std::process::{self, Stdio};
-use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use hyper::HeaderMap;
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::HeaderName;
 
-use oxetcd_agent::probe::{HttpCheck, PortCheck, REPORT_VARIABLE, StatusRule};
-use oxetcd_agent::unit_properties::UnitProperties;
-use oxetcd_base::cluster::Address;
-use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
-use oxetcd_system::host::program::explain_exit;
+use oxetcd_agent::health::{HealthFault, HealthTracker, to_health_command};
+use oxetcd_hookfile::schema::probe::{HeaderSource, Probe, StatusRule};
 
 use crate::{Exit, GlobalOptions, args, session};
 
@@ -79,65 +73,20 @@ fn repeated(name: &'static str, placeholder: &'static str, help: &str) -> Arg {
 }
 
 pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    for unit in matches.get_many::<String>("unit").into_iter().flatten() {
-        check_unit(unit)?;
-    }
+    let probe = read_probe(matches)?;
+    let address = args::variable("ETCD_HOST_ADDRESS");
 
-    if let Some(port) = matches.get_one::<u16>("port").copied() {
-        check_port(&read_port_check(matches, port)?)?;
-    }
-
-    args::text(matches, "command").map_or(Ok(()), check_command)
+    session::block_on(None, async {
+        let mut tracker = HealthTracker::default();
+        let checked = tracker.check(&probe, address.as_deref()).await;
+        checked.map(drop).map_err(|fault| fail(fault.to_string()))
+    })?;
+    probe.command.as_deref().map_or(Ok(()), check_command)
 }
 
-fn check_unit(unit: &str) -> Result<(), Exit> {
-    let shown = show_units(&[unit])?;
-    let properties = UnitProperties(&shown);
-    if !properties.is_active() {
-        let state = properties.text("ActiveState");
-        return Err(fail(format!("{unit} is not active: {state}")));
-    }
-
-    // An umbrella unit, such as Debian's postgresql.service, stays active when its server fails.
-    let parts = properties.list("ConsistsOf");
-    if parts.is_empty() {
-        return Ok(());
-    }
-
-    let shown = show_units(&Vec::from_iter(parts.iter().map(String::as_str)))?;
-    match UnitProperties::split(&shown).find(|part| part.is_failed_daemon()) {
-        Some(part) => Err(fail(format!(
-            "{} is not active: failed, and it is part of {unit}",
-            part.text("Id")
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the properties of `units`, with an empty line between two units.
-fn show_units(units: &[&str]) -> Result<String, Exit> {
-    let output = process::Command::new("systemctl")
-        .args([
-            "show",
-            "--property=Id,ActiveState,SubState,Result,ConsistsOf,TriggeredBy",
-            "--",
-        ])
-        .args(units)
-        .stderr(Stdio::inherit())
-        .output();
-    let output = output.map_err(|error| fail(format!("cannot run systemctl: {error}")))?;
-
-    if !output.status.success() {
-        return Err(fail(format!("systemctl show failed ({})", output.status)));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-fn read_port_check(matches: &ArgMatches, port: u16) -> Result<PortCheck, Exit> {
-    // Do not fall back to loopback, because a service that listens only there is unreachable for its balancers.
-    let host = args::variable("ETCD_HOST_ADDRESS")
-        .ok_or_else(|| fail("ETCD_HOST_ADDRESS must be set to this host's address"))?;
-
+fn read_probe(matches: &ArgMatches) -> Result<Probe, Exit> {
+    let list = |flag| matches.get_many::<String>(flag).into_iter().flatten();
+    let number = |flag| matches.get_one::<u16>(flag).copied();
     let rule = if matches.get_flag("require-success") {
         StatusRule::FinalSuccess
     } else if matches.get_flag("follow-redirects") {
@@ -145,66 +94,34 @@ fn read_port_check(matches: &ArgMatches, port: u16) -> Result<PortCheck, Exit> {
     } else {
         StatusRule::FirstResponse
     };
-    let headers = read_headers(matches)?;
-    let seconds = matches
-        .get_one::<u16>("port-timeout")
-        .copied()
-        .map(u64::from);
 
-    Ok(PortCheck {
-        address: Address {
-            host,
-            port,
-            tls: false,
-        },
-        http: args::text(matches, "path").map(|path| HttpCheck {
-            path: path.to_owned(),
-            headers,
-            rule,
-        }),
-        timeout: seconds.map_or(DEFAULT_CHECK_TIMEOUT, Duration::from_secs),
-    })
-}
-
-/// Reads the headers. An error quotes no value, because that may be a secret.
-fn read_headers(matches: &ArgMatches) -> Result<HeaderMap, Exit> {
-    let mut headers = HeaderMap::new();
-    for (flag, is_file) in [("header", false), ("header-file", true)] {
-        for text in matches.get_many::<String>(flag).into_iter().flatten() {
+    let mut headers = BTreeMap::new();
+    let sources = [HeaderSource::Text, HeaderSource::File];
+    for (flag, to_source) in ["header", "header-file"].into_iter().zip(sources) {
+        for text in list(flag) {
             let (name, rest) = text.split_once(':').unwrap_or_default();
-            let header = HeaderName::try_from(name).map_err(|_| {
-                fail(format!(
-                    "--{flag} must begin with a header's name and a colon"
-                ))
-            })?;
-
-            let value = if is_file {
-                fs::read(rest).map_err(|error| fail(format!("cannot read {rest}: {error}")))?
-            } else {
-                rest.into()
-            };
-            let value = HeaderValue::from_bytes(value.trim_ascii())
-                .map_err(|_| fail(format!("the header {name} must be one line of text")))?;
-            headers.insert(header, value);
+            if HeaderName::try_from(name).is_err() {
+                let message = format!("--{flag} must begin with a header's name and a colon");
+                return Err(fail(message));
+            }
+            headers.insert(name.to_owned(), to_source(rest.to_owned()));
         }
     }
-    Ok(headers)
-}
 
-fn check_port(check: &PortCheck) -> Result<(), Exit> {
-    session::block_on(None, async {
-        let redirect = check.run().await.map_err(|error| fail(error.to_string()))?;
-        if redirect.is_some() && args::variable(REPORT_VARIABLE).is_some() {
-            // Ignore an error, because a lost warning must not fail the check.
-            let _ = writeln!(io::stdout(), "{}", serde_json::json!(redirect));
-        }
-        Ok(())
+    Ok(Probe {
+        units: list("unit").cloned().collect(),
+        port: number("port"),
+        path: args::text(matches, "path").map(String::from),
+        rule,
+        headers,
+        timeout_seconds: number("port-timeout").map(u64::from),
+        command: args::text(matches, "command").map(String::from),
     })
 }
 
 fn check_command(text: &str) -> Result<(), Exit> {
-    let words = ["/bin/sh", "-e", "-c", text].map(String::from);
-    let status = process::Command::new(&words[0])
+    let words = to_health_command(text);
+    let status = process::Command::new(words[0])
         .args(&words[1..])
         .stdin(Stdio::null())
         .status();
@@ -214,14 +131,7 @@ fn check_command(text: &str) -> Result<(), Exit> {
     }
 
     // End with a line of our own. An announcer publishes the last line, and the command's may quote a secret.
-    let mut line = format!("\nthe `health` command failed ({status})");
-    if let Some(cause) = status
-        .code()
-        .and_then(|code| explain_exit(&words, None, code, ""))
-    {
-        line += &format!(": {cause}");
-    }
-    Err(fail(line))
+    Err(fail(format!("\n{}", HealthFault::from_exit(text, status))))
 }
 
 fn fail(message: impl Into<String>) -> Exit {

@@ -15,7 +15,7 @@ use oxetcd_fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRA
 
 use super::claim::{Action, Claim, Found, StorePosition};
 use super::delays::Transition;
-use super::health::{Health, Reason};
+use super::health::Health;
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use super::lease_watch::LeaseWatch;
 use super::settling::Settling;
@@ -27,11 +27,10 @@ use crate::drain::{DrainWatch, HostState};
 /// The delay before retrying a failed request, and the minimum interval between rewrites of a removed key.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The input of the announcer loop: the service's current health, or a request to stop.
-#[derive(Clone, PartialEq)]
-pub(super) enum AnnouncerInput {
-    Running(Health),
-    Stopping,
+#[derive(Clone, Default)]
+pub(super) struct AnnouncerInput {
+    pub(super) health: Health,
+    pub(super) is_stopping: bool,
 }
 
 /// A callback that updates the client's list of members before the announcer's first request. On
@@ -50,42 +49,21 @@ pub(super) struct AnnouncerParts<'a> {
     pub(super) status: &'a AnnouncerStatus<'a>,
 }
 
-/// The desired state of the announced key.
-#[derive(Clone, Copy, PartialEq)]
-enum Goal<'a> {
-    /// The health of the service is not known yet, so any key from a previous announcer is left untouched.
-    Starting,
-    Announced,
-    Failing(&'a Reason),
-    Drained {
-        reason: &'a str,
-        health: &'a Health,
-    },
-    Withheld {
-        hook: &'a str,
-        health: &'a Health,
-    },
-    Stopped,
+/// A reason to remove the announced key, whatever the service's health is.
+#[derive(Clone, Copy)]
+enum Blocker<'a> {
+    Stop,
+    Drain { reason: &'a str },
+    Turn { hook: &'a str },
 }
 
-impl<'a> Goal<'a> {
-    fn of(
-        input: &'a AnnouncerInput,
-        host: &'a HostState,
-        withholding_hook: Option<&'a str>,
-    ) -> Self {
-        let AnnouncerInput::Running(health) = input else {
-            return Self::Stopped;
-        };
-        if let Some(reason) = host.reason() {
-            return Self::Drained { reason, health };
-        }
-
-        match (health, withholding_hook) {
-            (Health::Unknown, _) => Self::Starting,
-            (_, Some(hook)) => Self::Withheld { hook, health },
-            (Health::Passing, None) => Self::Announced,
-            (Health::Failing(reason), None) => Self::Failing(reason),
+impl<'a> Blocker<'a> {
+    fn find(input: &AnnouncerInput, host: &'a HostState, hook: Option<&'a str>) -> Option<Self> {
+        match (host.reason(), hook) {
+            _ if input.is_stopping => Some(Self::Stop),
+            (Some(reason), _) => Some(Self::Drain { reason }),
+            (None, Some(hook)) if input.health != Health::Unknown => Some(Self::Turn { hook }),
+            (None, _) => None,
         }
     }
 }
@@ -156,28 +134,31 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let input = inputs.borrow_and_update().clone();
             let host = drains.borrow_and_update().clone();
             let hook = leases.find_hook(self.may_be_listed);
-            let goal = Goal::of(&input, &host, hook.as_deref());
+            let blocker = Blocker::find(&input, &host, hook.as_deref());
             let mut next = Instant::now() + entry.ttl / 3;
 
-            if was_withheld && matches!(goal, Goal::Starting | Goal::Failing(_)) && hook.is_none() {
+            if was_withheld
+                && hook.is_none()
+                && blocker.is_none()
+                && input.health != Health::Passing
+            {
                 release.notify_one();
             }
             was_withheld = hook.is_some();
 
-            let result = match goal {
-                Goal::Starting => Ok(None),
-                Goal::Stopped if self.keyspace.is_none() => return Ok(()),
-                Goal::Announced => self.update(true).await,
-                Goal::Failing(_) | Goal::Drained { .. } | Goal::Withheld { .. } | Goal::Stopped => {
-                    self.update(false).await
-                }
+            let result = match (blocker, &input.health) {
+                (Some(Blocker::Stop), _) if self.keyspace.is_none() => return Ok(()),
+                // Leave the key of a previous announcer alone until the health is known.
+                (None, Health::Unknown) => Ok(None),
+                (None, Health::Passing) => self.update(true).await,
+                (Some(_), _) | (None, Health::Failing(_)) => self.update(false).await,
             };
 
             match result {
                 Ok(left) => {
                     next = self.sharing.take_due().unwrap_or(next);
-                    self.report_goal(goal, left);
-                    if goal == Goal::Stopped {
+                    self.report_state(blocker, &input.health, left);
+                    if input.is_stopping {
                         return Ok(());
                     }
 
@@ -193,7 +174,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 }
                 Err(AnnounceFailure::KeptOut) => continue,
                 Err(AnnounceFailure::Unavailable(_))
-                    if goal == Goal::Stopped && !self.may_be_listed =>
+                    if input.is_stopping && !self.may_be_listed =>
                 {
                     return Ok(());
                 }
@@ -233,34 +214,39 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         pending().await
     }
 
-    /// Updates the announcer's status to `goal`, and logs the transition. If a withdrawal did not
+    /// Updates the announcer's status, and logs the transition. If a withdrawal did not
     /// remove the key, `left` is the message that explains why.
-    fn report_goal(&mut self, goal: Goal<'_>, left: Option<String>) {
+    fn report_state(
+        &mut self,
+        blocker: Option<Blocker<'_>>,
+        health: &Health,
+        left: Option<String>,
+    ) {
         let status = self.parts.status;
         let key = self.parts.entry.key;
 
-        let line = match goal {
-            Goal::Starting => {
+        let line = match (blocker, health) {
+            (None, Health::Unknown) => {
                 self.is_waiting = false;
                 return status.set_state("starting", Level::Warning, "");
             }
-            Goal::Announced => {
+            (None, Health::Passing) => {
                 status.set_state(ANNOUNCED, Level::Ok, "");
                 format!("announcing {key}")
             }
-            Goal::Failing(reason) => {
+            (None, Health::Failing(reason)) => {
                 status.set_state("failing", Level::Problem, &reason.to_string());
                 format!("not announcing {key}: {reason}")
             }
-            Goal::Drained { reason, health } => {
+            (Some(Blocker::Drain { reason }), _) => {
                 status.set_kept_out(DRAINED, health);
                 format!("not announcing {key}: {reason}")
             }
-            Goal::Withheld { hook, health } => {
+            (Some(Blocker::Turn { hook }), _) => {
                 status.set_kept_out(WITHDRAWN, health);
                 format!("not announcing {key}: the hook {hook} is applying a change")
             }
-            Goal::Stopped => {
+            (Some(Blocker::Stop), _) => {
                 if self.parts.settling.is_pending() {
                     status.set_state(STOPPING, Level::Ok, "");
                 }
@@ -270,7 +256,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
         self.report(match left {
             None => line,
-            Some(left) if goal == Goal::Stopped => left,
+            Some(left) if matches!(blocker, Some(Blocker::Stop)) => left,
             Some(left) => format!("{line}; {left}"),
         });
     }

@@ -1,8 +1,8 @@
-//! Runs a service's health check command once, with a timeout, and captures its last output lines
-//! to explain a failure.
+//! Runs an announcer's health check once, with a timeout.
 
+use std::env;
 use std::io::{self, Write};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
@@ -10,25 +10,27 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use oxetcd_fleet::report::HealthRedirect;
+use oxetcd_hookfile::schema::probe::{PROBE_VARIABLE, Probe};
 
 use super::health::Reason;
 use super::output::LastLine;
+use crate::compat::probe::parse_probe;
+use crate::health::{HealthFault, HealthTracker, to_health_command};
 use crate::inherit::set_environment;
-use crate::probe::REPORT_VARIABLE;
-
-/// The beginning of the health check of every generated announcer.
-pub(super) const GENERATED_CHECK: &str = "etcdctl site probe ";
 
 /// The time to wait for a check's pipes to close. A process that has left the process group may keep them open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A shell command that exits with 0 while the service is healthy.
 pub struct Check<'a> {
-    pub command: &'a str,
-    pub timeout: Duration,
+    /// A shell command that exits with 0 while the service is healthy.
+    command: &'a str,
+    /// The check of a site's service, which runs in this process in place of `command`.
+    probe: Option<Probe>,
+    address: Option<String>,
+    pub(super) timeout: Duration,
 }
 
 /// A guard that kills a process group on drop.
@@ -40,41 +42,82 @@ impl Drop for Group {
     }
 }
 
-impl Check<'_> {
-    pub(super) fn is_generated(&self) -> bool {
-        self.command.starts_with(GENERATED_CHECK)
+impl<'a> Check<'a> {
+    pub fn new(command: &'a str, timeout: Duration) -> Self {
+        // Ignore the unit's probe if a drop-in has set another command.
+        let json = env::var(PROBE_VARIABLE).unwrap_or_default();
+        let given = serde_json::from_str::<Probe>(&json).ok();
+        let probe = given.filter(|probe| probe.to_command_line() == command);
+
+        Self {
+            command,
+            probe: probe.or_else(|| parse_probe(command)),
+            address: env::var("ETCD_HOST_ADDRESS").ok(),
+            timeout,
+        }
     }
 
-    /// Runs the health check. Kills the check's process group when the command exits or the future
-    /// is dropped. Returns the redirect if a generated check has passed with one.
-    pub(super) async fn run(&self) -> Result<Option<HealthRedirect>, Reason> {
-        let mut child = set_environment(&mut Command::new("/bin/sh"), None)
-            .args(["-c", self.command])
-            .env(REPORT_VARIABLE, "1")
+    pub(super) fn is_generated(&self) -> bool {
+        self.probe.is_some()
+    }
+
+    /// Runs the health check. Returns the redirect if a site's check has passed with one.
+    pub(super) async fn run(
+        &self,
+        tracker: &mut HealthTracker,
+    ) -> Result<Option<HealthRedirect>, Reason> {
+        let deadline = Instant::now() + self.timeout;
+        let Some(probe) = &self.probe else {
+            let words = ["/bin/sh", "-c", self.command];
+            let explain = |status: ExitStatus| HealthFault::Failed(status.to_string());
+            self.run_shell(&words, deadline, explain).await?;
+            return Ok(None);
+        };
+
+        let checked = timeout_at(deadline, tracker.check(probe, self.address.as_deref())).await;
+        let redirect = checked.map_err(|_| self.to_timeout())??;
+
+        if let Some(command) = &probe.command {
+            let words = to_health_command(command);
+            let explain = |status| HealthFault::from_exit(command, status);
+            // Publish none of the output, because it may quote a secret.
+            let result = self.run_shell(&words, deadline, explain).await;
+            result.map_err(|reason| reason.fault)?;
+        }
+        Ok(redirect)
+    }
+
+    fn to_timeout(&self) -> HealthFault {
+        let limit = self.timeout;
+        HealthFault::Failed(format!("timed out after the check-timeout of {limit:.1?}"))
+    }
+
+    /// Runs a command. Kills its process group when it exits or the future is dropped.
+    async fn run_shell(
+        &self,
+        words: &[&str],
+        deadline: Instant,
+        explain: impl Fn(ExitStatus) -> HealthFault,
+    ) -> Result<(), Reason> {
+        let mut child = set_environment(&mut Command::new(words[0]), None)
+            .args(&words[1..])
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
             .spawn()
-            .map_err(|error| Reason {
-                end: format!("cannot start /bin/sh: {error}"),
-                output: Vec::new(),
-            })?;
+            .map_err(|error| HealthFault::Unknown(format!("cannot start /bin/sh: {error}")))?;
         let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
         let lines = [
             child.stdout.take().map(|pipe| read(pipe, io::sink())),
             child.stderr.take().map(|pipe| read(pipe, io::stderr())),
         ];
 
-        let failure = match timeout(self.timeout, child.wait()).await {
-            Ok(Ok(status)) if status.success() && self.is_generated() => None,
-            Ok(Ok(status)) if status.success() => return Ok(None),
-            Ok(Ok(status)) => Some(status.to_string()),
-            Ok(Err(error)) => Some(format!("cannot wait for /bin/sh: {error}")),
-            Err(_) => Some(format!(
-                "timed out after the check-timeout of {:.1?}",
-                self.timeout
-            )),
+        let fault = match timeout_at(deadline, child.wait()).await {
+            Ok(Ok(status)) if status.success() => return Ok(()),
+            Ok(Ok(status)) => explain(status),
+            Ok(Err(error)) => HealthFault::Unknown(format!("cannot wait for /bin/sh: {error}")),
+            Err(_) => self.to_timeout(),
         };
 
         drop(group);
@@ -85,12 +128,7 @@ impl Check<'_> {
             output.extend(line.borrow().to_text());
         }
 
-        match failure {
-            Some(end) => Err(Reason { end, output }),
-            None => Ok(output
-                .first()
-                .and_then(|json| serde_json::from_str(json).ok())),
-        }
+        Err(Reason { fault, output })
     }
 }
 
@@ -110,16 +148,4 @@ fn read(
         }
     });
     line
-}
-
-/// Lists the units that the health check of a generated announcer names.
-pub(super) fn list_checked_units(check: &str) -> Vec<String> {
-    let arguments = check.strip_prefix(GENERATED_CHECK).unwrap_or_default();
-    let mut words = arguments.split(' ');
-
-    let mut units = Vec::new();
-    while let (Some("--unit"), Some(unit)) = (words.next(), words.next()) {
-        units.push(unit.trim_matches('\'').to_owned());
-    }
-    units
 }

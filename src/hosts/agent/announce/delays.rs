@@ -10,7 +10,6 @@ use oxetcd_base::access::site_layout::parse_instance_key;
 use oxetcd_fleet::report::Audience;
 use oxetcd_template::site::to_backend;
 
-use super::check::GENERATED_CHECK;
 use super::keyspace::Entry;
 
 /// The stop delay of every generated announcer. A longer one comes from an operator's drop-in.
@@ -48,9 +47,8 @@ pub(super) struct Delays {
 }
 
 impl AnnouncerKind {
-    pub(super) fn of(entry: Entry<'_>, check: Option<&str>) -> Self {
+    pub(super) fn of(entry: Entry<'_>, has_generated_check: bool) -> Self {
         // A hand-written announcer may also have a key of a site's form.
-        let has_generated_check = check.is_some_and(|check| check.starts_with(GENERATED_CHECK));
         let (Some((_, _, host)), true) = (parse_instance_key(entry.key), has_generated_check)
         else {
             return Self::HandWritten;
@@ -99,17 +97,15 @@ mod tests {
     #[test]
     fn only_the_key_and_the_check_together_mark_a_generated_announcer() {
         let (site_key, plain_key) = ("/services/live.shop/h1", "/services/shop/h1");
-        let probe = Some("etcdctl site probe --unit shop.service");
 
         for (key, value, check, seconds, expected) in [
-            (site_key, "10.0.0.1:80", probe, 3, Backend),
-            (site_key, "[fd00::2]:80", probe, 3, Backend),
-            (site_key, "10.0.0.1", probe, 3, Portless),
-            (site_key, "fd00::2", probe, 3, Portless),
-            (site_key, "10.0.0.1", probe, 30, Backend),
-            (site_key, "10.0.0.1", Some("true"), 3, HandWritten),
-            (site_key, "10.0.0.1", None, 3, HandWritten),
-            (plain_key, "10.0.0.1", probe, 3, HandWritten),
+            (site_key, "10.0.0.1:80", true, 3, Backend),
+            (site_key, "[fd00::2]:80", true, 3, Backend),
+            (site_key, "10.0.0.1", true, 3, Portless),
+            (site_key, "fd00::2", true, 3, Portless),
+            (site_key, "10.0.0.1", true, 30, Backend),
+            (site_key, "10.0.0.1", false, 3, HandWritten),
+            (plain_key, "10.0.0.1", true, 3, HandWritten),
         ] {
             let entry = Entry {
                 api: Api::V2,

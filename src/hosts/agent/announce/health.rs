@@ -4,20 +4,28 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::health::HealthFault;
+
 /// The time between the checks of a service that has not been healthy yet.
 const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reason {
-    /// A description of how the check ended, such as its exit status.
-    pub(crate) end: String,
+    pub(crate) fault: HealthFault,
     /// The last line of the check's stdout, and the last line of its stderr.
     pub(crate) output: Vec<String>,
 }
 
+impl From<HealthFault> for Reason {
+    fn from(fault: HealthFault) -> Self {
+        let output = Vec::new();
+        Self { fault, output }
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "check failed ({})", self.end)?;
+        write!(f, "check failed ({})", self.fault)?;
         if !self.output.is_empty() {
             write!(f, ": {}", self.output.join("; "))?;
         }
@@ -25,9 +33,10 @@ impl fmt::Display for Reason {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Health {
     /// No check has failed yet, but the success threshold has not been reached either.
+    #[default]
     Unknown,
     Passing,
     /// The service is unhealthy. Holds the reason why the last check failed.
@@ -51,10 +60,10 @@ pub struct CheckIntervals {
     pub withdrawn: Duration,
 }
 
-/// A tracker that changes a service's health only after enough consecutive checks have passed or
+/// A filter that changes a service's health only after enough consecutive checks have passed or
 /// failed.
 #[derive(Debug)]
-pub(crate) struct Tracker {
+pub(crate) struct Hysteresis {
     thresholds: Thresholds,
     health: Health,
     /// The number of consecutive check results that contradict `health`: failures while the service
@@ -63,7 +72,7 @@ pub(crate) struct Tracker {
     has_passed: bool,
 }
 
-impl Tracker {
+impl Hysteresis {
     pub(crate) fn new(thresholds: Thresholds) -> Self {
         Self {
             thresholds,
@@ -123,20 +132,20 @@ mod tests {
 
     /// Returns the health after each result. `+` is a success or passing; a letter is a reason.
     fn follow(failures: u64, successes: u64, results: &str) -> String {
-        let mut tracker = Tracker::new(Thresholds {
+        let mut hysteresis = Hysteresis::new(Thresholds {
             failures,
             successes,
         });
         let mut seen = String::new();
         for result in results.chars() {
-            let (end, output) = (result.to_string(), Vec::new());
-            tracker.record((result == '+').then_some(()).ok_or(Reason { end, output }));
-            seen.push_str(match tracker.health() {
-                Health::Unknown => "?",
-                Health::Passing => "+",
-                Health::Failing(reason) => &reason.end,
+            let fault = HealthFault::Failed(result.to_string());
+            hysteresis.record((result == '+').then_some(()).ok_or(fault.into()));
+            seen.push_str(&match hysteresis.health() {
+                Health::Unknown => "?".to_owned(),
+                Health::Passing => "+".to_owned(),
+                Health::Failing(reason) => reason.fault.to_string(),
             });
-            let pause = tracker.pause(CheckIntervals {
+            let pause = hysteresis.pause(CheckIntervals {
                 regular: Duration::MAX,
                 withdrawn: Duration::ZERO,
             });

@@ -56,9 +56,8 @@ use oxetcd_system::host::{stderr, systemd};
 
 use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
 pub use self::check::Check;
-use self::check::list_checked_units;
 use self::delays::AnnouncerKind;
-use self::health::{CheckIntervals, Health, Reason, Thresholds, Tracker};
+use self::health::{CheckIntervals, Health, Hysteresis, Thresholds};
 pub use self::keyspace::Entry;
 use self::lease_watch::LeaseWatch;
 pub use self::settling::select_awaited;
@@ -66,10 +65,9 @@ use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
 use self::status::AnnouncerStatus;
 pub use self::status::describe_follower;
 use self::stop::StopTrigger;
-use super::crashes::{CrashWatch, is_recovering};
 use super::drain::DrainWatch;
+use super::health::{HealthFault, HealthTracker};
 use super::lock::Signals;
-use super::unit::{UnitState, find_failed_unit};
 
 pub const SECOND: Duration = Duration::from_secs(1);
 
@@ -82,10 +80,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
 /// traffic, because systemd stops the service only after its announcer has exited.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The interval at which a site's main unit is queried for edited settings. A crash is noticed at
-/// once, because it also restarts the announcer.
-const MAIN_UNIT_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Service<'a> {
     pub entry: Entry<'a>,
@@ -112,7 +106,7 @@ impl<'a> Service<'a> {
         signals: &mut Signals,
     ) -> Result<(), oxetcd_client::v3::Error> {
         let entry = self.entry;
-        let kind = AnnouncerKind::of(entry, self.check.as_ref().map(|check| check.command));
+        let kind = AnnouncerKind::of(entry, self.check.as_ref().is_some_and(Check::is_generated));
 
         // Report no delay that may be skipped, because `host drain` would wait for it by itself.
         let mut reported = entry;
@@ -171,7 +165,7 @@ impl<'a> Service<'a> {
             stop_delay,
             ..
         } = self.entry;
-        let (input, inputs) = watch::channel(AnnouncerInput::Running(Health::Unknown));
+        let (input, inputs) = watch::channel(AnnouncerInput::default());
         let follower_deadline = Cell::new(Instant::now());
 
         let announcing = async {
@@ -213,7 +207,7 @@ impl<'a> Service<'a> {
             // Ask the `announcing` future to stop instead of dropping it. If it were dropped with a
             // write in flight, that write could reach the cluster after the key is removed, and so
             // recreate the key.
-            input.send_replace(AnnouncerInput::Stopping);
+            input.send_modify(|input| input.is_stopping = true);
             sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
             let _ = timeout(limits.outage, signals.next()).await;
         };
@@ -240,7 +234,7 @@ impl<'a> Service<'a> {
     /// Runs the health check periodically, and sends the service's health to the announcer loop. Never returns.
     async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, parts: AnnouncerParts<'_>) {
         let Some(check) = &self.check else {
-            input.send_replace(AnnouncerInput::Running(Health::Passing));
+            input.send_modify(|input| input.health = Health::Passing);
             return pending().await;
         };
 
@@ -250,74 +244,43 @@ impl<'a> Service<'a> {
             intervals.withdrawn = SECOND;
         }
 
-        let mut tracker = Tracker::new(self.thresholds);
-        let listed = list_checked_units(check.command);
-        let mut crashes = CrashWatch::new(&listed);
-        let (mut result, mut main) = tokio::join!(check.run(), Box::pin(self.query_main_unit()));
-        let mut queried_at = Instant::now();
+        // Report the crashes of a site's main unit even if a drop-in has replaced its check.
+        let mut unchecked = Vec::new();
+        if !check.is_generated() && layout::parse_instance_key(self.entry.key).is_some() {
+            unchecked.extend(self.unit.map(String::from));
+        }
 
+        let mut tracker = HealthTracker::default();
+        let mut hysteresis = Hysteresis::new(self.thresholds);
         loop {
-            if queried_at.elapsed() >= MAIN_UNIT_INTERVAL {
-                main = Box::pin(self.query_main_unit()).await.or(main);
-                queried_at = Instant::now();
-            }
-
-            let crash = Box::pin(crashes.poll()).await;
-            let has_crashed = crash.is_some() || main.as_ref().is_some_and(is_recovering);
-
-            // Treat a worker in a crash loop like a dead one, so that a rollout knows that this host is broken.
-            if let Some(crash) = crash
-                && crash.is_loop()
-            {
-                result = Err(Reason {
-                    end: crash.describe(),
-                    output: Vec::new(),
-                });
-            }
-
-            let crashed_unit = crash.map(|crash| crash.unit.clone());
-            let has_failed_check = result.is_err();
-
-            let units = crashes.list_states().chain(self.unit.zip(main.as_ref()));
-            let cannot_reload = units.filter(|(_, state)| state.cannot_reload);
+            let _ = timeout(SECOND, tracker.observe(&unchecked)).await;
+            let result = Box::pin(check.run(&mut tracker)).await;
             parts.status.update_facts(|facts| {
+                tracker.describe_units(facts);
                 facts.redirect = result.clone().unwrap_or_default();
-                facts.has_failed_check = has_failed_check;
-                facts.is_recovering = has_crashed;
-                facts.cannot_reload = cannot_reload.map(|(unit, _)| unit.to_owned()).collect();
+                facts.has_failed_check = result.is_err();
+                if let Err(reason) = &result
+                    && let HealthFault::Inactive { unit, .. } = &reason.fault
+                {
+                    facts.failed_unit = Some(unit.clone());
+                }
             });
-            if let Some(progress) = tracker.record(result.map(drop)) {
+
+            if let Some(progress) = hysteresis.record(result.map(drop)) {
                 stderr::line(progress);
             }
-
-            let current = AnnouncerInput::Running(tracker.health().clone());
-            if *input.borrow() != current {
-                input.send_replace(current);
+            let health = hysteresis.health();
+            if input.borrow().health != *health {
+                input.send_modify(|input| input.health = health.clone());
             }
-
-            // Look for the cause only now, so that the query delays no withdrawal.
-            let mut failed_unit = crashed_unit;
-            if has_failed_check && failed_unit.is_none() {
-                failed_unit = Box::pin(find_failed_unit(&listed)).await;
-            }
-            parts
-                .status
-                .update_facts(|facts| facts.failed_unit = failed_unit);
 
             // A hook releases the service once its `verify` has passed, so a failure is outdated then.
-            let has_failed = matches!(tracker.health(), Health::Failing(_));
+            let has_failed = matches!(health, Health::Failing(_));
             tokio::select! {
-                () = sleep(tracker.pause(intervals)) => {}
+                () = sleep(hysteresis.pause(intervals)) => {}
                 () = parts.release.notified(), if has_failed => {}
             }
-            result = check.run().await;
         }
-    }
-
-    /// Returns the state of a site's main unit.
-    async fn query_main_unit(&self) -> Option<UnitState> {
-        layout::parse_instance_key(self.entry.key)?;
-        UnitState::query(self.unit?).await
     }
 
     fn to_facts(&self) -> AnnouncerFacts {

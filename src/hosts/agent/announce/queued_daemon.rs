@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_client::{Client, Fault};
 use oxetcd_system::host::stderr;
 
-use crate::unit::{UnitState, run_systemctl};
+use crate::systemd::{Job, UnitState, list_jobs, run_systemctl};
 
 const DAEMON: &str = "etcd.service";
 
@@ -30,7 +30,7 @@ pub(super) async fn wait_for_deadlock(client: &Client) {
         };
 
         // Keep the order while another unit is starting, because the daemon may need that unit.
-        if !parse_jobs(&jobs).any(|job| matches!(job[..], [_, "start", "running"])) {
+        if !jobs.iter().any(|job| job.kind == "start" && job.is_running) {
             stderr::line(format_args!(
                 "starting {DAEMON}, which systemd has queued behind this stop"
             ));
@@ -51,22 +51,16 @@ pub(super) async fn wait_for_deadlock(client: &Client) {
 }
 
 /// Returns systemd's jobs if the daemon is down, and its start is waiting for another job.
-async fn list_jobs_if_queued() -> Option<String> {
-    let jobs = run_systemctl(&["list-jobs", "--no-legend", "--full"]).await?;
-    let is_waiting =
-        parse_jobs(&jobs).any(|job| matches!(job[..], [DAEMON, "start" | "restart", "waiting"]));
+async fn list_jobs_if_queued() -> Option<Vec<Job>> {
+    let jobs = list_jobs().await.ok()?;
+    let job = jobs.iter().find(|job| job.unit == DAEMON)?;
+    let is_waiting = !job.is_running && matches!(job.kind.as_str(), "start" | "restart");
 
     // While a requested restart waits, the daemon still serves.
     if !is_waiting || UnitState::query(DAEMON).await?.is_active() {
         return None;
     }
     Some(jobs)
-}
-
-/// Returns the unit, the type and the state of each job.
-fn parse_jobs(jobs: &str) -> impl Iterator<Item = Vec<&str>> {
-    jobs.lines()
-        .map(|line| line.split_whitespace().skip(1).collect())
 }
 
 async fn is_reachable(client: &Client) -> bool {

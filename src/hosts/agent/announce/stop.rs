@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use oxetcd_fleet::report::StopCause;
 
-use crate::unit::{UnitState, run_systemctl};
+use crate::systemd::{Job, UnitState, list_jobs};
 
 /// The timeout for asking systemd why the announcer is stopping. It is short, because the query
 /// delays the removal of the announced key.
@@ -36,7 +36,7 @@ impl StopTrigger {
         let inquiry = async {
             let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
             let announcer = find_own_unit(&cgroups)?;
-            let jobs = run_systemctl(&["list-jobs", "--no-legend", "--full"]).await?;
+            let jobs = list_jobs().await.ok()?;
             classify(announcer, service, &jobs, UnitState::query).await
         };
 
@@ -57,12 +57,11 @@ impl StopTrigger {
     }
 }
 
-/// Determines why systemd is stopping the unit `announcer`. `jobs` is the output of `systemctl
-/// list-jobs`, and `query` returns the state of a unit.
+/// Determines why systemd is stopping the unit `announcer`. `query` returns the state of a unit.
 async fn classify(
     announcer: &str,
     service: Option<&str>,
-    jobs: &str,
+    jobs: &[Job],
     query: impl AsyncFn(&str) -> Option<UnitState>,
 ) -> Option<StopTrigger> {
     if find_job(jobs, "shutdown.target") == Some("start") {
@@ -94,27 +93,17 @@ async fn classify(
         }
 
         if is_stopping(&name) {
-            unvisited.extend(
-                unit.depends_on
-                    .into_iter()
-                    .filter(|other| is_stopping(other)),
-            );
+            unvisited.extend(unit.follows.into_iter().filter(|other| is_stopping(other)));
             unvisited.extend(unit.binds_to);
         }
     }
     Some(trigger)
 }
 
-/// Returns the type of the job for `unit`, such as "stop", from the output of `systemctl list-jobs`.
-fn find_job<'a>(jobs: &'a str, unit: &str) -> Option<&'a str> {
-    jobs.lines().find_map(|line| {
-        let mut columns = line.split_whitespace().skip(1);
-        if columns.next() == Some(unit) {
-            columns.next()
-        } else {
-            None
-        }
-    })
+/// Returns the type of the job for `unit`, such as "stop".
+fn find_job<'a>(jobs: &'a [Job], unit: &str) -> Option<&'a str> {
+    let job = jobs.iter().find(|job| job.unit == unit)?;
+    Some(&job.kind)
 }
 
 /// Returns the system service that a process belongs to, from its `/proc/PID/cgroup`.
@@ -154,14 +143,22 @@ mod tests {
             ("", "active", "active", None),
         ] {
             let query = async |unit: &str| {
-                UnitState::parse(&match unit {
-                    "announcer" => String::from("ActiveState=deactivating\nBindsTo=web"),
-                    "web" => format!("ActiveState={web}\nBindsTo=db"),
+                Some(UnitState::parse(&match unit {
+                    "announcer" => String::from("ActiveState=deactivating,BindsTo=web"),
+                    "web" => format!("ActiveState={web},BindsTo=db"),
                     _ => format!("ActiveState={db}"),
-                })
+                }))
             };
+            let queue = Vec::from_iter(jobs.lines().map(|line| {
+                let columns = Vec::from_iter(line.split(' '));
+                Job {
+                    unit: columns[1].to_owned(),
+                    kind: columns[2].to_owned(),
+                    is_running: columns[3] == "running",
+                }
+            }));
             assert_eq!(
-                classify("announcer", None, jobs, query).await,
+                classify("announcer", None, &queue, query).await,
                 expected,
                 "{jobs} {web} {db}"
             );

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
 
-use crate::unit::reload_daemon;
+use crate::systemd::reload_daemon;
 
 /// The directory that exists only if systemd has booted the host.
 const SYSTEMD_MARKER: &str = "/run/systemd/system";

@@ -12,6 +12,7 @@ use oxetcd_hookfile::schema::announcer::Announcer;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
+use oxetcd_hookfile::schema::probe::Probe;
 use oxetcd_hookfile::schema::settings::{OnDrift, VarsKey};
 use oxetcd_hookfile::schema::template::{Check, Template, TemplateText};
 use oxetcd_hookfile::schema::wait::Wait;
@@ -77,6 +78,8 @@ pub struct StatePlan {
     pub(crate) spec: Arc<CommandSpec>,
     /// The health check that must pass after the hook's command.
     pub verify: Option<CommandSpec>,
+    /// The health check of a site's service, which runs in this process in place of `verify`.
+    pub(crate) probe: Option<Probe>,
     /// Whether the hook stops running after a failure (`on-failure: stop`).
     pub(super) stops: bool,
     /// Whether the hook restores its last good files after a failure (`on-failure: rollback`).
@@ -141,6 +144,7 @@ impl StatePlan {
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
         variables.extend(hook.environment.iter().cloned());
+        let probe = hook.site.as_ref().map(|site| site.probe.clone());
 
         Ok(Self {
             name: String::from(name),
@@ -164,6 +168,7 @@ impl StatePlan {
                 timeout: hook.turn.verify_timeout.or(spec.timeout),
                 ..spec.clone()
             }),
+            probe: probe.filter(|probe| hook.verify == Some(probe.to_words())),
             spec: Arc::new(spec),
             stops: hook.stops,
             rolls_back: hook.rolls_back,

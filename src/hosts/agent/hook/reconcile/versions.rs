@@ -193,6 +193,7 @@ impl StatePlan {
         if let Some(previous) = self.find_previous(record) {
             plan.spec = Arc::clone(&previous.spec);
             plan.verify.clone_from(&previous.verify);
+            plan.probe.clone_from(&previous.probe);
             plan.hook = Arc::clone(&previous.hook);
             plan.previous = None;
         }

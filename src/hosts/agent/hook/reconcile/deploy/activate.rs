@@ -19,9 +19,10 @@ use super::apply::{ApplyError, Attempt};
 use super::contact::ContactWatch;
 use super::observer::Observer;
 use super::process::TurnProcess;
+use super::verify::Verification;
 use crate::announce::withhold::{Selection, is_supported_by};
-use crate::crashes::CrashWatch;
-use crate::hook::command::{self, Outcome};
+use crate::health::HealthTracker;
+use crate::hook::command::Outcome;
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::plan::StatePlan;
@@ -77,7 +78,7 @@ pub(crate) struct Activation {
     pub(super) terms: TrialTerms,
     observer: Observer,
     pub(super) contact: ContactWatch,
-    crashes: CrashWatch,
+    health: HealthTracker,
     /// Whether the hold has begun. It begins again after a failure during a cluster outage.
     has_begun_hold: bool,
     process: TurnProcess,
@@ -148,17 +149,16 @@ impl Activation {
 
     /// Fails the next run of `verify` in advance if a further unit has just crashed, and `verify` had
     /// passed before. Returns whether it has done so.
-    async fn fail_after_crash(&mut self) -> bool {
+    async fn fail_after_crash(&mut self, plan: &StatePlan) -> bool {
         self.has_begun_hold |= self.turn.phase() == TurnPhase::Returning;
-        let Some(crash) = self.crashes.poll().await else {
+        let Some(crash) = self.health.take_crash(plan.hook.site_units()).await else {
             return false;
         };
         if !self.has_begun_hold || self.terms.is_rollback {
-            self.crashes.forget_crash();
             return false;
         }
 
-        self.failure = Some((Outcome::Exited(1), crash.describe() + "\n"));
+        self.failure = Some((Outcome::Exited(1), format!("{crash}\n")));
         self.turn.finished(false);
         self.observer.probe_cluster().await;
         true
@@ -225,7 +225,7 @@ impl Attempt {
             terms: terms.clone(),
             observer,
             contact: ContactWatch::Off,
-            crashes: CrashWatch::new(self.plan.hook.site_units()),
+            health: HealthTracker::default(),
             has_begun_hold: false,
             process: TurnProcess::idle(),
             lock: None,
@@ -291,8 +291,8 @@ impl Attempt {
         let limit = plan.find_check_limit().max(Some(PROBE_TIMEOUT));
         spec.timeout = spec.timeout.min(limit);
 
-        let input = self.begin_verify_input(plan);
-        let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
+        let verification = Verification::new(self, plan);
+        let outcome = Box::pin(verification.run(Arc::new(spec), self.stage.clone())).await;
         (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
     }
 
@@ -457,7 +457,7 @@ impl Attempt {
                     activation.turn.confirmed(response.as_ref(), Instant::now());
                 }
                 TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
-                TurnAction::Verify if Box::pin(activation.fail_after_crash()).await => {}
+                TurnAction::Verify if Box::pin(activation.fail_after_crash(&self.plan)).await => {}
                 TurnAction::Verify => match &self.plan.verify {
                     Some(verify) => activation.process = TurnProcess::start_verify(self, verify),
                     None => activation.turn.finished(true),

@@ -10,15 +10,12 @@ use oxetcd_fleet::rollout::matches_service_name;
 use oxetcd_rollout::host::turn::Arrival;
 
 use crate::services::{LocalService, to_unit};
-use crate::unit::UnitState;
+use crate::systemd::UnitWatch;
 
 /// The time that an announcer gets to send its first status, or to notice that the hook has
 /// released its service. After that, the announcer is taken to be one that cannot report, or that
 /// another hook keeps withdrawn.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The polling interval for the unit of an announcer that has no status.
-const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The monitor for one name in `services`.
 pub(super) struct ArrivalWatch {
@@ -27,8 +24,8 @@ pub(super) struct ArrivalWatch {
     ended_runs: BTreeSet<String>,
     /// The keys that had a running announcer before the command.
     known_keys: BTreeSet<String>,
-    /// The time of the last query for the packaged announcer's unit, and its result.
-    unit: Option<(Instant, Option<UnitState>)>,
+    /// The watch on the packaged announcer's unit.
+    watch: UnitWatch,
     /// The start of the `REACTION_TIMEOUT`.
     expected_since: Instant,
 }
@@ -44,7 +41,7 @@ impl ArrivalWatch {
             name: name.to_owned(),
             ended_runs: ended.into_iter().map(to_run).collect(),
             known_keys: running.into_iter().map(Item::label).collect(),
-            unit: None,
+            watch: UnitWatch::default(),
             expected_since: Instant::now(),
         }
     }
@@ -105,15 +102,7 @@ impl ArrivalWatch {
 
     async fn rate_unit(&mut self) -> Option<Arrival> {
         let name = format!("etcd-announce@{}", self.name.trim_end_matches(".service"));
-        if self
-            .unit
-            .as_ref()
-            .is_none_or(|(time, _)| time.elapsed() >= UNIT_INTERVAL)
-        {
-            self.unit = Some((Instant::now(), UnitState::query(&name).await));
-        }
-
-        let state = self.unit.as_ref()?.1.as_ref()?;
+        let state = self.watch.query(&name).await?;
         if state.is_stopped() {
             return None;
         }

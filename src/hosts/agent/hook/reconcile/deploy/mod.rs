@@ -27,6 +27,7 @@ pub(crate) mod observer;
 pub(crate) mod process;
 pub(crate) mod stage;
 pub(crate) mod trial;
+mod verify;
 pub(crate) mod withheld;
 
 #[cfg(test)]

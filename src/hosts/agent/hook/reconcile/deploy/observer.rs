@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ use oxetcd_rollout::host::turn::{
 
 use super::arrivals::ArrivalWatch;
 use crate::services::{LocalService, has_queued_announcer, is_incomplete, is_only_drained};
-use crate::unit::UnitState;
+use crate::systemd::{UnitState, UnitWatch};
 
 /// The pause between the linearizable reads that check whether the cluster is reachable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,10 +30,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for the read that checks whether the cluster is reachable. A timeout counts as an
 /// outage.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The polling interval for a service's systemd unit. The unit is queried sooner if the state of
-/// the service's announcer changes.
-const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A monitor that a hook runs during its turn. It tracks the state of the services that the hook
 /// affects, and whether the cluster is reachable. It sends no requests if the hook affects no
@@ -44,6 +40,7 @@ pub(crate) struct Observer {
     /// The earlier states of each service's systemd unit, by service name, used to detect a restart
     /// or crash. Recording starts just before the hook's command runs.
     units: BTreeMap<String, UnitHistory>,
+    watch: UnitWatch,
     arrivals: Vec<ArrivalWatch>,
     cluster: watch::Sender<ClusterState>,
     _probing: JoinSet<()>,
@@ -58,14 +55,10 @@ struct ClusterState {
 /// The earlier states of a systemd unit, from which a restart or a crash is detected.
 #[derive(Default)]
 struct UnitHistory {
-    /// The unit's name, and its state before the hook's command ran. `None` if no unit was found
-    /// for the service.
-    before: Option<(String, UnitState)>,
-    /// The unit's state when a start or restart was first detected after the hook's command. Later
-    /// states are compared with it to detect a crash.
-    started: Option<UnitState>,
-    /// The time of the last systemd query for this unit, and the announcer's state at that time.
-    queried: Option<(Instant, Announcement)>,
+    /// The unit's state before the hook's command ran. `None` if no unit was found for the service.
+    before: Option<UnitState>,
+    /// The time of the first start after the hook's command. A later start shows a crash.
+    started_at: Option<u64>,
     progress: UnitProgress,
 }
 
@@ -81,6 +74,7 @@ impl Observer {
             client: Arc::clone(client),
             services: services.to_vec(),
             units: BTreeMap::new(),
+            watch: UnitWatch::default(),
             arrivals: Vec::new(),
             cluster,
             _probing: probing,
@@ -125,8 +119,7 @@ impl Observer {
         for service in &self.services {
             let before = match site_unit {
                 Some(unit) if parse_instance_key(&service.key).is_some() => {
-                    let state = UnitState::query(unit).await;
-                    state.map(|state| (unit.to_owned(), state))
+                    UnitState::query(unit).await
                 }
                 Some(_) | None => query_unit(service, &announcers).await,
             };
@@ -209,7 +202,7 @@ impl Observer {
 
             status.is_taken_over = service.is_among(&cluster.taken_over);
             if is_after_command && let Some(unit) = self.units.get_mut(&service.name) {
-                unit.refresh(&status).await;
+                unit.refresh(&status, &mut self.watch).await;
                 status.unit = unit.progress;
             }
             observed.services.insert(service.name.clone(), status);
@@ -219,40 +212,32 @@ impl Observer {
 }
 
 impl UnitHistory {
-    async fn refresh(&mut self, status: &ServiceStatus) {
-        if let Some((time, announcement)) = &self.queried
-            && time.elapsed() < UNIT_INTERVAL
-            && *announcement == status.announcement
-        {
-            return;
-        }
-
-        if let Some((name, before)) = self.before.clone() {
-            if let Some(state) = UnitState::query(&name).await {
-                self.progress = self.rate(&before, &state);
+    async fn refresh(&mut self, status: &ServiceStatus, watch: &mut UnitWatch) {
+        if let Some(before) = &self.before {
+            if let Some(state) = watch.query(&before.name).await {
+                self.progress = self.rate(before.started_at, &state);
             }
         } else if status.announcement == Announcement::NotRunning && has_queued_announcer().await {
             self.progress = UnitProgress::Starting;
         } else {
             self.progress = UnitProgress::Unknown;
         }
-        self.queried = Some((Instant::now(), status.announcement.clone()));
     }
 
-    fn rate(&mut self, before: &UnitState, state: &UnitState) -> UnitProgress {
-        if self.started.is_none() && state.has_started_since(before) {
-            self.started = Some(state.clone());
+    fn rate(&mut self, earlier_start: u64, state: &UnitState) -> UnitProgress {
+        if state.started_at > earlier_start {
+            self.started_at.get_or_insert(state.started_at);
         }
 
-        if let Some(started) = &self.started
-            && (state.is_stopped() || state.has_failed() || state.has_started_since(started))
+        if let Some(started_at) = self.started_at
+            && (state.is_stopped() || state.has_died() || state.started_at > started_at)
         {
             UnitProgress::Died
-        } else if state.is_stopped() && state.has_failed() {
+        } else if state.is_stopped() && state.has_died() {
             UnitProgress::Failed
         } else if state.is_stopped() {
             UnitProgress::Stopped
-        } else if state.is_starting() || state.has_failed() {
+        } else if state.is_starting() {
             // A failed unit counts as starting while systemd has a job or a restart pending for it.
             // For example, the hook's command can kill the service and rely on `Restart=`.
             UnitProgress::Starting
@@ -262,10 +247,10 @@ impl UnitHistory {
     }
 }
 
-/// Queries systemd for the unit that runs `service`, and returns the unit's name and state.
-async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(String, UnitState)> {
+/// Queries systemd for the unit that runs `service`.
+async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<UnitState> {
     if let Some(unit) = service.find_unit(announcers) {
-        return Some((unit.to_owned(), UnitState::query(unit).await?));
+        return UnitState::query(unit).await;
     }
 
     // Announcers of release 0.3.0 or older do not report their service's unit. Guess it from the
@@ -279,7 +264,7 @@ async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(Stri
     if !announcer.is_active() {
         return None;
     }
-    Some((name.to_owned(), UnitState::query(name).await?))
+    UnitState::query(name).await
 }
 
 fn find_status(service: &LocalService, announcers: &[Item]) -> ServiceStatus {

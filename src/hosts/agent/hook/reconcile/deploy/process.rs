@@ -14,11 +14,10 @@ use tokio::time::{sleep, timeout};
 use oxetcd_rollout::host::turn::TICK;
 
 use super::apply::{ApplyError, Attempt};
-use crate::hook::command::{self, CommandSpec, Input, Outcome};
+use super::verify::Verification;
+use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::reconcile::loading;
-use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::shutdown::Stage;
-use crate::hook::unconfined;
 
 /// The child process that runs the hook's command or `verify`. At most one runs at a time.
 pub(crate) struct TurnProcess {
@@ -75,7 +74,7 @@ impl TurnProcess {
 
     pub(crate) fn start_verify(attempt: &Attempt, spec: &CommandSpec) -> Self {
         Self::spawn(spec, |spec, stage| {
-            command::run(spec, attempt.begin_verify_input(&attempt.plan), stage)
+            Verification::new(attempt, &attempt.plan).run(spec, stage)
         })
     }
 
@@ -148,17 +147,5 @@ impl TurnProcess {
         if stage > *self.stage.borrow() {
             self.stage.send_replace(stage);
         }
-    }
-}
-
-impl Attempt {
-    /// Returns the `Input` for the next run of the `verify` of `plan`. A site's `health` command leaves
-    /// the sandbox, so that it can do what root can do by hand, such as `podman exec`.
-    pub(crate) fn begin_verify_input(&self, plan: &StatePlan) -> Input {
-        let mut input = self.begin_input();
-        if plan.has_health_command() {
-            input.unit = unconfined::choose_unit(&plan.name, &plan.state);
-        }
-        input
     }
 }

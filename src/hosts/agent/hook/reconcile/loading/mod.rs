@@ -29,7 +29,7 @@ use super::setup::{self, Runner};
 use super::units::{UnitTurn, activate};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
-use crate::unit::run_systemctl;
+use crate::systemd::run_systemctl;
 
 /// The reason why a program still uses its old configuration.
 struct NotLoaded {

@@ -14,7 +14,7 @@ use super::NotLoaded;
 use super::master::{Master, Program, read_appended};
 use crate::hook::status;
 use crate::journal::read_last_lines;
-use crate::unit::UnitState;
+use crate::systemd::UnitState;
 
 /// The units of the packages. They are watched even if a script hides the reload.
 const PACKAGED_UNITS: [&str; 2] = ["nginx", "haproxy"];
@@ -141,7 +141,7 @@ impl ReloadWatch {
         command: &[String],
         secrets: &Secrets,
     ) -> Result<(), NotLoaded> {
-        let is_down = state.has_failed() || state.is_stopped();
+        let is_down = state.has_died() || state.is_stopped();
         let may_reload = command.iter().any(|word| is_reload_verb(word))
             || sends_reload_signal(command, self.master.program);
         if is_down && may_reload {
@@ -154,7 +154,7 @@ impl ReloadWatch {
         // systemd does not see a signal that the command sends itself.
         let sends_signal = sends_reload_signal(command, self.master.program);
 
-        state.has_changed_since(&self.state)
+        state.changed_at != self.state.changed_at
             || sends_signal && self.master.count_wakeups() != self.wakeups
     }
 

@@ -10,7 +10,7 @@ use oxetcd_hookfile::units::{self, UnitFile};
 
 use super::NotLoaded;
 use crate::hook::reconcile::output::{Signature, signature};
-use crate::unit::{needs_daemon_reload, reload_daemon};
+use crate::systemd::{UnitState, reload_daemon};
 
 /// The metadata that a hook's unit files had at the hook's last `daemon-reload`.
 ///
@@ -64,14 +64,16 @@ async fn find_stale(units: &BTreeSet<String>) -> Option<&str> {
     for unit in units {
         // While any `systemctl enable` is under way, newer releases of systemd call every unit
         // stale. That says nothing about this unit's files.
-        if needs_daemon_reload(unit).await
-            && !needs_daemon_reload("basic.target").await
-            && needs_daemon_reload(unit).await
-        {
+        if is_stale(unit).await && !is_stale("basic.target").await && is_stale(unit).await {
             return Some(unit);
         }
     }
     None
+}
+
+async fn is_stale(unit: &str) -> bool {
+    let state = UnitState::read(unit).await;
+    state.is_ok_and(|state| state.needs_daemon_reload)
 }
 
 /// Returns whether a command runs `daemon-reload` before it starts anything. Such a command may

@@ -26,7 +26,7 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
 use self::reload::Reload;
-use self::units::{are_stopped, has_property, to_unit_call};
+use self::units::{are_stopped, to_unit_call};
 use super::deploy::apply::{ApplyError, Attempt, Change, TrialRecovery};
 use super::deploy::process::TurnProcess;
 use super::output::Signature;
@@ -42,6 +42,7 @@ use crate::hook::environment::hook_variables;
 use crate::hook::event::state::StateError;
 use crate::hook::shutdown::Stage;
 use crate::hook::tail::OutputTail;
+use crate::systemd::UnitState;
 
 /// The retirement of one hook. It holds the lock of the hook's state file.
 pub(in crate::hook) struct Retirement {
@@ -323,18 +324,18 @@ impl Retirement {
             .iter()
             .filter(|unit| !unit.ends_with(".mount") && !stopped.contains(unit))
         {
-            let is_down = has_property(unit, "ActiveState=inactive").await?
-                || has_property(unit, "ActiveState=failed").await?;
-            if is_down {
+            // The command may have a pattern in place of a name.
+            let states = UnitState::read_all(&[unit]).await?;
+            if states.iter().any(UnitState::has_ended) {
                 // A misread name also looks inactive, so only a known unit is evidence.
                 let was_stopped = !stopped.is_empty();
-                if !was_stopped && has_property(unit, "LoadState=not-found").await? {
+                if !was_stopped && states.iter().any(|state| state.is_missing) {
                     self.missed_reload = Some(format!("there is no unit {unit}"));
                 }
                 continue;
             }
 
-            if has_property(unit, "CanReload=yes").await? {
+            if states.iter().any(|state| state.can_reload) {
                 reloaded.push(unit.as_str());
                 if self.plan.is_service() && self.plan.withholds() {
                     self.missed_reload = Some(format!("{unit} needs a restart"));

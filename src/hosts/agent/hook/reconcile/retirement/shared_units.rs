@@ -8,15 +8,11 @@ use std::path::Path;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::units::is_shared_type;
 
-use super::units::{has_any_property, to_unit_call};
+use super::units::to_unit_call;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd};
 use crate::hook::reconcile::storage::record::list_passed_hooks;
-use crate::unit::{SLOW_TIMEOUT, run_systemctl_within};
-use crate::unit_properties::UnitProperties;
-
-/// The properties that name the units which systemd would stop together with a unit.
-const DEPENDENTS: [&str; 3] = ["RequiredBy", "BoundBy", "ConsistsOf"];
+use crate::systemd::{BusError, UnitState};
 
 /// The reason why a unit stays active.
 #[derive(Debug, thiserror::Error)]
@@ -25,8 +21,8 @@ enum Obstacle {
     Dependent(String),
     #[error("a service still has files in {0}")]
     Files(String),
-    #[error("systemctl does not show its state")]
-    UnknownState,
+    #[error("its state is unknown: {0}")]
+    UnknownState(#[from] BusError),
     #[error(transparent)]
     Stop(#[from] ApplyError),
 }
@@ -79,7 +75,7 @@ impl Attempt {
                 || name.starts_with(ANNOUNCER)
         };
         let checking =
-            async { check_dependents(UnitProperties(&show(unit).await?), is_restarted).await };
+            async { check_dependents(&UnitState::read_patiently(unit).await?, is_restarted).await };
         if let Err(reason) = checking.await {
             self.log(&format!("warning: {unit} stays active: {reason}"));
             return Ok(());
@@ -88,18 +84,15 @@ impl Attempt {
     }
 
     async fn stop_if_unused(&self, unit: &str) -> Result<(), Obstacle> {
-        let shown = show(unit).await?;
-        let properties = UnitProperties(&shown);
+        let state = UnitState::read_patiently(unit).await?;
 
         // Another file may define the unit now, such as /etc/fstab.
-        if !properties.is_active() || !properties.text("FragmentPath").is_empty() {
+        if !state.is_active() || !state.fragment.as_os_str().is_empty() {
             return Ok(());
         }
-        check_dependents(properties, |_| false).await?;
-        if let Some(mount_point) = properties.get("Where")
-            && self.has_files_below(Path::new(mount_point))
-        {
-            return Err(Obstacle::Files(mount_point.to_owned()));
+        check_dependents(&state, |_| false).await?;
+        if !state.mount_point.is_empty() && self.has_files_below(Path::new(&state.mount_point)) {
+            return Err(Obstacle::Files(state.mount_point));
         }
 
         self.run_call(to_unit_call("stop", &[unit]).await).await?;
@@ -115,34 +108,20 @@ impl Attempt {
     }
 }
 
-async fn show(unit: &str) -> Result<String, Obstacle> {
-    let names = format!(
-        "--property=ActiveState,FragmentPath,Where,Before,{}",
-        DEPENDENTS.join(",")
-    );
-    let shown = run_systemctl_within(SLOW_TIMEOUT, &["show", &names, "--", unit]).await;
-    shown.ok_or(Obstacle::UnknownState)
-}
-
 /// Fails if the unit's stop would interrupt a unit that `may_stop` does not accept.
 async fn check_dependents(
-    properties: UnitProperties<'_>,
+    unit: &UnitState,
     may_stop: impl Fn(&String) -> bool,
 ) -> Result<(), Obstacle> {
-    let mut dependents = Vec::from_iter(DEPENDENTS.iter().flat_map(|name| properties.list(name)));
-    if properties.get("Where").is_some() {
+    let mut dependents = &unit.dependents | &unit.parts;
+    if !unit.mount_point.is_empty() {
         // Once a mount has no unit file, `RequiresMountsFor=` only orders its users after it.
-        let later = properties.list("Before").into_iter();
-        dependents.extend(later.filter(|name| !name.ends_with(".target")));
+        let later = unit.precedes.iter();
+        dependents.extend(later.filter(|name| !name.ends_with(".target")).cloned());
     }
 
-    let stopped = ["ActiveState=inactive", "ActiveState=failed"];
     for dependent in dependents {
-        if !may_stop(&dependent)
-            && !has_any_property(&dependent, &stopped)
-                .await
-                .unwrap_or(false)
-        {
+        if !may_stop(&dependent) && !UnitState::read(&dependent).await?.has_ended() {
             return Err(Obstacle::Dependent(dependent));
         }
     }

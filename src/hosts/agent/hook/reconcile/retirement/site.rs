@@ -7,14 +7,14 @@ use tokio::time::sleep;
 use oxetcd_hookfile::schema::site::{find_main_unit, is_announcer_path};
 
 use super::Retirement;
-use super::units::{has_any_property, is_down};
+use super::units::is_down;
 use crate::hook::command::Outcome;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::storage::owned;
 use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};
 use crate::hook::shutdown::Stage;
-use crate::unit::run_systemctl;
+use crate::systemd::{UnitState, run_systemctl};
 
 /// The time that a restarted unit gets if the health check may not fit its restored files.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,8 +47,7 @@ impl Attempt {
         let Some(unit) = self.site_unit() else {
             return Ok(false);
         };
-        let is_stopped =
-            has_any_property(unit, &["ActiveState=inactive", "ActiveState=failed"]).await?;
+        let is_stopped = UnitState::read(unit).await?.has_ended();
         // `is-enabled` also succeeds for a static unit, which has nothing to enable.
         let file_state = run_systemctl(&["is-enabled", "--", unit]).await;
         Ok(is_stopped && file_state.is_none_or(|state| state.trim() == "static"))

@@ -9,43 +9,24 @@ use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
 use crate::hook::reconcile::units::{extend_limit, to_systemctl};
-use crate::unit::run_systemctl;
-use crate::unit_properties::UnitProperties;
+use crate::systemd::{BusError, UnitState};
 
-/// Returns whether systemd shows `unit` with a property, such as `CanReload=yes`.
-pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, ApplyError> {
-    has_any_property(unit, &[property]).await
-}
-
-/// Returns whether `unit` has one of `properties`. It asks once, so the state cannot change in between.
-pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<bool, ApplyError> {
-    let shown = show(unit).await?;
-    Ok(shown.lines().any(|line| properties.contains(&line)))
-}
-
-async fn show(unit: &str) -> Result<String, ApplyError> {
-    let names = "--property=LoadState,ActiveState,CanReload,Result";
-    let shown = run_systemctl(&["show", names, "--", unit]).await;
-    shown.ok_or_else(|| {
-        ApplyError::Postponed(format!("systemctl does not show the state of {unit}"))
-    })
+impl From<BusError> for ApplyError {
+    fn from(error: BusError) -> Self {
+        Self::Postponed(format!("the state of the units is unknown: {error}"))
+    }
 }
 
 pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, ApplyError> {
-    let running = ["ActiveState=active", "ActiveState=reloading"];
-    Ok(!has_any_property(unit, &running).await?)
+    Ok(!UnitState::read(unit).await?.is_active())
 }
 
 /// Returns whether there are `units`, and all of them are stopping or have stopped without a failure.
 pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
     for unit in units {
-        let shown = show(unit).await?;
-        let properties = UnitProperties(&shown);
-        let is_stopped = matches!(
-            properties.get("ActiveState"),
-            Some("inactive" | "deactivating")
-        );
-        if !is_stopped || properties.get("Result") != Some("success") {
+        let state = UnitState::read(unit).await?;
+        let is_stopped = matches!(state.active_state.as_str(), "inactive" | "deactivating");
+        if !is_stopped || state.result != "success" {
             return Ok(false);
         }
     }

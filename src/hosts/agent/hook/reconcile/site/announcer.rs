@@ -20,7 +20,7 @@ use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_uni
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::AnnouncerUnit;
-use crate::unit::run_systemctl;
+use crate::systemd::{UnitState, run_systemctl};
 
 impl StatePlan {
     /// Returns whether a change of `dest` concerns only a hand-written announcer, and so needs no command.
@@ -218,7 +218,8 @@ impl Attempt {
             }
 
             for unit in list_owned_units(self.plan.is_service(), std::slice::from_ref(dest)) {
-                let is_in_use = run_systemctl(&["is-active", "--", &unit]).await.is_some()
+                let state = UnitState::query(&unit).await;
+                let is_in_use = state.is_some_and(|state| state.is_active())
                     || run_systemctl(&["is-enabled", "--", &unit]).await.is_some();
                 if is_in_use {
                     self.record.site.stopped_announcers.insert(dest.clone());

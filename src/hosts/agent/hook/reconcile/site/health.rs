@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use oxetcd_hookfile::schema::health::HealthSetting;
+use oxetcd_hookfile::schema::probe::StatusRule;
 
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::hook::reconcile::plan::StatePlan;
@@ -42,8 +43,8 @@ impl Attempt {
             return Ok(());
         }
 
-        if let Some(verify) = &mut Arc::make_mut(&mut self.plan).verify {
-            verify.words.push("--follow-redirects".into());
+        if let Some(probe) = &mut Arc::make_mut(&mut self.plan).probe {
+            probe.rule = StatusRule::NoServerError;
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::unchecked::install_all;
 use crate::hook::reconcile::units::{list_reloadable, to_systemctl};
 use crate::hook::shutdown::Stage;
-use crate::unit::UnitState;
+use crate::systemd::UnitState;
 
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 

@@ -9,9 +9,10 @@ use tokio::time::sleep;
 use oxetcd_hookfile::schema::file::Hook;
 
 use crate::hook::reconcile::storage::record::RenderRecord;
-use crate::unit::UnitState;
+use crate::systemd::{UnitState, UnitWatch};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest time between two queries, on a host whose units keep changing.
+const QUERY_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct UnitStart {
@@ -51,10 +52,12 @@ pub(crate) async fn wait_for_restart(starts: &BTreeSet<UnitStart>) -> &UnitStart
         return pending().await;
     }
 
+    let mut watch = UnitWatch::default();
     loop {
-        sleep(POLL_INTERVAL).await;
+        watch.wait_for_change().await;
+        sleep(QUERY_PAUSE).await;
         for start in starts {
-            let state = Box::pin(UnitState::query(&start.unit)).await;
+            let state = watch.query(&start.unit).await;
             if state.is_some_and(|state| state.started_at != start.time) {
                 return start;
             }

@@ -10,7 +10,7 @@ use crate::hook::reconcile::retirement::units::{is_down, to_unit_call};
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitReversal;
 use crate::hook::reconcile::undo;
-use crate::unit::{reload_daemon, run_systemctl};
+use crate::systemd::{reload_daemon, run_systemctl};
 
 impl Attempt {
     /// Records how to reverse the addition of units to the service. Call this before `prepare`,

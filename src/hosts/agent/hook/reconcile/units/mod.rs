@@ -1,13 +1,11 @@
 //! Brings the units in `reload` or `restart`, of a hook or a site's service, to their new files.
 //!
-//! - `facts` reads what systemd knows about a unit.
 //! - `plan` chooses the calls of `systemctl`. It does no I/O.
 //! - `turn` decides, before a turn, whether the host leaves its balancers and which steps run.
 //!
 //! A site's stored hook also has a `command` that enables and restarts the units. It runs only on a host
 //! of release 0.5.0, or without systemd.
 
-mod facts;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -24,12 +22,11 @@ use tokio::sync::watch;
 use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_hookfile::schema::file::Hook;
 
-use self::facts::{Activity, UnitFacts};
 pub(super) use self::plan::UnitTurn;
 use self::plan::{Call, UnitChange, Verb};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
-use crate::unit::{UnitState, run_systemctl};
+use crate::systemd::{Activity, UnitState, run_systemctl};
 
 /// The time for which the unit of a hand-written hook must survive its start or reload.
 const SURVIVAL_TIME: Duration = Duration::from_secs(1);
@@ -47,7 +44,7 @@ pub(super) async fn activate(
 ) -> Outcome {
     let Some(units) = find_units(change).await else {
         return Outcome::Lost(String::from(
-            "systemctl does not show the state of the units",
+            "systemd does not report the state of the units",
         ));
     };
     let calls = change.plan(&units);
@@ -86,8 +83,8 @@ pub(super) async fn activate(
 
 /// Fails if a listed unit dies right after `calls`. `systemctl` succeeds before the program has read its
 /// configuration if the unit has `Type=simple`, or if its reload only sends a signal.
-async fn confirm_survival(calls: &[Call], units: &[UnitFacts], watched: &[String]) -> Outcome {
-    let is_unconfirmed = |unit: &&UnitFacts| {
+async fn confirm_survival(calls: &[Call], units: &[UnitState], watched: &[String]) -> Outcome {
+    let is_unconfirmed = |unit: &&UnitState| {
         let is_watched = unit.can_reload && watched.contains(&unit.name);
         let mut unit_calls = calls.iter().filter(|call| call.units.contains(&unit.name));
         unit.is_listed && unit_calls.any(|call| call.verb != Verb::Reload || !is_watched)
@@ -100,13 +97,13 @@ async fn confirm_survival(calls: &[Call], units: &[UnitFacts], watched: &[String
     for unit in unconfirmed {
         let name = &unit.name;
         let Some(state) = UnitState::query(name).await else {
-            return Outcome::Lost(format!("systemctl does not show the state of {name}"));
+            return Outcome::Lost(format!("systemd does not report the state of {name}"));
         };
 
         // Some daemons reject their configuration with exit status 0.
         let must_stay_up = !unit.is_oneshot && unit.triggered_by.is_empty();
-        let has_quit = must_stay_up && state.is_stopped() && !was_stopped_by_request(name).await;
-        if state.has_failed() || state.restarts > 0 || has_quit {
+        let has_quit = must_stay_up && state.is_stopped() && !state.was_stop_requested;
+        if state.has_died() || state.restarts > 0 || has_quit {
             return Outcome::NotLoaded(format!(
                 "{name} has failed right after its start or reload; see journalctl -u {}",
                 quote(name)
@@ -114,11 +111,6 @@ async fn confirm_survival(calls: &[Call], units: &[UnitFacts], watched: &[String
         }
     }
     Outcome::Exited(0)
-}
-
-async fn was_stopped_by_request(unit: &str) -> bool {
-    let found = UnitFacts::query(&[unit]).await.unwrap_or_default();
-    found.iter().any(|unit| unit.was_stop_requested)
 }
 
 /// Returns whether the first turn of `hook` may restart or reload a unit that is running.
@@ -138,10 +130,8 @@ pub(super) async fn has_running_unit(hook: &Hook) -> bool {
         return true;
     };
 
-    units.iter().any(|unit| {
-        let is_running = matches!(unit.activity, Activity::Active | Activity::Changing);
-        is_running && (unit.is_listed || change.changes(unit))
-    })
+    let mut running = units.iter().filter(|unit| unit.is_running());
+    running.any(|unit| unit.is_listed || change.changes(unit))
 }
 
 /// Lists the units that a reload of a site's service concerns, except those that it would start or restart.
@@ -170,7 +160,7 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
 
     let names = Vec::from_iter(action.units.iter().map(String::as_str));
     let mut warnings = Vec::new();
-    for unit in UnitFacts::query(&names).await.unwrap_or_default() {
+    for unit in UnitState::read_all(&names).await.unwrap_or_default() {
         let name = &unit.name;
         if unit.is_missing {
             warnings.push(format!(
@@ -180,14 +170,14 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
             warnings.push(format!(
                 "a reload of {name} does not read its configuration; write `restart`"
             ));
-        } else if unit.is_turned_off && unit.is_oneshot {
+        } else if unit.is_turned_off() && unit.is_oneshot {
             warnings.push(format!("{name} is an inactive oneshot unit, so the hook does not run it; write `once: true` and `command: systemctl start {name}`"));
-        } else if unit.is_turned_off && hook.verify.is_some() {
+        } else if unit.is_turned_off() && hook.verify.is_some() {
             let stopped = describe_stopped(name);
             warnings.push(format!(
                 "{stopped}; until then `verify` may fail, which halts a rollout"
             ));
-        } else if unit.is_turned_off {
+        } else if unit.is_turned_off() {
             warnings.push(describe_stopped(name));
         } else if action.reloads && !unit.can_reload {
             warnings.push(format!("{name} cannot reload, so each change restarts it; write `restart` if that is intended"));
@@ -225,27 +215,23 @@ pub(super) fn to_systemctl(arguments: &[&str], timeout: Option<Duration>) -> Arc
 
 /// Returns `timeout` plus the time that the units with these names or patterns may take.
 pub(super) async fn extend_limit(timeout: Duration, names: &[&str]) -> Option<Duration> {
-    let units = UnitFacts::query(names).await.unwrap_or_default();
+    let units = UnitState::read_all(names).await.unwrap_or_default();
     add_own_limits(Some(timeout), &units)
 }
 
 fn add_own_limits<'u>(
     timeout: Option<Duration>,
-    units: impl IntoIterator<Item = &'u UnitFacts>,
+    units: impl IntoIterator<Item = &'u UnitState>,
 ) -> Option<Duration> {
     let mut limits = units.into_iter().map(|unit| unit.time_limit);
     limits.try_fold(timeout?, |sum, limit| sum.checked_add(limit?))
 }
 
 /// Returns the listed units in their order, and then the other units that the change concerns.
-async fn find_units(change: &UnitChange) -> Option<Vec<UnitFacts>> {
-    let mut units: Vec<UnitFacts> = Vec::new();
+async fn find_units(change: &UnitChange) -> Option<Vec<UnitState>> {
+    let mut units: Vec<UnitState> = Vec::new();
     for name in &change.listed {
-        let mut unit = UnitFacts::query(&[name.as_str()]).await?.pop()?;
-        if unit.name.is_empty() {
-            unit.name.clone_from(name);
-            unit.names.insert(name.clone());
-        }
+        let mut unit = UnitState::read_patiently(name).await.ok()?;
 
         // An alias may name a unit that is already listed.
         if !units.iter().any(|known| known.name == unit.name) {
@@ -261,7 +247,9 @@ async fn find_units(change: &UnitChange) -> Option<Vec<UnitFacts>> {
             return Some(units);
         }
 
-        let found = UnitFacts::query(&Vec::from_iter(names.iter().map(String::as_str))).await?;
+        let found = UnitState::read_all(&Vec::from_iter(names.iter().map(String::as_str)))
+            .await
+            .ok()?;
         seen.extend(names);
         for unit in found {
             if change.concerns(&unit, &units) {

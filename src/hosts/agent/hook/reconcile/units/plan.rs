@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::units::{UNIT_DIRECTORIES, UnitFile};
 
-use super::facts::{Activity, UnitFacts};
+use crate::systemd::{Activity, UnitState};
 
 /// The units that systemd makes every service require. No change concerns them, and a query for them
 /// would delay each turn.
@@ -91,7 +91,7 @@ impl Verb {
 
 impl UnitChange {
     /// Lists the units that are related to `units`, among which [`Self::concerns`] selects.
-    pub(super) fn list_neighbors(&self, units: &[UnitFacts]) -> BTreeSet<String> {
+    pub(super) fn list_neighbors(&self, units: &[UnitState]) -> BTreeSet<String> {
         let mut names = BTreeSet::from_iter(self.ran_before.union(&self.droppable));
         for unit in units {
             names.extend(&unit.parts);
@@ -113,16 +113,16 @@ impl UnitChange {
     }
 
     /// Returns whether the change may restart `unit`, which is a neighbor of the `known` units.
-    pub(super) fn concerns(&self, unit: &UnitFacts, known: &[UnitFacts]) -> bool {
+    pub(super) fn concerns(&self, unit: &UnitState, known: &[UnitState]) -> bool {
         let is_affected_by =
-            |other: &UnitFacts| unit.follows.contains(&other.name) || other.listens_for(&unit.name);
+            |other: &UnitState| unit.follows.contains(&other.name) || other.listens_for(&unit.name);
         let has_run = self.ran_before.contains(&unit.name);
         let is_installed = !unit.fragment.as_os_str().is_empty();
         self.ships(unit) || is_installed && (has_run || known.iter().any(is_affected_by))
     }
 
     /// Returns the calls for `units`, which begin with the listed ones.
-    pub(super) fn plan(&self, units: &[UnitFacts]) -> Vec<Call> {
+    pub(super) fn plan(&self, units: &[UnitState]) -> Vec<Call> {
         let mut units = units.to_vec();
         units.retain(|unit| !self.leaves_stopped(unit));
 
@@ -159,9 +159,9 @@ impl UnitChange {
     }
 
     /// Lists the active units that the planned calls stop or restart.
-    pub(super) fn list_interrupted<'u>(&self, units: &'u [UnitFacts]) -> Vec<&'u UnitFacts> {
+    pub(super) fn list_interrupted<'u>(&self, units: &'u [UnitState]) -> Vec<&'u UnitState> {
         let calls = self.plan(units);
-        let is_interrupted = |unit: &&UnitFacts| {
+        let is_interrupted = |unit: &&UnitState| {
             let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
             unit.activity == Activity::Active
                 && calls.any(|call| match call.verb {
@@ -174,7 +174,7 @@ impl UnitChange {
     }
 
     /// Lists the unlisted parts that a listed unit wants, if the change may edit its dependencies.
-    pub(super) fn list_droppable(&self, units: &[UnitFacts]) -> BTreeSet<String> {
+    pub(super) fn list_droppable(&self, units: &[UnitState]) -> BTreeSet<String> {
         let mut parts = BTreeSet::new();
         for owner in units.iter().filter(|unit| unit.is_listed) {
             let mut directories = self
@@ -196,12 +196,12 @@ impl UnitChange {
     }
 
     /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.
-    pub(super) fn leaves_stopped(&self, unit: &UnitFacts) -> bool {
-        self.is_hand_written && unit.is_turned_off && !self.ran_before.contains(&unit.name)
+    pub(super) fn leaves_stopped(&self, unit: &UnitState) -> bool {
+        self.is_hand_written && unit.is_turned_off() && !self.ran_before.contains(&unit.name)
     }
 
     /// Returns whether a changed file has settings of `unit`.
-    pub(super) fn changes(&self, unit: &UnitFacts) -> bool {
+    pub(super) fn changes(&self, unit: &UnitState) -> bool {
         let source_drop_ins = PathBuf::from(format!("{}.d", unit.source.display()));
         self.changed.iter().any(|path| {
             *path == unit.source
@@ -212,11 +212,11 @@ impl UnitChange {
     }
 
     /// Returns whether the service has the main file of `unit`.
-    fn ships(&self, unit: &UnitFacts) -> bool {
+    fn ships(&self, unit: &UnitState) -> bool {
         self.shipped.contains(&unit.fragment) || self.shipped.contains(&unit.source)
     }
 
-    fn needs_enabling(&self, unit: &UnitFacts) -> bool {
+    fn needs_enabling(&self, unit: &UnitState) -> bool {
         let can_enable = match unit.file_state.as_str() {
             // The changed file may have another [Install] section.
             "enabled" => self.changes(unit),
@@ -230,9 +230,9 @@ impl UnitChange {
 
     /// Lists the sockets that must open again, and their services. systemd refuses to start a socket
     /// whose service is running.
-    fn list_stops<'u>(&self, units: &'u [UnitFacts]) -> Vec<&'u UnitFacts> {
+    fn list_stops<'u>(&self, units: &'u [UnitState]) -> Vec<&'u UnitState> {
         let sockets = Vec::from_iter(units.iter().filter(|unit| self.reopens(unit)));
-        let has_socket = |unit: &UnitFacts| {
+        let has_socket = |unit: &UnitState| {
             let mut sockets = sockets.iter();
             sockets.any(|socket| socket.listens_for(&unit.name))
         };
@@ -251,7 +251,7 @@ impl UnitChange {
 
     /// Returns whether `unit` is a socket that must be started or restarted. An unchanged socket
     /// stays open, and so queues the connections that arrive while its service restarts.
-    fn reopens(&self, unit: &UnitFacts) -> bool {
+    fn reopens(&self, unit: &UnitState) -> bool {
         if !unit.is_a("socket") {
             return false;
         }
@@ -265,11 +265,11 @@ impl UnitChange {
     }
 
     /// Returns whether `unit` ran before the change, and no longer does.
-    fn has_lost(&self, unit: &UnitFacts) -> bool {
+    fn has_lost(&self, unit: &UnitState) -> bool {
         !unit.is_running() && self.ran_before.contains(&unit.name)
     }
 
-    fn choose_verb(&self, unit: &UnitFacts, units: &[UnitFacts]) -> Option<Verb> {
+    fn choose_verb(&self, unit: &UnitState, units: &[UnitState]) -> Option<Verb> {
         if unit.is_a("socket") {
             return self.reopens(unit).then_some(Verb::Restart);
         }
@@ -299,21 +299,21 @@ impl UnitChange {
 
 /// Returns whether an unlisted unit may be started or restarted. A timer's job keeps its schedule,
 /// and a slice or a target has all its settings after the `daemon-reload`.
-fn may_start_unasked(unit: &UnitFacts) -> bool {
+fn may_start_unasked(unit: &UnitState) -> bool {
     !unit.is_job() && !unit.is_a("slice") && !unit.is_a("target")
 }
 
 /// Returns whether the name of `path` makes it a file of `unit`. This also finds a file that
 /// systemd has yet to read, and a removed one.
-fn is_file_of(path: &Path, unit: &UnitFacts) -> bool {
+fn is_file_of(path: &Path, unit: &UnitState) -> bool {
     let file = UnitFile::parse_installed(path);
     file.is_some_and(|file| unit.names.iter().any(|name| file.configures(name)))
 }
 
 /// Orders the units for their start: the sockets, what the listed units may need, the listed units,
 /// and the units that follow others.
-fn sort(units: &[UnitFacts]) -> Vec<&UnitFacts> {
-    let is_follower = |unit: &UnitFacts| {
+fn sort(units: &[UnitState]) -> Vec<&UnitState> {
+    let is_follower = |unit: &UnitState| {
         let mut others = units.iter().filter(|other| !other.is_a("slice"));
         others.any(|other| unit.follows.contains(&other.name))
     };
@@ -328,7 +328,7 @@ fn sort(units: &[UnitFacts]) -> Vec<&UnitFacts> {
     sorted
 }
 
-fn to_call<'u>(verb: Verb, units: impl IntoIterator<Item = &'u UnitFacts>) -> Call {
+fn to_call<'u>(verb: Verb, units: impl IntoIterator<Item = &'u UnitState>) -> Call {
     Call {
         verb,
         units: units.into_iter().map(|unit| unit.name.clone()).collect(),

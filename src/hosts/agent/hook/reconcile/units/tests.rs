@@ -4,28 +4,27 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::facts::UnitFacts;
 use super::plan::UnitChange;
+use crate::systemd::UnitState;
 
 const DIRECTORY: &str = "/etc/systemd/system";
 
 /// Returns a running, enabled unit of the service, except as `properties` say. Commas separate them.
-fn unit(name: &str, properties: &str) -> UnitFacts {
+fn unit(name: &str, properties: &str) -> UnitState {
     let defaults = format!(
-        "Id={name},ActiveState=active,UnitFileState=enabled,FragmentPath={DIRECTORY}/{name}"
+        "Id={name},Names={name},ActiveState=active,UnitFileState=enabled,FragmentPath={DIRECTORY}/{name}"
     );
-    UnitFacts::parse(&format!("{properties},{defaults}").replace(',', "\n"))
+    UnitState::parse(&format!("{properties},{defaults}"))
 }
 
-fn listed(name: &str, properties: &str) -> UnitFacts {
-    UnitFacts {
-        is_listed: true,
-        ..unit(name, properties)
-    }
+fn listed(name: &str, properties: &str) -> UnitState {
+    let mut unit = unit(name, properties);
+    unit.is_listed = true;
+    unit
 }
 
 /// Returns the calls for a change of the files `changed`, which are relative to the directory of units.
-fn plan(units: &[UnitFacts], changed: &[&str], reloads: bool) -> String {
+fn plan(units: &[UnitState], changed: &[&str], reloads: bool) -> String {
     let files = units.iter().flat_map(|unit| [&unit.fragment, &unit.source]);
     let change = UnitChange {
         listed: Vec::new(),
@@ -238,19 +237,19 @@ fn a_unit_that_stops_with_a_socket_starts_again() {
 fn the_limit_covers_a_stop_and_a_start() {
     for (properties, seconds) in [
         (
-            "TimeoutStartUSec=1min 30s,TimeoutStopUSec=10min",
+            "TimeoutStartUSec=90000000,TimeoutStopUSec=600000000",
             Some(690.0),
         ),
         (
-            "TimeoutStartUSec=500ms,TimeoutStopUSec=1h 1.500s",
+            "TimeoutStartUSec=500000,TimeoutStopUSec=3601500000",
             Some(3602.0),
         ),
-        ("TimeoutStartUSec=infinity,TimeoutStopUSec=1h", None),
+        ("TimeoutStartUSec=infinity,TimeoutStopUSec=3600000000", None),
         (
-            "TimeoutStartUSec=infinity,TimeoutStopUSec=5s,Type=oneshot",
+            "TimeoutStartUSec=infinity,TimeoutStopUSec=5000000,Type=oneshot",
             Some(5.0),
         ),
-        ("TimeoutUSec=2min", Some(120.0)),
+        ("TimeoutUSec=120000000", Some(120.0)),
     ] {
         let expected = seconds.map(Duration::from_secs_f64);
         assert_eq!(

@@ -1,7 +1,6 @@
 //! Decides, before a hook takes its turn, what that turn does to the units.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,7 +11,6 @@ use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
 use oxetcd_hookfile::wanted::Rendered;
 
-use super::facts::{Activity, UnitFacts};
 use super::plan::{UnitChange, UnitTurn};
 use super::{activate, describe_stopped, find_units};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
@@ -21,6 +19,7 @@ use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo;
+use crate::systemd::{Activity, UnitState};
 
 impl Attempt {
     /// Returns whether the unit planner takes the place of the hook's command.
@@ -169,13 +168,13 @@ impl Attempt {
         }
 
         let names = Vec::from_iter(recorded.iter().map(String::as_str));
-        let units = UnitFacts::query(&names).await.unwrap_or_default();
+        let units = UnitState::read_all(&names).await.unwrap_or_default();
         for unit in units {
             // The planner restarts a failed unit without a record only if that unit is listed.
             let is_listed = list_named_units(&self.plan.hook)
                 .iter()
                 .any(|name| unit.names.contains(name));
-            if !unit.is_turned_off && (is_listed || unit.is_running()) {
+            if !unit.is_turned_off() && (is_listed || unit.is_running()) {
                 recorded.remove(&unit.name);
             }
         }
@@ -188,7 +187,7 @@ impl Attempt {
     async fn plan_service_turn(
         &mut self,
         mut change: UnitChange,
-        units: &[UnitFacts],
+        units: &[UnitState],
         index: Option<u64>,
     ) -> Result<(), ApplyError> {
         let site = self.plan.hook.site.as_ref();
@@ -220,7 +219,7 @@ impl Attempt {
         }
 
         let withdraws = !change.reloads || !interrupted.is_empty();
-        let must_start = |unit: &UnitFacts| unit.is_listed && unit.activity != Activity::Active;
+        let must_start = |unit: &UnitState| unit.is_listed && unit.activity != Activity::Active;
         plan.unit_turn = Some(Arc::new(UnitTurn {
             withdraws,
             only_reloads: !withdraws && !units.is_empty() && !units.iter().any(must_start),
@@ -239,7 +238,7 @@ impl Attempt {
         };
 
         for name in &turn.changed_parts {
-            let found = UnitFacts::query(&[name]).await.unwrap_or_default();
+            let found = UnitState::read_all(&[name]).await.unwrap_or_default();
             if found.iter().any(|part| part.is_wanted) {
                 require_unit(Arc::make_mut(&mut self.plan), name);
             }
@@ -299,7 +298,7 @@ impl Attempt {
 
 /// Makes the health check of `plan` fail unless `unit` is active.
 fn require_unit(plan: &mut StatePlan, unit: &str) {
-    if let Some(verify) = &mut plan.verify {
-        verify.words.extend(["--unit", unit].map(OsString::from));
+    if let Some(probe) = &mut plan.probe {
+        probe.units.push(unit.to_owned());
     }
 }

@@ -14,7 +14,7 @@ use crate::hook::reconcile::deploy::apply::ApplyError;
 use crate::hook::status;
 use crate::journal::read_last_lines;
 use crate::services::to_unit;
-use crate::unit::UnitState;
+use crate::systemd::UnitState;
 
 pub(super) struct CauseContext {
     /// The Unix time, in seconds, from which a failure report quotes the systemd journal. It is set
@@ -137,7 +137,7 @@ impl Guard {
         for unit in list_named_units(hook) {
             if UnitState::query(unit)
                 .await
-                .is_some_and(|state| state.has_failed())
+                .is_some_and(|state| state.has_died())
             {
                 units.push(unit.as_str());
             }

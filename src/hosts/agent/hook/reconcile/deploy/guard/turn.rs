@@ -18,7 +18,7 @@ use oxetcd_rollout::host::Status;
 use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
 
 use super::Guard;
-use crate::crashes::count_restarts;
+use crate::health::count_restarts;
 use crate::hook::reconcile::deploy::apply::ApplyError;
 use crate::hook::reconcile::keys::rewind::read_past;
 use crate::hook::reconcile::plan::StatePlan;

@@ -1,21 +1,23 @@
 //! Checks a service's port by TCP or HTTP, in the caller's process. It connects to no other address.
 
+use std::fs;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
-use hyper::header::{ACCEPT, CONNECTION, HOST, HeaderValue, LOCATION, USER_AGENT};
+use hyper::header::{ACCEPT, CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
 use hyper::{HeaderMap, Request, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_client::resolve_location;
 use oxetcd_fleet::report::{HealthRedirect, RedirectTarget};
+use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
+use oxetcd_hookfile::schema::probe::{HeaderSource, Probe, StatusRule};
 use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::tls::Connector;
 use oxetcd_system::net::{ConnectOptions, ProxyRule, connect_tcp};
 
-/// The variable with which an announcer asks `etcdctl site probe` to print a [`HealthRedirect`] as JSON.
-pub const REPORT_VARIABLE: &str = "ETCD_PROBE_REPORT";
+use super::fault::HealthFault;
 
 const REDIRECTS_MAX: usize = 5;
 
@@ -25,43 +27,8 @@ const HTTPS_PORT: u16 = 443;
 /// The longest time for which a response's body is read.
 const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
-pub struct PortCheck {
-    pub address: Address,
-    /// The request to send. Without one, an accepted connection is enough.
-    pub http: Option<HttpCheck>,
-    /// The time for the whole check, including its redirects.
-    pub timeout: Duration,
-}
-
-pub struct HttpCheck {
-    pub path: String,
-    /// The headers of each request, which replace the default ones. No error quotes their values.
-    pub headers: HeaderMap,
-    pub rule: StatusRule,
-}
-
-/// The responses that count as healthy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StatusRule {
-    /// The first status is below 400. The request is that of release 0.6.0, with the port in `Host`
-    /// even if it is 80, because another response could withdraw an instance at an upgrade.
-    FirstResponse,
-    /// The first status is below 400, and the redirects within the instance end below 500.
-    NoServerError,
-    /// The redirects within the instance end with 2xx.
-    FinalSuccess,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("{place}: {fault}")]
-pub struct ProbeError {
-    /// The address or the URL, with the path to which redirects have led.
-    place: String,
-    pub fault: ProbeFault,
-}
-
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProbeFault {
+enum ProbeFault {
     #[error("{0}")]
     Connection(String),
     #[error("no response within {} s", .0.as_secs_f64())]
@@ -87,59 +54,93 @@ struct Reply {
 
 /// The requests of one run of an HTTP check.
 struct Exchange<'a> {
-    port: &'a PortCheck,
-    http: &'a HttpCheck,
+    address: Address,
+    /// The options of each connection. Their timeout is also that of the whole check.
+    options: ConnectOptions,
     deadline: Instant,
+    rule: StatusRule,
+    /// The headers of each request, which replace the default ones.
+    headers: HeaderMap,
+    first_path: &'a str,
     /// The path of the latest request.
     path: String,
 }
 
-impl PortCheck {
-    /// Runs the check once. Returns the redirect if the check has passed with nothing better.
-    ///
-    /// # Errors
-    ///
-    /// [`ProbeError`] if the instance is not healthy.
-    pub async fn run(&self) -> Result<Option<HealthRedirect>, ProbeError> {
-        let Some(http) = &self.http else {
-            let connected = connect_tcp(&self.address, self.to_options()).await;
-            return connected.map(|_| None).map_err(|error| ProbeError {
-                place: self.address.to_string(),
-                fault: to_fault(error),
-            });
-        };
+/// Checks `port` at `host` once. Returns the redirect if the check has passed with nothing better.
+pub(super) async fn check_port(
+    probe: &Probe,
+    host: Option<&str>,
+    port: u16,
+) -> Result<Option<HealthRedirect>, HealthFault> {
+    // Do not fall back to loopback, because a service that listens only there is unreachable for its balancers.
+    let Some(host) = host.map(String::from) else {
+        let reason = "ETCD_HOST_ADDRESS must be set to this host's address";
+        return Err(HealthFault::Unknown(reason.to_owned()));
+    };
+    let address = Address {
+        host,
+        port,
+        tls: false,
+    };
+    let timeout = probe.timeout_seconds.map(Duration::from_secs);
+    let options = ConnectOptions {
+        timeout: timeout.unwrap_or(DEFAULT_CHECK_TIMEOUT),
+        keepalive: None,
+    };
 
-        let mut exchange = Exchange {
-            port: self,
-            http,
-            deadline: Instant::now() + self.timeout,
-            path: http.path.clone(),
+    let Some(path) = &probe.path else {
+        return match connect_tcp(&address, options).await {
+            Ok(_) => Ok(None),
+            Err(error) => Err(HealthFault::Failed(format!("{address}: {error}"))),
         };
-        exchange.judge().await.map_err(|fault| {
-            let mut place = format!("http://{}{}", self.address, http.path);
-            if exchange.path != http.path {
-                place += &format!(", redirected to {}", strip_query(&exchange.path));
-            }
-            ProbeError { place, fault }
-        })
-    }
+    };
 
-    fn to_options(&self) -> ConnectOptions {
-        ConnectOptions {
-            timeout: self.timeout,
-            keepalive: None,
+    let mut exchange = Exchange {
+        address,
+        options,
+        deadline: Instant::now() + options.timeout,
+        rule: probe.rule,
+        headers: read_headers(probe)?,
+        first_path: path,
+        path: path.clone(),
+    };
+    exchange.judge().await.map_err(|fault| {
+        let mut place = format!("http://{}{path}", exchange.address);
+        if exchange.path != *path {
+            place += &format!(", redirected to {}", strip_query(&exchange.path));
         }
+        HealthFault::Failed(format!("{place}: {fault}"))
+    })
+}
+
+/// Reads the headers. An error quotes no value, because that may be a secret.
+fn read_headers(probe: &Probe) -> Result<HeaderMap, HealthFault> {
+    let mut headers = HeaderMap::new();
+    for (name, source) in &probe.headers {
+        let value = match source {
+            HeaderSource::Text(text) => text.clone().into_bytes(),
+            HeaderSource::File(path) => fs::read(path)
+                .map_err(|error| HealthFault::Unknown(format!("cannot read {path}: {error}")))?,
+        };
+
+        let value = HeaderValue::from_bytes(value.trim_ascii());
+        let (Ok(header), Ok(value)) = (HeaderName::try_from(name), value) else {
+            let reason = format!("the header {name} must be one line of text");
+            return Err(HealthFault::Unknown(reason));
+        };
+        headers.insert(header, value);
     }
+    Ok(headers)
 }
 
 impl Exchange<'_> {
     async fn judge(&mut self) -> Result<Option<HealthRedirect>, ProbeFault> {
-        let rule = self.http.rule;
+        let rule = self.rule;
         let mut reply = self.fetch(rule).await?;
 
         // WordPress redirects `Host: ADDRESS:80` to the bare address. A 4xx there is then the end of
         // a redirect, so a path that passes for the announcer must not fail because of it.
-        let has_omitted_port = self.port.address.port == HTTP_PORT;
+        let has_omitted_port = self.address.port == HTTP_PORT;
         if rule == StatusRule::NoServerError && has_omitted_port && reply.status.is_client_error() {
             reply = self.fetch(StatusRule::FirstResponse).await?;
         }
@@ -180,19 +181,19 @@ impl Exchange<'_> {
             redirects += 1;
 
             self.path.clone_from(path);
-            reply = self.fetch(self.http.rule).await?;
+            reply = self.fetch(self.rule).await?;
         }
         Ok(reply)
     }
 
     /// Returns whether `server` is the instance, by its address or by the name in the `Host` header.
     fn is_instance(&self, server: &Address) -> bool {
-        let host = self.http.headers.get(HOST);
+        let host = self.headers.get(HOST);
         let named =
             host.and_then(|host| Address::parse_with_port(host.to_str().ok()?, HTTP_PORT).ok());
 
         // nginx adds the port on which it listens to the name.
-        let address = self.port.address.without_zone();
+        let address = self.address.without_zone();
         let named_with_port = named.as_ref().map(|named| named.with_port(address.port));
 
         let mut names = [Some(address), named, named_with_port]
@@ -212,30 +213,30 @@ impl Exchange<'_> {
             Some(server) if server.tls => RedirectTarget::Https,
             Some(_) | None => RedirectTarget::Elsewhere,
         };
-        let other_host = server.filter(|server| server.host != self.port.address.host);
+        let other_host = server.filter(|server| server.host != self.address.host);
         Some(HealthRedirect::new(
-            &self.http.path,
+            self.first_path,
             target,
             other_host.map(to_authority),
         ))
     }
 
     async fn fetch(&self, rule: StatusRule) -> Result<Reply, ProbeFault> {
-        let address = &self.port.address;
+        let address = &self.address;
         let mut request = Request::get(&self.path)
             .header(USER_AGENT, "etcdctl-probe")
             .header(ACCEPT, "*/*")
             .header(CONNECTION, "close")
             .body(Full::default())
             .map_err(to_fault)?;
-        request.headers_mut().extend(self.http.headers.clone());
+        request.headers_mut().extend(self.headers.clone());
 
         let sending = async {
-            let (tls, options) = (Connector::default(), self.port.to_options());
+            let (tls, options) = (Connector::default(), self.options);
             let opened = Connection::open(address, &tls, &ProxyRule::Direct, options).await;
             let mut connection = opened.map_err(to_fault)?;
 
-            if let Some(host) = self.http.headers.get(HOST) {
+            if let Some(host) = self.headers.get(HOST) {
                 connection.set_host(host.clone());
             } else if rule != StatusRule::FirstResponse {
                 connection
@@ -244,7 +245,7 @@ impl Exchange<'_> {
             connection.send(request).await.map_err(to_fault)
         };
         let sent = timeout_at(self.deadline, sending).await;
-        let mut response = sent.map_err(|_| ProbeFault::Timeout(self.port.timeout))??;
+        let mut response = sent.map_err(|_| ProbeFault::Timeout(self.options.timeout))??;
 
         // Read the body, because many servers log an error when a client leaves early.
         let reading = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };

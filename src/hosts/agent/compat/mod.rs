@@ -1,0 +1,3 @@
+//! Converts what older releases have written.
+
+pub(crate) mod probe;

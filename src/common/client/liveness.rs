@@ -1,7 +1,7 @@
 //! The liveness checks of a client. All its watches at one member share them, in both APIs.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -31,6 +31,8 @@ type Check = dyn Fn() -> BoxFuture<'static, Verdict> + Send + Sync;
 pub(super) struct Liveness {
     monitors: Mutex<Vec<Weak<Monitor>>>,
     gates: Mutex<Vec<Weak<Gate>>>,
+    /// The interval that replaces `HEARTBEAT_EVERY`.
+    pub(super) interval: OnceLock<Duration>,
 }
 
 /// The periodic check of one member.
@@ -73,7 +75,8 @@ impl Liveness {
             .filter_map(Weak::upgrade)
             .find(|monitor| monitor.member == *member && monitor.verdicts.has_changed().is_ok());
         let monitor = running.unwrap_or_else(|| {
-            let monitor = Monitor::start(member.clone());
+            let interval = self.interval.get().unwrap_or(&HEARTBEAT_EVERY);
+            let monitor = Monitor::start(member.clone(), *interval);
             monitors.push(Arc::downgrade(&monitor));
             monitor
         });
@@ -137,7 +140,7 @@ impl Liveness {
 }
 
 impl Monitor {
-    fn start(member: Address) -> Arc<Self> {
+    fn start(member: Address, interval: Duration) -> Arc<Self> {
         let (sender, verdicts) = watch::channel(Ok(None));
         let monitor = Arc::new(Self {
             member,
@@ -149,15 +152,15 @@ impl Monitor {
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
-                () = Self::run(weak, &sender) => {}
+                () = Self::run(weak, interval, &sender) => {}
             }
         });
         monitor
     }
 
-    async fn run(monitor: Weak<Self>, verdicts: &watch::Sender<Verdict>) {
+    async fn run(monitor: Weak<Self>, interval: Duration, verdicts: &watch::Sender<Verdict>) {
         loop {
-            wait_for_tick(HEARTBEAT_EVERY).await;
+            wait_for_tick(interval).await;
             if let Some(check) = monitor.upgrade().and_then(|monitor| monitor.next_check()) {
                 // Without a receiver, this task is about to end.
                 let _ = verdicts.send(check.await);

@@ -1,11 +1,15 @@
 //! The renewal of an announced key through the daemon of this host.
 
+use std::time::Duration;
+
 use hyper::Method;
 
 use oxetcd_fleet::renewal::{OWN_RENEWAL_PATH, Renewal, RenewalReceipt};
 use oxetcd_fleet::rollout::OwnRecords;
 
 use super::{Client, Error, RecordError, Request};
+
+const WATCH_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The response to a shared renewal.
 pub enum RenewalResponse {
@@ -14,6 +18,14 @@ pub enum RenewalResponse {
     Refused,
     /// The server does not take the request, for example because of its release or the cluster version.
     Unsupported,
+}
+
+/// Makes the watches of `client` check their member only rarely, because frequent renewals do that too.
+pub fn rely_on_renewals(client: &Client) {
+    client
+        .liveness
+        .interval
+        .get_or_init(|| WATCH_CHECK_INTERVAL);
 }
 
 #[doc(hidden)]

@@ -50,6 +50,7 @@ use tokio::time::{Instant, sleep, timeout};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_client::Client;
+use oxetcd_client::renewal::rely_on_renewals;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::report::AnnouncerFacts;
 use oxetcd_system::host::{stderr, systemd};
@@ -107,6 +108,10 @@ impl<'a> Service<'a> {
     ) -> Result<(), oxetcd_client::v3::Error> {
         let entry = self.entry;
         let kind = AnnouncerKind::of(entry, self.check.as_ref().is_some_and(Check::is_generated));
+
+        if kind != AnnouncerKind::HandWritten {
+            rely_on_renewals(client);
+        }
 
         // Report no delay that may be skipped, because `host drain` would wait for it by itself.
         let mut reported = entry;

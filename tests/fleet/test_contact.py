@@ -1,10 +1,16 @@
-"""The daemon's survey of new connections, by which a turn finds a lockout. Needs root."""
+"""Lockouts, and the daemon's survey of new connections by which a turn finds them. Needs root."""
 
+import itertools
 import json
+import os
 import signal
 
+import pytest
+from fixture.balanced import BalancedSite, to_gate
 from fixture.fleet import Fleet, Host, request
-from fixture.processes import wait_for
+from fixture.namespaces import enter_private_network
+from fixture.processes import run, wait_for
+from fixture.sites import FAILED
 
 CONTACT = "/v2/local/contact"
 OPEN = {("client", "open"), ("peer", "open")}
@@ -33,3 +39,80 @@ def test_a_worker_is_the_witness_of_a_sole_member(programs, processes):
     member.process.kill()
     member.process.wait()
     assert survey(worker, "outbound") == REFUSED
+
+
+@pytest.fixture
+def site(programs, processes, monkeypatch):
+    """A sole member and the worker w1, in a network whose routing rules stand in for a firewall."""
+    ports = itertools.count(11_000)
+    for module in "fleet", "balanced":
+        monkeypatch.setattr(f"fixture.{module}.free_ports", lambda count: list(itertools.islice(ports, count)))
+
+    with enter_private_network():
+        run("ip", "-batch", "-", stdin="rule add pref 100 lookup local\nrule del pref 0\n")
+        site = BalancedSite(programs, processes, ["w1"])
+        site.place(wall=["w1"])
+        write_wall(site, "one")
+        site.apply()
+        yield site
+
+
+def write_wall(site, content, **settings):
+    site.write_service("wall", {"/srv/wall": content}, restart="wall", **{"health-timeout": 10}, **settings)
+
+
+def to_rule(verb, port):
+    """Return a command that adds or deletes the rule that closes a port. It fails in any other network."""
+    network = os.readlink("/proc/thread-self/ns/net")
+    return f"readlink /proc/self/ns/net | grep -qF '{network}' && ip rule {verb} pref 10 dport {port} prohibit"
+
+
+def start_apply(site):
+    environment = {"PATH": os.environ["PATH"], "HOME": str(site.home)}
+    return site.processes.start("apply", site.etcdctl, "apply", site.path, "--yes", "--now", env=environment)
+
+
+def count_rollbacks(site):
+    return site.processes.read_log("w1-hooks").count("restored the last good files")
+
+
+@pytest.mark.parametrize("event", ["crash in prepare", "failed prepare", "restart", "newer keys"])
+def test_a_port_that_prepare_has_closed_fails_every_try(site, event):
+    w1, port = site.hosts["w1"], site.member.peer_port
+    prepare = f"{to_rule('add', port)} || true; {to_gate('prepare')}"
+    if event == "failed prepare":
+        write_wall(site, "two", prepare=f"{prepare}; false")
+        site.ctl("apply", ".", status=FAILED)
+
+    w1.close_gate("prepare")
+    write_wall(site, "two", prepare=prepare)
+    start_apply(site)
+    w1.wait_at_gate("prepare")
+    if event == "crash in prepare":
+        w1.crash_agent()
+    w1.open_gate("prepare")
+    wait_for(lambda: "even after the rollback" in site.attempt("host", "show", "w1").stdout, "w1 rolls back", interval=1)
+
+    if event == "restart":
+        w1.process.terminate()
+        w1.process.wait()
+        w1.start_agent()
+    elif event == "newer keys":
+        write_wall(site, "three", prepare=prepare)
+        start_apply(site)
+    if event in ("restart", "newer keys"):
+        wait_for(lambda: count_rollbacks(site) == 2, "w1 rolls back again")
+    assert w1.read("/srv/wall") == "one"
+
+    write_wall(site, "repaired", prepare=to_rule("del", port))
+    site.ctl("apply", ".", "--now")
+    assert w1.read("/srv/wall") == "repaired"
+
+
+def test_a_port_may_be_closed_by_hand_after_a_failed_change(site):
+    write_wall(site, "two", prepare="false")
+    site.ctl("apply", ".", status=FAILED)
+
+    run("sh", "-c", to_rule("add", site.member.peer_port))
+    write_wall(site, "three")
+    assert site.apply() == {"w1": "changed"}

@@ -53,7 +53,7 @@ pub struct ContactCheck {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PathState {
+enum PathState {
     Open,
     Closed,
     /// No witness has responded, or no member remains to connect to.
@@ -70,6 +70,16 @@ impl ContactPath {
 
     pub fn is_open(self, survey: &ContactSurvey) -> bool {
         self.rate(survey) == PathState::Open
+    }
+
+    /// Returns whether a path that has worked before is not known to work again.
+    pub fn is_missing(self, survey: &ContactSurvey) -> bool {
+        match self.rate(survey) {
+            PathState::Open => false,
+            PathState::Closed => true,
+            // Do not wait for a sole member's workers, because they may be gone for good.
+            PathState::Unknown => !survey.outbound.is_empty(),
+        }
     }
 
     /// Returns the time within which a rollback must reopen the path for the change to be blamed.
@@ -91,7 +101,7 @@ impl ContactPath {
         }
     }
 
-    pub(super) fn rate(self, survey: &ContactSurvey) -> PathState {
+    fn rate(self, survey: &ContactSurvey) -> PathState {
         let (port, probes) = match self {
             Self::Inbound(port) => (port, &survey.inbound),
             Self::Outbound(port) => (port, &survey.outbound),

@@ -11,7 +11,7 @@ use oxetcd_fleet::rollout::View;
 
 use super::{Deployer, HostFacts, Trial};
 use crate::host::Status;
-use crate::host::contact::{ContactCheck, ContactPath, ContactVerdict, PathState};
+use crate::host::contact::{ContactCheck, ContactPath, ContactVerdict};
 
 /// A loss of contact whose cause is not known yet.
 #[derive(Debug)]
@@ -48,12 +48,7 @@ impl Deployer {
             return false;
         };
 
-        // Do not wait for a sole member's workers, because they may be gone for good.
-        let is_over = survey.is_some_and(|survey| match cutoff.path.rate(survey) {
-            PathState::Open => true,
-            PathState::Unknown => survey.outbound.is_empty(),
-            PathState::Closed => false,
-        });
+        let is_over = survey.is_some_and(|survey| !cutoff.path.is_missing(survey));
         let latest = self.rendering.as_ref().map(|(view, _)| view);
         let has_other_keys = latest.is_some_and(|view| !view.is_like(&cutoff.view));
         if !is_over && !has_other_keys {

@@ -90,7 +90,10 @@ impl ContactWatch {
         loop {
             attempt.follow_during(survey(&client, check)).await;
             match check.borrow().judge(Instant::now()) {
-                ContactVerdict::Intact => return Ok(()),
+                ContactVerdict::Intact => {
+                    attempt.record.site.contact.clear();
+                    return Ok(());
+                }
                 ContactVerdict::Lost(path) => return Err(ApplyError::Contact(path)),
                 ContactVerdict::Pending => attempt.output.begin_step(TurnStep::Contact),
             }
@@ -106,23 +109,41 @@ impl ContactWatch {
 /// Records the paths that work before a change of a site's service. There are none if the local
 /// daemon is down, or older than 0.7.0.
 pub(super) async fn note_baseline(attempt: &mut Attempt) {
-    // Keep the baseline of an unfinished change, because that change may have closed a path.
-    let has_baseline = attempt.record.is_command_pending && !attempt.record.site.contact.is_empty();
-    if attempt.plan.hook.site.is_none() || has_baseline {
+    if attempt.plan.hook.site.is_none() {
         return;
     }
 
+    // Keep the recorded paths, because an earlier try may have closed them.
     let survey = survey_contact(&attempt.client).await.unwrap_or_default();
-    attempt.record.site.contact = ContactPath::list_open(&survey);
+    let baseline = &mut attempt.record.site.contact;
+    for path in ContactPath::list_open(&survey) {
+        if !baseline.contains(&path) {
+            baseline.push(path);
+        }
+    }
+}
+
+/// Reduces the baseline to the paths that are lost, unless the change is unfinished. Later changes must
+/// reopen those paths, because no rollback reverses a command such as `prepare`.
+pub(super) async fn keep_lost_paths(attempt: &mut Attempt) {
+    let baseline = &mut attempt.record.site.contact;
+    if baseline.is_empty() || attempt.record.is_command_pending {
+        return;
+    }
+
+    if let Ok(survey) = survey_contact(&attempt.client).await {
+        baseline.retain(|path| path.is_missing(&survey));
+    }
 }
 
 /// Tells `deployer` whether the host has contact, after a rollback or an interrupted change.
 pub(super) async fn survey_between_trials(deployer: &mut Deployer, attempt: &mut Attempt) {
     sleep(SURVEY_PAUSE).await;
     let survey = survey_contact(&attempt.client).await.ok();
-    if deployer.surveyed(survey.as_ref(), Instant::now()) {
-        // Give the next try a new baseline, even if the rollback has failed.
-        attempt.record.site.contact.clear();
+    let has_ended_wait = deployer.surveyed(survey.as_ref(), Instant::now());
+    if has_ended_wait && let Some(survey) = survey {
+        let baseline = &mut attempt.record.site.contact;
+        baseline.retain(|path| path.is_missing(&survey));
     }
 }
 

@@ -210,7 +210,6 @@ impl RenderRecord {
         self.working.clear();
         self.site.changed_paths.clear();
         self.site.running_units.clear();
-        self.site.contact.clear();
         self.site.needs_only_reload = false;
         self.services.clear();
     }

@@ -44,7 +44,8 @@ pub(crate) struct SiteRecord {
     /// The paths that have changed since the units last passed with their files.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) changed_paths: BTreeSet<PathBuf>,
-    /// The connections with the cluster that worked before the pending change.
+    /// The connections with the cluster that worked before the pending change, or that an earlier
+    /// change has left closed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) contact: Vec<ContactPath>,
     /// The units that ran before the pending change, and that nothing else would start again.

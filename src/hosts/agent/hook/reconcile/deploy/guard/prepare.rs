@@ -43,6 +43,11 @@ impl Guard {
         // Do nothing irreversible for a change that is certain to fail.
         let files = rendering.files.clone().map_err(ApplyError::Prepare)?;
 
+        if !self.attempt.record.site.contact.is_empty() {
+            // Save the open paths before a command can close one. A full disk must not stop that command.
+            let _ = self.attempt.save().await;
+        }
+
         let mut has_run = Box::pin(self.install_packages()).await?;
         has_run |= self.create_users(&files).await?;
         has_run |= self.run_prepare_if_due().await?;

@@ -13,7 +13,7 @@ use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 use super::Guard;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
-use crate::hook::reconcile::deploy::contact::{ContactWatch, note_baseline};
+use crate::hook::reconcile::deploy::contact::{ContactWatch, keep_lost_paths, note_baseline};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::shutdown::Stage;
 use crate::hook::status;
@@ -83,6 +83,7 @@ impl Guard {
         if result.is_ok() {
             Box::pin(self.compare_after_turn(trial)).await;
         }
+        Box::pin(keep_lost_paths(&mut self.attempt)).await;
         self.attempt.output.end_trial();
         self.attempt.plan = present;
         result

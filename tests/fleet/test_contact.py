@@ -4,13 +4,14 @@ import itertools
 import json
 import os
 import signal
+import time
 
 import pytest
 from fixture.balanced import BalancedSite, to_gate
 from fixture.fleet import Fleet, Host, request
 from fixture.namespaces import enter_private_network
 from fixture.processes import run, wait_for
-from fixture.sites import FAILED
+from fixture.sites import FAILED, SiteFleet
 
 CONTACT = "/v2/local/contact"
 OPEN = {("client", "open"), ("peer", "open")}
@@ -116,3 +117,33 @@ def test_a_port_may_be_closed_by_hand_after_a_failed_change(site):
     run("sh", "-c", to_rule("add", site.member.peer_port))
     write_wall(site, "three")
     assert site.apply() == {"w1": "changed"}
+
+
+def test_only_a_cluster_with_a_worker_expects_a_survivor(programs, processes):
+    def expects_survivor(host):
+        return json.loads(request(host.as_root(), "GET", CONTACT)[1])["expectsSurvivor"]
+
+    site = SiteFleet(programs, processes, 3)
+    assert not any(map(expects_survivor, site.fleet.members))
+
+    site.start_site(["w1"])
+    hosts = [*site.fleet.members, site.daemons["w1"]]
+    wait_for(lambda: all(map(expects_survivor, hosts)), "every host expects a survivor", interval=1)
+
+
+def test_a_silent_minute_without_a_witness_rolls_nothing_back(site):
+    w1, ports = site.hosts["w1"], (site.member.port, site.member.peer_port)
+    w1.close_gate("start")
+    site.write_service("wall", {"/srv/wall": "two"}, restart="wall", **{"after-start": to_gate("start")})
+    start_apply(site)
+    w1.wait_at_gate("start")
+
+    for port in ports:
+        run("sh", "-c", to_rule("add", port))
+    w1.open_gate("start")
+    time.sleep(60)
+    for port in ports:
+        run("sh", "-c", to_rule("del", port))
+
+    site.apply()
+    assert (w1.read("/srv/wall"), count_rollbacks(site)) == ("two", 0)

@@ -57,14 +57,14 @@ firewall_list_logging() {
   done | xargs
 }
 
-# firewall_apply_bad HOST SCRIPT PATTERN: check that the edit reaches only this canary, and is undone within 90 s.
+# firewall_apply_bad HOST SCRIPT PATTERN [SECONDS]: check that the edit reaches only this canary, and is undone in time.
 firewall_apply_bad() {
   local since=$EPOCHREALTIME started=$SECONDS said
   firewall_write bad "$2"
   said=$(print_failure 5 shop_run "etcdctl apply . --first $1 --timeout 150s")
   echo "  $2 on $1: undone after $((SECONDS - started)) s"
   says "$said" 'was undone' "$3"
-  [ $((SECONDS - started)) -le 90 ] || fail "too slow: $said"
+  [ $((SECONDS - started)) -le "${4-90}" ] || fail "too slow: $said"
 
   is "$1" firewall_list_logging "$since" 'wrote /etc/nftables.conf'
   ! firewall_has_rules "$1" bad || fail "$1 still has the rules"
@@ -121,13 +121,14 @@ scenario_firewall_dead_member() {
 }
 
 # The first rules of a host have no earlier version that has passed.
+# The worker waits 40 s longer than in `firewall`, because its only member could be down.
 case_lockout() { # optional
   firewall_boot h1
-  firewall_apply_bad h4 '/ct state/d' 'can connect to no member'
+  firewall_apply_bad h4 '/ct state/d' 'can connect to no member' 130
 
   # The command fails after it has loaded the rules.
   echo 'after-start: exit 1' >>"$(shop_path services/firewall/service.yaml)"
-  firewall_apply_bad h4 '/ct state/d' 'can connect to no member'
+  firewall_apply_bad h4 '/ct state/d' 'can connect to no member' 130
   shop_edit services/firewall/service.yaml /^after-start/d
 
   firewall_write good
@@ -135,7 +136,7 @@ case_lockout() { # optional
 }
 
 scenario_lockout_ports() { firewall_apply_bad h1 's/4001, 7001/80, 443/' "this member's client port"; }
-scenario_lockout_worker_replies() { firewall_apply_bad h4 '/ct state/d' 'can connect to no member'; }
+scenario_lockout_worker_replies() { firewall_apply_bad h4 '/ct state/d' 'can connect to no member' 130; }
 
 # The only witness can no longer report.
 scenario_lockout_silence() { firewall_apply_bad h1 's/related accept/related drop/' "this member's client port"; }

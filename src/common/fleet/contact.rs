@@ -26,6 +26,9 @@ pub struct ContactSurvey {
     pub lateral: Vec<PortProbe>,
     /// Whether the daemon has a leader, possibly through connections that were already open.
     pub has_leader: bool,
+    /// Whether this host would still hear from another one after a loss of the quorum: a member from
+    /// a worker, or a worker from the minority of the members.
+    pub expects_survivor: bool,
 }
 
 /// One new connection to a member's registered address.

@@ -1,12 +1,18 @@
 //! `/v2/local/contact`: tests new connections between this host and its cluster.
 
+use std::time::Duration;
+
 use oxetcd_fleet::contact::{ContactSurvey, PortProbe};
-use oxetcd_fleet::report::to_json;
+use oxetcd_fleet::report::{Role, to_json};
 use oxetcd_lifecycle::membership::contact::{RegisteredPort, ask_members, probe_until_open};
 
 use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Endpoint};
+
+/// The silence after which a worker no longer counts as a witness. It exceeds the default
+/// `health-timeout`, because a member that is cut off hears no worker during that time.
+const WITNESS_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 pub(in crate::http) async fn respond(endpoint: &Endpoint, worker: Option<&ProxyApi>) -> Reply {
     let proxy = match endpoint {
@@ -50,7 +56,18 @@ async fn survey_member(api: &ApiState) -> ContactSurvey {
         inbound,
         lateral,
         has_leader: api.service.applied().raft_status.leader.is_some(),
+        expects_survivor: has_recent_witness(api),
     }
+}
+
+/// Returns whether a worker of this release has recently polled any member.
+fn has_recent_witness(api: &ApiState) -> bool {
+    let hosts = api.administration.reports.list_heard();
+    hosts.iter().any(|host| {
+        let can_witness =
+            host.report.role == Role::Worker && host.report.version == env!("CARGO_PKG_VERSION");
+        can_witness && host.age < WITNESS_SILENCE_MAX
+    })
 }
 
 /// Tests only outbound connections, because no member connects to a worker or a standby.
@@ -60,6 +77,7 @@ async fn survey_proxy(proxy: &ProxyApi) -> ContactSurvey {
     ContactSurvey {
         outbound,
         has_leader: proxy.upstream.route.borrow().fault.is_none(),
+        expects_survivor: ports.iter().any(|port| port.member != ports[0].member),
         ..ContactSurvey::default()
     }
 }

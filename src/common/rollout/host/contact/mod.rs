@@ -14,9 +14,8 @@ use oxetcd_fleet::contact::{ContactSurvey, MemberPort, PortProbe, PortState};
 /// The shortest limit for a loss, whatever `health-timeout` says.
 const LIMIT_MIN: Duration = Duration::from_secs(10);
 
-/// The limit while members refuse connections and there is no leader. Their daemons are probably
-/// stopped, but a rule that rejects all outbound packets looks the same.
-const REFUSAL_LIMIT: Duration = Duration::from_secs(70);
+/// The limit while a lost quorum would look the same as a lockout. It outlasts an outage of a minute.
+const OUTAGE_LIMIT: Duration = Duration::from_secs(70);
 
 /// The time after a rollback's command within which contact must return for the change to be blamed.
 /// It is short, because an outage that ends by itself in this time is blamed too.
@@ -49,7 +48,7 @@ pub struct ContactCheck {
     paths: Vec<(ContactPath, Option<Instant>)>,
     limit: Duration,
     has_been_intact: bool,
-    may_members_be_stopped: bool,
+    may_be_outage: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +123,7 @@ impl ContactCheck {
             paths: baseline.iter().map(|path| (*path, None)).collect(),
             limit: health_timeout.max(LIMIT_MIN),
             has_been_intact: false,
-            may_members_be_stopped: false,
+            may_be_outage: false,
         }
     }
 
@@ -147,11 +146,12 @@ impl ContactCheck {
         }
         self.has_been_intact |= self.paths.iter().all(|(_, since)| since.is_none());
 
+        // Stopped daemons refuse connections. Silence implies a lockout only if a host should respond.
         let mut outbound = survey.outbound.iter();
         let is_refused = outbound.any(|probe| probe.state == PortState::Refused);
         let mut all_probes = survey.outbound.iter().chain(&survey.lateral);
         let is_any_running = survey.has_leader || all_probes.any(PortProbe::is_open);
-        self.may_members_be_stopped = is_refused && !is_any_running;
+        self.may_be_outage = !is_any_running && (is_refused || !survey.expects_survivor);
     }
 
     pub fn judge(&self, now: Instant) -> ContactVerdict {
@@ -172,9 +172,7 @@ impl ContactCheck {
         match path {
             // Let a member roll back before the hosts that cannot reach it suspect their own changes.
             ContactPath::Inbound(_) => (self.limit / 2).max(LIMIT_MIN),
-            ContactPath::Outbound(_) if self.may_members_be_stopped => {
-                self.limit.max(REFUSAL_LIMIT)
-            }
+            ContactPath::Outbound(_) if self.may_be_outage => self.limit.max(OUTAGE_LIMIT),
             ContactPath::Outbound(_) => self.limit,
         }
     }

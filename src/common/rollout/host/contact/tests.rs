@@ -32,6 +32,7 @@ fn parse(text: &str) -> ContactSurvey {
         inbound: parts.next().unwrap_or_default(),
         lateral: parts.next().unwrap_or_default(),
         has_leader: false,
+        expects_survivor: true,
     }
 }
 
@@ -92,4 +93,26 @@ fn members_may_stop_for_a_minute() {
 fn a_sole_member_is_cut_off_if_its_workers_fall_silent_with_the_change() {
     assert_eq!(judge(&["/a++", ""], 30), Lost(Inbound(Client)));
     assert_eq!(judge(&["/a++", "/a++", ""], 30), Intact);
+}
+
+#[test]
+fn members_may_be_silent_for_a_minute_if_no_witness_exists() {
+    for (after, has_leader, limit) in [
+        ("b-- c--", false, 70),
+        ("b-- c--", true, 30),
+        ("b-+ c--", false, 30),
+    ] {
+        let survey = ContactSurvey {
+            has_leader,
+            expects_survivor: false,
+            ..parse(after)
+        };
+        let start = Instant::now();
+        let mut check = ContactCheck::new(&[Outbound(Client)], Duration::from_secs(30));
+        check.observe(&survey, start);
+
+        let verdicts =
+            [limit - 1, limit].map(|seconds| check.judge(start + Duration::from_secs(seconds)));
+        assert_eq!(verdicts, [Pending, Lost(Outbound(Client))], "{survey:?}");
+    }
 }

@@ -1,9 +1,10 @@
 """Rollbacks that would do harm, or only take time. Needs root."""
 
 import os
+import time
 
 import pytest
-from fixture.balanced import BalancedSite, to_gate
+from fixture.balanced import SHOP, BalancedSite, to_gate
 from fixture.processes import wait_for
 from fixture.sites import FAILED, UNIT
 
@@ -11,10 +12,10 @@ from fixture.sites import FAILED, UNIT
 HEALTH = "test ! -e /run/overloaded || ! grep -qw one /srv/shop.conf"
 
 
-def release_twice(programs, processes, backends, step="health"):
+def release_twice(programs, processes, backends, step="health", action="restart"):
     """Return a site with the release `two`, and the ID of that change. An undo is going to fail on w1."""
     site = BalancedSite(programs, processes, [*backends, "lb"])
-    site.write_shop(**{step: HEALTH, "health-timeout": 4})
+    site.write_nginx("shop", SHOP, **{action: "shop", step: HEALTH, "health-timeout": 4})
     site.write_edge()
     site.place(shop=backends, edge=["lb"])
     site.apply()
@@ -45,6 +46,29 @@ def test_a_failed_undo_does_not_bring_the_undone_release_back(programs, processe
 
         expected = {f"{version} {name}" for name in backends}
         wait_for(lambda: site.list_pages("lb") == expected, "all hosts serve", timeout=120, interval=1)
+
+
+@pytest.mark.parametrize("step", ["check", "after-start"])
+def test_a_failed_undo_withdraws_a_backend_that_only_reloads(programs, processes, step):
+    backends = ["w1", "w2", "w3"]
+    site, change = release_twice(programs, processes, backends, step, "reload")
+    w1 = site.hosts["w1"]
+    pid = w1.list_units()["shop"]
+
+    with site.under_traffic("lb"):
+        site.ctl("undo", change, "--wait", status=FAILED)
+        wait_for(lambda: site.list_pages("lb") == {"one w2", "one w3"}, "w1 is withdrawn", interval=1)
+
+        # Neither a restart of the agent nor its next try announces the instance.
+        w1.crash_agent()
+        for _ in range(20):
+            time.sleep(0.5)
+            assert ("shop", "w1") not in site.list_instances()
+
+        (w1.root / "run/overloaded").unlink()
+        expected = {f"one {name}" for name in backends}
+        wait_for(lambda: site.list_pages("lb") == expected, "all hosts serve", timeout=120, interval=1)
+    assert w1.list_units()["shop"] == pid
 
 
 def test_the_next_apply_repairs_the_withdrawn_one_of_two_hosts_first(programs, processes):

@@ -4,7 +4,7 @@ use oxetcd_fleet::rollout::state::{
     Availability, FleetState, Health, HostRecord, Participant, Priority, Rollout, ServiceInstance,
     SetAside, Ticket, Watch,
 };
-use oxetcd_fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase};
+use oxetcd_fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase, View};
 
 use crate::coordinator::rules::Rule;
 
@@ -75,6 +75,14 @@ pub(super) enum Rank {
     /// The lowest priority. It applies if an operator has told the rollout to continue without the
     /// host, or if the host is retrying after a failure that was not blamed on the change.
     Last,
+}
+
+impl Hook<'_> {
+    /// Returns whether `view` takes the host back to values that the fleet has run before.
+    pub(super) fn is_reverting_to(&self, view: &View) -> bool {
+        let passed = self.participant.passed.as_ref();
+        self.rollout.is_known_good(view) && passed.is_some_and(|passed| !passed.has_values_of(view))
+    }
 }
 
 impl<'a> Disruption<'a> {
@@ -168,22 +176,16 @@ impl<'a> Disruption<'a> {
 
     /// Returns whether the hook asks to return to values that the fleet has run, without a restart.
     pub(super) fn is_undo_by_reload(&self) -> bool {
-        let Some(Hook {
-            rollout,
-            participant,
-            ..
-        }) = self.hook
-        else {
+        let Some(hook) = self.hook else {
             return false;
         };
+        let participant = hook.participant;
 
         let request = participant.request.as_ref();
         let only_reloads = request.is_some_and(|request| request.only_reloads)
             && participant.owed_restart().is_none();
-        let is_undo = participant.wanted().is_some_and(|wanted| {
-            rollout.is_known_good(wanted) && !participant.has_passed_with(wanted)
-        });
-        only_reloads && is_undo
+        let wanted = participant.wanted();
+        only_reloads && wanted.is_some_and(|view| hook.is_reverting_to(view))
     }
 
     pub(super) fn is_return(&self) -> bool {

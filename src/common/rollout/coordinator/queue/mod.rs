@@ -196,16 +196,15 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns whether a site's service is applying an undo, and last passed with the undone values.
-    fn is_undoing(&self, group: &Group, participant: &Participant) -> bool {
-        let has_other_values =
-            participant.passed.is_some() && !participant.has_passed_with(&participant.view);
-        if group.to_site().is_none() || !has_other_values {
+    fn is_undoing(&self, hook: Hook<'_>) -> bool {
+        let view = &hook.participant.view;
+        if hook.group.to_site().is_none() || !hook.is_reverting_to(view) {
             return false;
         }
 
         let mut changes = self.state.changes.values().rev();
         let attempted =
-            changes.find(|change| change.covers(group) && change.since < participant.view.index);
+            changes.find(|change| change.covers(hook.group) && change.since < view.index);
         attempted.is_some_and(|change| change.undoes.is_some())
     }
 
@@ -252,8 +251,7 @@ impl<'a> Queue<'a> {
             name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.view))
         });
         Some(TurnTerms {
-            forbids_rollback: rollout.is_known_good(&participant.view)
-                && self.is_undoing(group?, participant)
+            forbids_rollback: self.is_undoing(turn.hook?)
                 && replaceable.iter().any(|key| self.has_balancer(key)),
             replaceable,
             is_degraded: match participant.state.turn()?.availability {

@@ -242,7 +242,7 @@ impl Attempt {
         let before = self.recovery.withheld.selection.clone();
         self.begin_withholding(&activation.turn, terms).await?;
         if !is_resumed && let Err(error) = Box::pin(self.drive(&mut activation)).await {
-            if self.plan.withholds() && self.withhold(before).is_err() {
+            if self.withholds() && self.withhold(before).is_err() {
                 self.release_services();
             }
             return Err(error);
@@ -340,7 +340,7 @@ impl Attempt {
             reload_timeout: self.find_reload_timeout(terms, announcers),
             hold: terms.hold,
             verifies_once: hook.site.is_some() && hook.healthy_for == Some(Duration::ZERO),
-            withholds: self.plan.withholds(),
+            withholds: self.withholds(),
             is_overridden: terms.granted.is_overridden,
             needs_lock: terms.granted.needs_lock && runs_before_start,
             reports_start: terms.granted.reports_start && !terms.is_rollback,

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use oxetcd_fleet::rollout::TurnTerms;
+
 use super::apply::{Attempt, Withheld};
 use crate::announce::withhold::{self, Selection, Withholding};
 use crate::hook::shutdown::Stage;
@@ -17,6 +19,11 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Attempt {
+    /// Returns whether the services stay unannounced until `verify` has passed.
+    pub(super) fn withholds(&self) -> bool {
+        self.plan.withholds() || self.record.site.has_failed_undo
+    }
+
     /// Writes the file that tells this host's announcers not to announce the services in
     /// `selection`. The file is written even if `selection` is empty, because it also tells the
     /// announcers that a rollout turn is running.
@@ -35,6 +42,29 @@ impl Attempt {
 
         withheld.selection = selection;
         Ok(())
+    }
+
+    /// Withdraws the instance if the turn that has just failed is an undo that gets no rollback. A
+    /// failed check or reload leaves the undone release running, and that release may look healthy.
+    pub(super) async fn withdraw_after_failed_undo(&mut self, granted: &TurnTerms) {
+        if !granted.forbids_rollback || *self.stage.borrow() >= Stage::Stopping {
+            return;
+        }
+        self.record.site.has_failed_undo = true;
+        self.mark_pending().await;
+
+        let services = self.record.services.iter();
+        let replaceable = services.filter(|service| service.is_among(&granted.replaceable));
+        let keys = replaceable.map(|service| service.name.clone()).collect();
+        self.withhold_until_verified(keys);
+    }
+
+    /// Withdraws `keys`, and forbids new announcements of the hook's services.
+    fn withhold_until_verified(&mut self, keys: Vec<String>) {
+        let names = self.plan.list_affected_services().unwrap_or_default();
+        if let Err(error) = self.withhold(Selection { keys, names }) {
+            self.log(&format!("warning: cannot withhold the services: {error}"));
+        }
     }
 
     pub(crate) fn release_services(&mut self) {
@@ -77,15 +107,9 @@ impl Attempt {
     /// Rewrites the file if the services must still wait for an unfinished change. Otherwise
     /// removes any leftover file, if the hook uses `rollout`.
     pub(crate) fn inherit_lease(&mut self) {
-        if self.plan.withholds() && self.record.is_command_pending {
+        if self.withholds() && self.record.is_command_pending {
             // The change is unfinished, so keep clients away until the files are verified.
-            let selection = Selection {
-                keys: Vec::new(),
-                names: self.plan.list_affected_services().unwrap_or_default(),
-            };
-            if let Err(error) = self.withhold(selection) {
-                self.log(&format!("warning: cannot withhold the services: {error}"));
-            }
+            self.withhold_until_verified(Vec::new());
         } else if self.plan.at_once.is_some() {
             withhold::release(&self.client, &self.plan.name);
         }

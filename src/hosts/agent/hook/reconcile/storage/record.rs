@@ -211,6 +211,7 @@ impl RenderRecord {
         self.site.changed_paths.clear();
         self.site.running_units.clear();
         self.site.needs_only_reload = false;
+        self.site.has_failed_undo = false;
         self.services.clear();
     }
 

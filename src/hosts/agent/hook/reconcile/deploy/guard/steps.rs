@@ -128,7 +128,7 @@ impl Guard {
                     // The checks count as passed only with the whole change, because they have yet to run.
                     trial.findings.has_checked_all = false;
                 } else {
-                    self.check(work).await?;
+                    Box::pin(self.check(trial, work)).await?;
                 }
             }
             Step::CheckInPlace => {
@@ -162,7 +162,7 @@ impl Guard {
             Step::Replace => {
                 Box::pin(self.end_if_cancelled(trial, work)).await?;
                 if work.is_check_deferred {
-                    Box::pin(self.check_while_withdrawn(trial, work)).await?;
+                    Box::pin(self.check(trial, work)).await?;
                     Box::pin(self.end_if_cancelled(trial, work)).await?;
                 }
                 self.replace(work).await?;
@@ -250,7 +250,7 @@ impl Guard {
     }
 
     /// Runs the checks that need the new files in place.
-    async fn check(&self, work: &mut Work) -> Result<(), ApplyError> {
+    async fn run_checks(&self, work: &mut Work) -> Result<(), ApplyError> {
         let change = &mut work.staged().change;
         self.attempt.check_together(change).await?;
         if let Some(prepared) = &self.prepared
@@ -261,19 +261,15 @@ impl Guard {
         Ok(())
     }
 
-    /// Runs those checks after the withdrawal. If one fails, the unchanged instance returns to its balancers,
-    /// unless it runs a change that is being undone.
-    async fn check_while_withdrawn(
-        &mut self,
-        trial: &Trial,
-        work: &mut Work,
-    ) -> Result<(), ApplyError> {
-        let result = self.check(work).await;
+    /// Runs those checks. If one fails, the unchanged instance belongs in its balancers, unless it runs
+    /// a change that is being undone.
+    async fn check(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
+        let result = self.run_checks(work).await;
         if result.is_err() {
             work.staged = None;
-            if trial.terms.granted.forbids_rollback {
-                self.attempt.mark_pending().await;
-            } else {
+            let granted = &trial.terms.granted;
+            self.attempt.withdraw_after_failed_undo(granted).await;
+            if work.is_check_deferred {
                 self.attempt.return_unchanged().await;
             }
         }
@@ -426,6 +422,12 @@ impl Guard {
         trial.findings.durations = activation.durations;
         if result.is_err() {
             Box::pin(self.attempt.forget_surviving_units()).await;
+        }
+
+        let has_failed = !matches!(result, Ok(()) | Err(ApplyError::Superseded));
+        if has_failed && trial.kind == TrialKind::Change {
+            let granted = &trial.terms.granted;
+            self.attempt.withdraw_after_failed_undo(granted).await;
         }
 
         if matches!(result, Err(ApplyError::Interrupted))

@@ -40,3 +40,24 @@ def test_every_role_sees_the_edits_beside_a_secret_mapping(site):
     rotated = {"db_passwords": {"wp_b": "hunter4"}}
     assert "the secret db_passwords changes" in site.ctl("plan", ".", secrets=rotated, status=NOT_EMPTY)
     assert "hunter" not in "".join(site.transcript)
+
+
+def test_a_public_value_that_becomes_a_secret_is_not_shown(site):
+    lines = {"variable": "{{ key }}", "literal": "sesame", "encoded": "{{ key | b64encode }}", "branch": "{{ key }}"}
+    site.write_service("db", {f"/srv/{name}.j2": f"key = {line}\n" for name, line in lines.items()}, secrets=["db_passwords"])
+    site.write("services/db/files/srv/moved", "port 1\nkey sesame\n")
+    site.write("services/db/defaults.yml", {"key": "sesame"})
+    site.apply()
+    site.transcript.clear()
+
+    lines = dict.fromkeys(lines, "{{ token }}") | {"branch": "{{ token or 'none' }}"}
+    files = {f"/srv/{name}.j2": f"key = {line} # private\n" for name, line in lines.items()}
+    site.write_service("db", files, secrets=["db_passwords", "token"])
+    site.write("services/db/defaults.yml", {})
+    printed = site.add_client("reviewer", "production.plan").ctl("plan", ".", status=NOT_EMPTY)
+    assert printed.count("    -key = ***\n    +key = <secret token> # private\n") == 3
+
+    site.write("services/db/files/srv/moved", "port 2\n")
+    assert "    -port 1\n    -key ***\n    +port 2\n" in site.ctl("apply", ".", secrets={"token": "sesame"})
+    for form in "sesame", "c2VzYW1l":
+        assert form not in "".join(site.transcript)

@@ -13,6 +13,7 @@
 //! - `survey` renders services whether or not they change.
 //! - `effect` compares two renderings, and `diff` formats the difference of a file.
 //! - `secret_files` compares the files that use a secret, if necessary by their `template_inputs`.
+//! - `former_values` hides the public values that become secrets.
 //! - `order` and `after` find the waits, and the balancers that follow.
 //! - `batches` describes the hosts that change side by side.
 //! - `addresses` compares the addresses of the site file with the cluster.
@@ -27,6 +28,7 @@ mod compat;
 mod delivery;
 mod diff;
 mod effect;
+mod former_values;
 mod inspection;
 mod model;
 mod modes;

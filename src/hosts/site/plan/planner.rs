@@ -20,7 +20,7 @@ use super::secret_files::{self, HostVersion};
 use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{addresses, binding, compat, delivery, modes, releases, secrets, takeover};
+use super::{addresses, binding, compat, delivery, former_values, modes, releases, secrets, takeover};
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 
@@ -60,7 +60,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     let bound = binding::bind(input, &stored);
     let merged = secrets::merge(compiled, input.stored, input.secrets);
     let mut keys = compiled.keys.clone();
-    keys.extend(merged.keys);
+    keys.extend(merged.keys.clone());
     compat::spare_unchanged(input, &mut keys);
 
     let assignments = serde_json::json!(bound).to_string();
@@ -81,6 +81,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     findings = compiled.policy.judge(findings)?;
 
     let mut plan = compare_services(input, &old, &new, &mut findings);
+    former_values::mask_new_secrets(&mut plan, &merged.keys, &input.stored.keys);
     let transition = Transition {
         input,
         old: &old,

@@ -218,21 +218,16 @@ impl<'a> Renderer<'a> {
         self.run(&job, tree, &mut Vec::new()).into_iter().collect()
     }
 
-    pub(super) fn list_inputs(
-        &self,
-        template: &JobTemplate,
-        target: &str,
-        hidden: &BTreeSet<String>,
-    ) -> TemplateInputs {
+    pub(super) fn list_inputs(&self, template: &JobTemplate, target: &str) -> TemplateInputs {
         let JobTemplate { name, text, .. } = template;
         if let Some((secrecy, uses)) = self.secrecy.as_ref().zip(self.find_uses(name)) {
-            return TemplateInputs::new(text, uses, &secrecy.vars, target, hidden);
+            return TemplateInputs::new(text, uses, &secrecy.vars, target);
         }
 
         // A service without secrets has not been scanned yet. Its rendering has reported any error.
         let vars = read_vars(self.service).unwrap_or_default();
         let uses = scan(name, text, &vars).unwrap_or_default();
-        TemplateInputs::new(text, &uses, &vars, target, hidden)
+        TemplateInputs::new(text, &uses, &vars, target)
     }
 
     pub(super) fn list_secrets(&self) -> BTreeSet<String> {
@@ -357,7 +352,7 @@ impl<'a> Renderer<'a> {
 
             path.has_secret = !uses.secrets.is_empty();
             if self.lacks_secret(&template.name) {
-                let inputs = self.list_inputs(template, target, &secrecy.vars.secrets);
+                let inputs = self.list_inputs(template, target);
                 let secrets = uses
                     .secrets
                     .iter()

@@ -3,10 +3,10 @@
 //! The diff is computed without the secrets, so it is the same for every role. It has the rendered lines with masks,
 //! unless a secret could decide which lines the host gets. Then it has the template and its variables.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::diff::{format_changed_lines, format_diff};
+use super::former_values;
 use super::model::{Action, FileChange};
 use super::rendering::{HostRendering, Renderer};
 use super::template_inputs::TemplateInputs;
@@ -33,12 +33,20 @@ pub(super) fn describe(file: &mut FileChange, old: Option<HostVersion<'_>>, new:
         }
     }
 
+    add_diff(file, old, new);
+
+    // A new secret may replace a variable or a literal, which has no mask in the stored version.
     let secrets = new.renderer.list_secrets();
+    let has_new_secret = old.is_some_and(|old| !secrets.is_subset(&old.renderer.list_secrets()));
+    if has_new_secret {
+        former_values::hide_removed_lines(file);
+    }
+}
+
+fn add_diff(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
+    let path = file.path.as_path();
     let before = old.map_or(Ok(Vec::new()), |old| old.mask(path));
     let reason = match (before, new.mask(path)) {
-        _ if old.is_some_and(|old| old.reads_as_variable(path, &secrets)) => {
-            "a variable becomes a secret".to_owned()
-        }
         (Ok(before), Ok(after)) => {
             file.diff = format_diff(&before, &after);
             return;
@@ -47,10 +55,8 @@ pub(super) fn describe(file: &mut FileChange, old: Option<HostVersion<'_>>, new:
         (Err(fault), _) => format!("{} in the stored version", fault.message),
     };
 
-    let before = old
-        .map(|old| old.list_inputs(path, &secrets))
-        .unwrap_or_default();
-    file.diff = compare_inputs(&before, &new.list_inputs(path, &secrets));
+    let before = old.map(|old| old.list_inputs(path)).unwrap_or_default();
+    file.diff = compare_inputs(&before, &new.list_inputs(path));
     file.is_template_diff = file.diff.is_some();
     file.details.push(if file.is_template_diff {
         format!("the diff shows the template, because {reason}")
@@ -96,19 +102,10 @@ impl<'a> HostVersion<'a> {
         }
     }
 
-    /// Returns whether this version of a file reads one of `secrets` as an ordinary variable, which has no mask.
-    fn reads_as_variable(self, path: &Path, secrets: &BTreeSet<String>) -> bool {
-        let own = self.renderer.list_secrets();
-        !secrets.is_subset(&own) && self.list_inputs(path, secrets) != self.list_inputs(path, &own)
-    }
-
-    /// Lists the inputs of a file, without this version's secrets and without `secrets`.
-    fn list_inputs(self, path: &Path, secrets: &BTreeSet<String>) -> TemplateInputs {
-        let hidden = &self.renderer.list_secrets() | secrets;
+    /// Lists the inputs of a file, without the secrets.
+    fn list_inputs(self, path: &Path) -> TemplateInputs {
         match self.rendering.find_template(path) {
-            Some(template) => self
-                .renderer
-                .list_inputs(template, self.rendering.target(), &hidden),
+            Some(template) => self.renderer.list_inputs(template, self.rendering.target()),
             None => TemplateInputs {
                 template: String::from_utf8_lossy(self.read_public(path)).into_owned(),
                 ..TemplateInputs::default()

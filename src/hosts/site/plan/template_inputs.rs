@@ -1,6 +1,6 @@
 //! Lists the public inputs of a template on one host, as text that a diff can compare.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use oxetcd_template::site::{SiteVars, Uses, VarValue};
 
@@ -14,16 +14,10 @@ pub(super) struct TemplateInputs {
 }
 
 impl TemplateInputs {
-    /// Lists the inputs on `target`, except the variables named in `hidden`.
-    pub(super) fn new(
-        template: &str,
-        uses: &Uses,
-        vars: &SiteVars,
-        target: &str,
-        hidden: &BTreeSet<String>,
-    ) -> Self {
+    /// Lists the inputs on `target`, except the secrets.
+    pub(super) fn new(template: &str, uses: &Uses, vars: &SiteVars, target: &str) -> Self {
         let mut variables = String::new();
-        for name in uses.words.difference(hidden) {
+        for name in uses.words.difference(&vars.secrets) {
             if let Some(value) = vars.find(target, name) {
                 variables += &format_variable(name, value);
             }
@@ -42,7 +36,7 @@ impl TemplateInputs {
             inventory: uses
                 .words
                 .contains("hostvars")
-                .then(|| format_inventory(vars, hidden)),
+                .then(|| format_inventory(vars)),
         }
     }
 
@@ -52,7 +46,7 @@ impl TemplateInputs {
     }
 }
 
-fn format_inventory(vars: &SiteVars, hidden: &BTreeSet<String>) -> String {
+fn format_inventory(vars: &SiteVars) -> String {
     let mut text = format_groups(vars);
     for host in &vars.hosts {
         text += &format!("hostvars.{host}.{}", format_group_names(vars, host));
@@ -61,7 +55,7 @@ fn format_inventory(vars: &SiteVars, hidden: &BTreeSet<String>) -> String {
         let mut effective = BTreeMap::new();
         effective.extend(vars.list_layers(host).into_iter().flatten());
         for (name, value) in effective {
-            if !hidden.contains(name) {
+            if !vars.secrets.contains(name) {
                 text += &format_variable(&format!("hostvars.{host}.{name}"), value);
             }
         }

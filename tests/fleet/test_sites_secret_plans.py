@@ -1,7 +1,7 @@
 """A plan beside secrets shows each edit, and only lines that the host gets. Needs root."""
 
 import pytest
-from fixture.sites import NOT_EMPTY, SiteFleet
+from fixture.sites import MISTAKE, NOT_EMPTY, SiteDirectory, SiteFleet
 
 FILES = {
     "/srv/config.j2": "charset={{ charset }}\npassword={{ db_passwords[db_user] }}\n",
@@ -29,6 +29,7 @@ def test_every_role_sees_the_edits_beside_a_secret_mapping(site):
     plans = [user.ctl("plan", ".", secrets=secrets, status=NOT_EMPTY) for user in (site, reviewer) for secrets in (None, SECRETS)]
     for printed in [*plans, site.ctl("apply", ".")]:
         assert "DROP USER" not in printed
+        assert "placeholders" not in printed
         assert "    +charset=utf8\n    +password=<secret db_passwords['wp_b']>\n" in printed
         assert "the diff shows the template, because a condition depends on a secret" in printed
         assert '    -db_user: "wp_a"\n    +db_user: "wp_b"\n' in printed
@@ -61,3 +62,35 @@ def test_a_public_value_that_becomes_a_secret_is_not_shown(site):
     assert "    -port 1\n    -key ***\n    +port 2\n" in site.ctl("apply", ".", secrets={"token": "sesame"})
     for form in "sesame", "c2VzYW1l":
         assert form not in "".join(site.transcript)
+
+
+def write_offline_site(programs, folder, template):
+    site = SiteDirectory(programs, folder)
+    groups = {"db": {"hosts": ["w1"], "services": ["db"]}}
+    site.write("site.yaml", {"name": "production", "members": {"n1": "127.0.0.1"}, "groups": groups})
+    site.write_service("db", {"/srv/config.j2": template}, secrets=["db_passwords"])
+    return site
+
+
+@pytest.mark.parametrize(("template", "is_mistake"), [
+    ("{{ db_passwords.wp_a | quote }}", False),
+    ("{% for user, word in db_passwords.items() %}{{ word }}{% endfor %}", False),
+    ("{% set word = db_passwords.wp_a %}{% if word %}{{ word }}{% endif %}", False),
+    ("{{ {'a': db_passwords.wp_a} | to_json }}", False),
+    ("{{ [db_passwords.wp_a] }}", False),
+    ("{{ db_passwords.wp_a }} {{ typo }}", True),
+    ("{% if db_passwords %}{{ typo }}{% endif %}", True),
+])
+def test_only_a_mistake_is_reported_without_the_secrets(programs, tmp_path, template, is_mistake):
+    printed = write_offline_site(programs, tmp_path, template).ctl("render", ".")
+    assert ("fails with placeholders" in printed, "`typo`" in printed) == (is_mistake, is_mistake)
+
+
+def test_a_missing_key_names_its_secret(programs, tmp_path):
+    site = write_offline_site(programs, tmp_path, "{{ db_passwords['wp_c'] }}")
+    printed = site.ctl("render", ".", secrets=SECRETS, status=MISTAKE)
+    assert "add the missing key to the secret db_passwords" in printed
+    assert "hunter" not in printed and "list it under" not in printed
+
+    printed = site.ctl("render", ".", "--host", "w1", "--out", tmp_path / "out", status=MISTAKE)
+    assert "cannot be written without its secrets" in printed

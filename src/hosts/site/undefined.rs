@@ -1,5 +1,7 @@
 //! Explains a template's undefined variable, whose cause is often in another file.
 
+use std::collections::BTreeSet;
+
 use oxetcd_template::engine::NO_VALUE;
 
 use super::checks::Check;
@@ -37,4 +39,15 @@ pub(super) fn find_similar(expression: &str, unused: &[UnusedVariable]) -> Vec<D
         }
     }
     errors
+}
+
+/// Rewords `message` if its undefined expression reads an item of one of `secrets`. The result lists no
+/// keys, because they are secret too.
+pub(super) fn explain_missing_item(message: &str, secrets: &BTreeSet<String>) -> Option<String> {
+    let expression = parse_expression(message)?;
+    let (name, _) = expression.split_once(['.', '['])?;
+    let secret = secrets.get(name)?;
+    Some(format!(
+        "there is no value for `{expression}`; correct the expression, or add the missing key to the secret {secret} and supply it with --secrets"
+    ))
 }

@@ -13,6 +13,7 @@
 //! - `survey` renders services whether or not they change.
 //! - `effect` compares two renderings, and `diff` formats the difference of a file.
 //! - `secret_files` compares the files that use a secret, if necessary by their `template_inputs`.
+//! - `secret_faults` tells the mistakes of a template from the effects of placeholders.
 //! - `former_values` hides the public values that become secrets.
 //! - `order` and `after` find the waits, and the balancers that follow.
 //! - `batches` describes the hosts that change side by side.
@@ -37,6 +38,7 @@ mod order;
 mod planner;
 mod releases;
 mod rendering;
+mod secret_faults;
 mod secret_files;
 mod secrets;
 mod survey;

@@ -10,9 +10,13 @@ use oxetcd_template::sandbox::Batch;
 
 use super::inspection::inspect;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::secret_faults::{confirm_doubt, list_confirmed};
 use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
 use super::{secrets, survey};
 use crate::{Check, Compiled, Diagnostic, SuppliedSecrets};
+
+const NEEDS_SECRETS: &str =
+    "this file cannot be written without its secrets; supply them with --secrets";
 
 /// Renders every service for each of its targets. Returns the paths of `selected`, and the warnings.
 ///
@@ -92,12 +96,18 @@ fn render_services(
                 &mut faults,
             );
             if selected.name.as_ref() != Some(target) {
-                doubts.add(target, &rendering.doubts);
+                doubts.add(target, &list_confirmed(&renderer, &rendering));
                 continue;
             }
 
             // A file that was asked for cannot be written, whatever has caused its failure.
-            faults.add(target, &rendering.doubts);
+            for doubt in &rendering.doubts {
+                let fault = confirm_doubt(&renderer, &rendering, doubt).unwrap_or_else(|| Fault {
+                    message: NEEDS_SECRETS.to_owned(),
+                    ..doubt.clone()
+                });
+                faults.add(target, &[fault]);
+            }
             faults.add(target, &list_uncertain_files(&renderer, &rendering));
             let announcer = render_announcer(&rendering, target, address);
             let written = list_written(rendering);

@@ -16,6 +16,7 @@ use super::inspection::inspect;
 use super::model::{Action, CommandKind, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::secret_faults::list_confirmed;
 use super::secret_files::{self, HostVersion};
 use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
@@ -378,7 +379,8 @@ impl Planner<'_> {
                     &rendering,
                     &mut self.faults,
                 );
-                self.doubts.add(target, &rendering.doubts);
+                self.doubts
+                    .add(target, &list_confirmed(renderer, &rendering));
                 Some(rendering)
             }
             Err(faults) => {

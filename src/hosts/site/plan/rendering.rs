@@ -142,7 +142,7 @@ impl<'a> Renderer<'a> {
             match &result {
                 Ok(_) => {}
                 Err(fault) if self.lacks_secret(&fault.key) => doubts.push(fault.clone()),
-                Err(fault) => errors.push(fault.clone()),
+                Err(fault) => errors.push(self.to_error(fault.clone())),
             }
             texts.push(result.unwrap_or_default());
         }
@@ -329,6 +329,13 @@ impl<'a> Renderer<'a> {
         results
     }
 
+    fn to_error(&self, fault: Fault) -> Fault {
+        match undefined::explain_missing_item(&fault.message, &self.list_secrets()) {
+            Some(message) => Fault { message, ..fault }.with_check(Check::UndefinedVariable),
+            None => fault,
+        }
+    }
+
     fn to_warning(&self, text: &str) -> Fault {
         let fault = match text.split_once(':') {
             Some((key, _)) if self.service.keys.contains_key(key) => Fault::new(key, text),
@@ -381,6 +388,11 @@ impl<'a> Renderer<'a> {
 impl HostRendering<'_> {
     pub(super) fn target(&self) -> &str {
         self.job.site.as_ref().map_or("", |site| &site.target)
+    }
+
+    pub(super) fn find_template_in(&self, key: &str) -> Option<&JobTemplate> {
+        let mut templates = self.job.templates.iter();
+        templates.find(|template| template.name == key)
     }
 
     pub(super) fn find_template(&self, dest: &Path) -> Option<&JobTemplate> {

@@ -129,8 +129,11 @@ no-such-option' >$DRIFT_CONFIG/99-local.cnf; ! systemctl restart mariadb 2>/dev/
   drift_wait_for_status 'the instance on h2 is down'
   drift_check_ten_edits
 
-  # A manual restart also ends the notices.
+  # A manual restart ends the advice to restart, but the lost edits stay visible.
   host_run h2 "rm $DRIFT_CONFIG/99-local.cnf; systemctl restart mariadb"
   host_run h1 systemctl restart mariadb
+  drift_wait_for_status '90-value.cnf on h1 .* restored before the service restarted; the edit is saved'
+  within 90 units_run 'etcdctl status .'
+  print_failure 0 units_run 'etcdctl restart db' >/dev/null
   within 90 drift_has_no_finding
 }

@@ -85,6 +85,9 @@ pub struct Drift {
     /// Whether a site's service has kept running since the path was restored.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub awaits_restart: bool,
+    /// Whether the service has since restarted outside a turn, perhaps in order to load the lost edit.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub has_foreign_restart: bool,
     /// The saved copy of the edited file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<String>,

@@ -18,11 +18,11 @@ pub(super) fn explain_drift(service: &ServiceFacts) -> Vec<Finding> {
         };
 
         for drift in &hook.drift {
-            let has_restarted =
-                drift.is_restored && !drift.awaits_restart && !host.instances.is_empty();
+            let lacks_turn = drift.awaits_restart || drift.has_foreign_restart;
+            let is_settled = drift.is_restored && !lacks_turn && !host.instances.is_empty();
             if drift.is_from_turn {
                 left_by_turns.entry(&drift.path).or_default().push(name);
-            } else if !has_restarted {
+            } else if !is_settled {
                 findings.push(explain_edit(service, name, drift));
             }
         }
@@ -37,6 +37,8 @@ pub(super) fn explain_drift(service: &ServiceFacts) -> Vec<Finding> {
 fn explain_edit(service: &ServiceFacts, host: &str, drift: &Drift) -> Finding {
     let result = if drift.awaits_restart {
         "restored without a restart"
+    } else if drift.has_foreign_restart {
+        "restored before the service restarted"
     } else if drift.is_restored {
         "restored"
     } else {

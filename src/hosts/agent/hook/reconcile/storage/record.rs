@@ -104,6 +104,9 @@ pub(crate) struct ForeignChange {
     /// still use the edit. Each has the monotonic time of its start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) running_units: BTreeMap<String, u64>,
+    /// Whether one of those units has restarted since the last turn.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_foreign_restart: bool,
 }
 
 /// A kind of external change to a file that the hook has written.

@@ -56,6 +56,7 @@ impl Guard {
         let has_restarted = plan.restarts_units() || trial.terms.restart.is_some();
         let mut changes = self.attempt.record.drift.clone();
         for (dest, change) in &mut changes {
+            change.has_foreign_restart = false;
             if has_restarted {
                 change.running_units.clear();
             }
@@ -78,6 +79,7 @@ impl Guard {
         for change in changes.values_mut() {
             if change.running_units.get(&ended.unit) == Some(&ended.time) {
                 change.running_units.remove(&ended.unit);
+                change.has_foreign_restart = true;
             }
         }
         self.publish_drift(changes).await;

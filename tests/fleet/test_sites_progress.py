@@ -112,6 +112,7 @@ def test_waits_scroll_by_only_in_a_log(programs, processes, tmp_path):
     with ThreadPoolExecutor() as pool, closed_gate(site):
         applying = Terminal(site, "apply", ".", "--yes", "--first", "w1")
         wait_for(lambda: applying.has_shown(rb"w1: web: before-start"), "w1 has the turn")
+        wait_for(lambda: applying.has_shown(rb"before-start, \d+ s[^\x1b]*w2: waiting \("), "the wait is below the step")
         logging = pool.submit(site.ctl, "rollout", "wait", "web", wrapper=["sh", "-c", f'"$@" 2>{log}', "sh"])
         wait_for(lambda: re.search(logged_wait, log.read_bytes()), "a log has the wait")
 

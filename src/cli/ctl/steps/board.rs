@@ -64,11 +64,6 @@ impl Board {
         self.hooks = Some(hooks);
     }
 
-    pub(super) fn has_running_step(&self) -> bool {
-        let mut steps = self.hooks.iter().flatten().flat_map(|hook| &hook.steps);
-        steps.any(|step| step.is_running)
-    }
-
     /// Returns a line for each running step, or else one about the wait.
     pub(super) fn draw(&self, now: Instant) -> Vec<String> {
         let mut lines = Vec::new();

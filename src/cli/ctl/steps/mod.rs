@@ -146,7 +146,7 @@ impl StepDisplay<'_> {
 
 fn show(board: &mut Board, live: Option<&LiveLines>) {
     match live {
-        Some(live) => live.show(board.draw(Instant::now()), board.has_running_step()),
+        Some(live) => live.show(board.draw(Instant::now())),
         None => {
             for line in board.take_log_lines(Instant::now()) {
                 print_above(|| stderr::line(line));

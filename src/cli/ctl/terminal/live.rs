@@ -15,9 +15,8 @@ pub(crate) struct LiveLines(());
 struct Screen {
     bar: ProgressBar,
     lines: Vec<String>,
-    /// The reasons why hosts wait. They are hidden while a step runs, because that step is the usual reason.
+    /// The reasons why hosts wait. They come last, so that a small screen cuts them first.
     waits: Vec<String>,
-    has_running_step: bool,
 }
 
 impl LiveLines {
@@ -34,16 +33,14 @@ impl LiveLines {
             bar: ProgressBar::with_draw_target(None, target).with_style(style),
             lines: Vec::new(),
             waits: Vec::new(),
-            has_running_step: false,
         });
         Some(Self(()))
     }
 
     /// Replaces the lines above the waits.
-    pub(crate) fn show(&self, lines: Vec<String>, has_running_step: bool) {
+    pub(crate) fn show(&self, lines: Vec<String>) {
         if let Some(screen) = lock_screen().as_mut() {
             screen.lines = lines;
-            screen.has_running_step = has_running_step;
             screen.draw();
         }
     }
@@ -61,9 +58,7 @@ impl Screen {
     /// Draws the lines, cut to half of the screen.
     fn draw(&self) {
         let mut lines = self.lines.clone();
-        if !self.has_running_step {
-            lines.extend_from_slice(&self.waits);
-        }
+        lines.extend_from_slice(&self.waits);
 
         let (height, width) = Term::stderr().size();
         let lines_max = usize::from(height / 2).max(2);

@@ -388,6 +388,12 @@ impl Parser {
         };
 
         let (name, _) = command_path(&words);
+        let wants_summary = name.is_empty() && arguments.iter().any(|word| word == "-h");
+        if wants_summary && error.kind() == ErrorKind::DisplayHelp {
+            terminal::output::print(&manual::screens::format_summary(self.mode))?;
+            return Err(Exit::success());
+        }
+
         let error = aliases::adapt_suggestions(self.mode, error, name);
         let mut exit = to_exit(self.mode, &error, &words);
         if exit.code == 0 {
@@ -542,15 +548,7 @@ fn root(mode: Mode) -> Command {
 
 /// Converts a clap error to an [`Exit`]. Prints requested help or version text and succeeds; anything else is a usage error.
 fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
-    let (name, inner) = command_path(words);
-    let wants_summary = error.kind() == ErrorKind::DisplayHelp
-        && name.is_empty()
-        && words.iter().any(|word| word == "-h");
-    let text = if wants_summary {
-        manual::screens::format_summary(mode)
-    } else {
-        error.render().to_string()
-    };
+    let text = error.render().to_string();
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
@@ -559,6 +557,7 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     }
 
     let text = oxetcd_base::util::redact::message(&text);
+    let (name, inner) = command_path(words);
     if etcd::is_active(mode, name, inner) {
         if error.kind() == ErrorKind::MissingSubcommand {
             // Print the help and succeed when the subcommand is missing, as upstream etcdctl does.

@@ -1,6 +1,7 @@
-//! Runs the programs that agents call for their output or their exit status, such as `systemctl`.
+//! Runs the programs that agents call for their output or their exit status, such as `systemctl`
+//! and the health commands of announcers.
 //!
-//! No process outlives its call. A hook's own commands may leave a daemon behind, and are
+//! The process group ends with the call. A hook's own commands may leave a daemon behind, and are
 //! terminated gracefully, so `hook::command` supervises those.
 
 use std::io;
@@ -49,9 +50,11 @@ pub(crate) async fn run(
         .spawn()?;
     let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
 
-    let stdout = read_pipe(child.stdout.take(), on_stdout);
-    let stderr = read_pipe(child.stderr.take(), on_stderr);
-    let mut reading = pin!(join(stdout, stderr));
+    let (mut stdout, mut stderr) = (child.stdout.take(), child.stderr.take());
+    let mut reading = Box::pin(join(
+        read_pipe(stdout.as_mut(), on_stdout),
+        read_pipe(stderr.as_mut(), on_stderr),
+    ));
     let mut waiting = pin!(timeout(limit, child.wait()));
     let status = tokio::select! {
         status = &mut waiting => status,
@@ -59,7 +62,10 @@ pub(crate) async fn run(
     };
 
     drop(group);
-    let _ = timeout(OUTPUT_TIMEOUT, reading).await;
+    if timeout(OUTPUT_TIMEOUT, reading).await.is_err() {
+        // Keep reading, so that a detached process, such as a connection master of ssh, gets no SIGPIPE.
+        tokio::spawn(join(read_pipe(stdout, |_| {}), read_pipe(stderr, |_| {})));
+    }
     status?
 }
 

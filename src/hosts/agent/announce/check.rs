@@ -2,14 +2,10 @@
 
 use std::env;
 use std::io::{self, Write};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use oxetcd_fleet::report::HealthRedirect;
@@ -20,9 +16,7 @@ use super::output::LastLine;
 use crate::compat::probe::parse_probe;
 use crate::health::{HealthFault, HealthTracker, to_health_command};
 use crate::inherit::set_environment;
-
-/// The time to wait for a check's pipes to close. A process that has left the process group may keep them open.
-const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
+use crate::process;
 
 pub struct Check<'a> {
     /// A shell command that exits with 0 while the service is healthy.
@@ -31,15 +25,6 @@ pub struct Check<'a> {
     probe: Option<Probe>,
     address: Option<String>,
     pub(super) timeout: Duration,
-}
-
-/// A guard that kills a process group on drop.
-struct Group(Pid);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        let _ = killpg(self.0, Signal::SIGKILL);
-    }
 }
 
 impl<'a> Check<'a> {
@@ -99,53 +84,26 @@ impl<'a> Check<'a> {
         deadline: Instant,
         explain: impl Fn(ExitStatus) -> HealthFault,
     ) -> Result<(), Reason> {
-        let mut child = set_environment(&mut Command::new(words[0]), None)
-            .args(&words[1..])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .spawn()
-            .map_err(|error| HealthFault::Unknown(format!("cannot start /bin/sh: {error}")))?;
-        let group = child.id().map(|id| Group(Pid::from_raw(id.cast_signed())));
-        let lines = [
-            child.stdout.take().map(|pipe| read(pipe, io::sink())),
-            child.stderr.take().map(|pipe| read(pipe, io::stderr())),
-        ];
+        let mut command = Command::new(words[0]);
+        set_environment(&mut command, None).args(&words[1..]);
 
-        let fault = match timeout_at(deadline, child.wait()).await {
-            Ok(Ok(status)) if status.success() => return Ok(()),
-            Ok(Ok(status)) => explain(status),
-            Ok(Err(error)) => HealthFault::Unknown(format!("cannot wait for /bin/sh: {error}")),
-            Err(_) => self.to_timeout(),
+        let (mut stdout, mut stderr) = (LastLine::default(), LastLine::default());
+        let on_stdout = |bytes: &[u8]| stdout.push(bytes);
+        let on_stderr = |bytes: &[u8]| {
+            stderr.push(bytes);
+            // Ignore write errors, so that a closed stderr does not fail the check.
+            let _ = io::stderr().write_all(bytes);
         };
 
-        drop(group);
-        let deadline = Instant::now() + OUTPUT_TIMEOUT;
-        let mut output = Vec::new();
-        for mut line in lines.into_iter().flatten() {
-            let _ = timeout_at(deadline, async { while line.changed().await.is_ok() {} }).await;
-            output.extend(line.borrow().to_text());
-        }
+        let limit = deadline.saturating_duration_since(Instant::now());
+        let fault = match process::run(&mut command, limit, on_stdout, on_stderr).await {
+            Ok(status) if status.success() => return Ok(()),
+            Ok(status) => explain(status),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => self.to_timeout(),
+            Err(error) => HealthFault::Unknown(format!("cannot start /bin/sh: {error}")),
+        };
 
+        let output = Vec::from_iter([stdout, stderr].iter().filter_map(LastLine::to_text));
         Err(Reason { fault, output })
     }
-}
-
-/// Spawns a task that copies `pipe` to `copy`. Returns a channel that holds the last line read. The
-/// channel closes when the pipe does.
-fn read(
-    mut pipe: impl AsyncRead + Send + Unpin + 'static,
-    mut copy: impl Write + Send + 'static,
-) -> watch::Receiver<LastLine> {
-    let (sender, line) = watch::channel(LastLine::default());
-    tokio::spawn(async move {
-        let mut buffer = vec![0; 8192];
-        while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
-            sender.send_modify(|line| line.push(&buffer[..length]));
-            // Ignore write errors, so that a closed stderr does not fail the check.
-            let _ = copy.write_all(&buffer[..length]);
-        }
-    });
-    line
 }

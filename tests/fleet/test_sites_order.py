@@ -1,5 +1,7 @@
 """The order of a site's services, the addresses of its hosts, and services that a change takes down. Needs root."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from fixture.balanced import BalancedSite, to_gate
 from fixture.processes import wait_for
@@ -156,3 +158,30 @@ def test_a_service_that_an_undone_change_has_taken_down_is_named(site, journal):
     printed = site.ctl("apply", ".", "--timeout", "20s", status=FAILED)
     assert "was undone" in printed
     assert f"since the change, worker is down on {DB}" in printed and "etcdctl restart worker" in printed
+
+
+def test_a_change_that_arrives_during_a_turn_keeps_the_order(site, journal):
+    write_logged(site, journal, "db", check=to_gate("db"))
+    write_logged(site, journal, "app", after=["db"], **{"after-start": to_gate("app")})
+    site.place(db=[DB], app=[APP])
+    site.apply()
+    site.hosts[DB].close_gate("db")
+    site.hosts[APP].close_gate("app")
+
+    def count_waits():
+        return site.processes.read_log(f"{APP}-hooks").count("it comes after the service db")
+
+    earlier = count_waits()
+    with ThreadPoolExecutor() as pool:
+        try:
+            pool.submit(site.attempt, "restart", "app")
+            site.hosts[APP].wait_at_gate("app")
+            site.place("two", db=[DB], app=[APP])
+            applying = pool.submit(site.apply)
+            site.hosts[DB].wait_at_gate("db")
+            site.hosts[APP].open_gate("app")
+            wait_for(lambda: count_waits() > earlier or "app two" in journal.read_text(), "the turn has ended")
+        finally:
+            site.hosts[DB].open_gate("db")
+        applying.result()
+    assert take_lines(journal)[-2:] == ["db two", "app two"]

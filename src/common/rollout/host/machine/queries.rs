@@ -43,6 +43,17 @@ impl Machine {
         }
     }
 
+    /// Returns whether the host has begun a turn whose end the cluster has not acknowledged.
+    pub fn may_hold_turn(&self) -> bool {
+        let has_returned_turn = match self.progress {
+            Progress::Settled => self.passed.is_none(),
+            Progress::Undone { is_reported, .. } => is_reported,
+            Progress::Failed { .. } => self.can_defer() && self.reported.is_some(),
+            Progress::Changing(_) => false,
+        };
+        self.options.at_once.is_some() && !has_returned_turn
+    }
+
     /// Returns whether the host has a change that it has not tried, and has finished the last one.
     pub fn can_reject(&self) -> bool {
         let Some(target) = &self.target else {

@@ -70,6 +70,15 @@ fn a_site_keeps_its_order_and_its_jobs_get_true_verdicts() {
 }
 
 #[test]
+fn keys_that_arrive_during_a_turn_keep_the_order() {
+    for seed in [145, 236] {
+        let mut world = World::new(seed);
+        world.run();
+        assert_eq!(world.violation, None, "seed {seed}");
+    }
+}
+
+#[test]
 #[ignore = "searches up to 1,000 seeds for each planted defect"]
 fn each_defect_of_a_site_breaks_its_promise() {
     for (defect, promise) in [

@@ -181,7 +181,6 @@ impl World {
             hook.start(service);
         }
         self.follow_watches(host, service);
-        self.keep_order(host, service);
         self.act(host, service);
         self.hook(host, service).show_progress();
     }
@@ -263,7 +262,7 @@ impl World {
         }
 
         let hook = self.hook(host, service);
-        hook.is_cleared = wait.is_none();
+        hook.is_cleared = wait.is_none() && !hook.machine().may_hold_turn();
         hook.machine().defer(wait.is_some());
         hook.reported.order.wait = if hook.machine().can_defer() {
             wait
@@ -277,6 +276,7 @@ impl World {
         let end = self.now + *self.random.pick(&[1, 1, 3]) * SECOND;
 
         loop {
+            self.keep_order(host, service);
             let hook = self.hook(host, service);
             let action = hook.machine().next(now);
             match action {

@@ -12,8 +12,8 @@ use oxetcd_fleet::rollout::order::{OrderQuery, OrderWait};
 use oxetcd_fleet::rollout::presence::{Announcement, AnnouncerState, SILENCE};
 use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{
-    Change, ChangeProgress, ChangeQueueQuery, FleetRequest, Group, HookStage, OpenState,
-    ProgressQuery, QueueStatus, Request, Response, StepOrigin, StepTrust,
+    Change, ChangeProgress, ChangeQueueQuery, FleetRequest, Group, OpenState, ProgressQuery,
+    QueueStatus, Request, Response, StepOrigin, StepTrust,
 };
 use oxetcd_fleet::services::view::{ListedService, ServiceHost, ServiceView};
 
@@ -191,15 +191,9 @@ impl World {
         progress.index = Some(self.store.index());
         progress.last_change = self.store.index() - 1;
 
-        // The steps of an undo can overtake the report that has its leftovers.
-        if let Some(undo) = change.filter(|change| change.undoes.is_some()) {
-            progress.awaits_leftovers = progress.hooks.iter().any(|hook| {
-                let reported = self.member.hooks.hosts[&hook.host].hooks.get(&hook.group);
-                let is_older =
-                    reported.is_some_and(|reported| reported.progress.applied <= undo.since);
-                hook.stage == HookStage::Applied && is_older
-            });
-        }
+        // The report with the leftovers of an undo can reach the client's member later than the leader.
+        let is_undo = change.is_some_and(|change| change.undoes.is_some());
+        progress.awaits_leftovers = is_undo && self.now.is_multiple_of(3 * SECOND);
         progress
     }
 

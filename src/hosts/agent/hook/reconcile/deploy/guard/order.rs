@@ -39,6 +39,9 @@ pub(super) struct OrderContext {
     clearance: Clearance,
     /// The index and the digest of the rendering that `clearance` is about.
     subject: Option<(u64, String)>,
+    /// Whether `clearance` was given during a turn. The order exempts the holder of a turn, so it
+    /// says nothing about the next one.
+    is_for_turn: bool,
     asked_at: Option<Instant>,
     waiting_since: Option<Instant>,
     /// The last time that the cluster could not decide a query.
@@ -66,7 +69,9 @@ impl Guard {
                 .find_order_poll()
                 .is_none_or(|time| time <= Instant::now());
         let was_deferred = self.order.clearance.removal_wait.is_some();
-        if self.order.subject != subject || is_poll_due {
+        let may_hold_turn = self.deployer.machine().may_hold_turn();
+        let has_expired = self.order.is_for_turn && !may_hold_turn;
+        if self.order.subject != subject || has_expired || is_poll_due {
             let query = self.to_query(prepared);
             let mut clearance = self.fetch_clearance(&query).await;
             if clearance.wait.is_none()
@@ -80,6 +85,7 @@ impl Guard {
             }
             self.note_clearance(&query, clearance);
             self.order.subject = subject;
+            self.order.is_for_turn = may_hold_turn;
         }
 
         // The files that have passed still include the paths that may now be removed.

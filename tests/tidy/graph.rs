@@ -44,7 +44,11 @@ const PARENTS_OF_ROOMS: &[&str] = &[
 
 /// The files at which the messages and the state of older releases arrive or leave. Only they may call a converter in `compat`.
 const BOUNDARIES: &[&str] = &[
+    "src/cli/ctl/change/wait.rs",
+    "src/cli/ctl/rollout/applied_file.rs",
+    "src/cli/ctl/rollout/keys_poller.rs",
     "src/cli/ctl/site/failure.rs",
+    "src/common/rollout/verdict/keys/mod.rs",
     "src/common/rollout/coordinator/steps.rs",
     "src/common/rollout/host/deployer/reports.rs",
     "src/common/rollout/host/machine/queries.rs",

@@ -71,7 +71,7 @@ fn a_site_keeps_its_order_and_its_jobs_get_true_verdicts() {
 
 #[test]
 fn keys_that_arrive_during_a_turn_keep_the_order() {
-    for seed in [145, 236] {
+    for seed in [145, 384] {
         let mut world = World::new(seed);
         world.run();
         assert_eq!(world.violation, None, "seed {seed}");

@@ -183,6 +183,7 @@ impl World {
 
         let undone = last.change.undoes.and_then(|id| self.store.find(id));
         let is_reversed = undone.is_some_and(|undone| undone.change.undoes.is_none());
+        let has_undone_value = self.hosts[host].passed(DB) == Some(before[DB].value);
         let mut others = self.hosts.iter().enumerate();
 
         let (kind, is_early) = if service == WEB && undone.is_none() {
@@ -191,8 +192,13 @@ impl World {
                 wanted.is_some() && other.passed(DB) != wanted
             });
             ("judged: order", lacks_change)
-        } else if service == DB && is_reversed && !is_bad(after[WEB].value) {
-            let lacks_undo = others.any(|(_, other)| other.passed(WEB) == Some(before[WEB].value));
+        } else if service == DB && is_reversed && has_undone_value && !is_bad(after[WEB].value) {
+            // The order covers neither a turn that passes after the undo was written, nor a retirement that must wait.
+            let lacks_undo = others.any(|(number, other)| {
+                let was_ahead = other.passed_at_undo == Some(before[WEB].value);
+                let stays = after[WEB].value_on(number).is_some();
+                was_ahead && stays && other.passed(WEB) == other.passed_at_undo
+            });
             ("judged: order of an undo", lacks_undo)
         } else {
             return;

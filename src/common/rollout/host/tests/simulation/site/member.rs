@@ -67,6 +67,10 @@ impl World {
     }
 
     pub(super) fn write_undo(&mut self, id: u64) -> Option<u64> {
+        for host in &mut self.hosts {
+            host.passed_at_undo = host.passed(WEB);
+        }
+
         let undo = KeyChange {
             undoes: Some(id),
             ..KeyChange::default()

@@ -86,6 +86,7 @@ def test_the_unit_is_repaired_and_leaves_with_the_setting(site):
     wait_for(lambda: site.host.read(UNIT) == text, "the unit is back")
 
     site.write("services/shop/service.yaml", {"check": "true"})
+    (site.path / "services/shop/files/etc/systemd/system/shop.service").unlink()
     site.apply()
     assert site.host.read(UNIT) is None
     assert site.list_instances() == set()

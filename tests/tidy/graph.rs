@@ -52,6 +52,12 @@ const BOUNDARIES: &[&str] = &[
     "src/common/rollout/coordinator/steps.rs",
     "src/common/rollout/host/deployer/reports.rs",
     "src/common/rollout/host/machine/queries.rs",
+    "src/hosts/agent/hook/reconcile/edits.rs",
+    "src/hosts/agent/hook/reconcile/run.rs",
+    "src/hosts/agent/hook/reconcile/site/announcer.rs",
+    "src/hosts/agent/hook/reconcile/storage/owned/mod.rs",
+    "src/hosts/site/hook.rs",
+    "src/hosts/site/plan/planner.rs",
 ];
 
 #[test]

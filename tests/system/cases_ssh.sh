@@ -127,7 +127,7 @@ scenario_ssh_rebuilt_hosts() {
 scenario_ssh_added_rpm_host() {
   local rpm before
   rpm=$(echo "${SYSTEM_DEB%/*}"/oxetcd-*.rpm)
-  ssh_boot_host h5 "$(hosts_derive rpm-1 true rpm sudo)"
+  ssh_boot_host h5 "$(hosts_derive rpm-sudo-1 true rpm sudo)"
   register_system h5 "$rpm"
   cp "$rpm" "$(host_disk h6)/root/oxetcd.rpm"
   echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"

@@ -55,7 +55,8 @@ impl Guard {
             Ok(()) => {
                 self.keep_passed(Some(digest));
                 self.forget_refusal();
-                if announcer != self.attempt.record.site.announcer {
+                // The first announcer of an adopted service alters nothing that ran before.
+                if announcer.is_some() && announcer != self.attempt.record.site.announcer {
                     self.update_progress(|progress| progress.reannounced_at = Some(index));
                 }
                 self.turn.has_only_checked =

@@ -184,9 +184,13 @@ impl World {
         let undone = last.change.undoes.and_then(|id| self.store.find(id));
         let is_reversed = undone.is_some_and(|undone| undone.change.undoes.is_none());
         let has_undone_value = self.hosts[host].passed(DB) == Some(before[DB].value);
+
+        // The order yields if the predecessor's turn waits for this host, as it may for an instance that is leaving.
+        let loses_predecessor =
+            before[DB].value_on(host).is_some() && after[DB].value_on(host).is_none();
         let mut others = self.hosts.iter().enumerate();
 
-        let (kind, is_early) = if service == WEB && undone.is_none() {
+        let (kind, is_early) = if service == WEB && undone.is_none() && !loses_predecessor {
             let lacks_change = others.any(|(number, other)| {
                 let wanted = after[DB].value_on(number);
                 wanted.is_some() && other.passed(DB) != wanted

@@ -39,6 +39,7 @@ END
   tracker_unit web.service '[Service]' 'ExecStart=/usr/bin/perl /srv/web'
   tracker_unit worker.service '[Service]' 'ExecStart=/bin/sleep infinity'
   tracker_unit part@.service '[Unit]' PartOf=web.service '[Service]' ExecStart=/bin/false
+  tracker_unit etcd-announce@broken.service '[Unit]' PartOf=web.service '[Service]' Type=oneshot ExecStart=/bin/false
   tracker_announcer root
   tracker_announcer nobody
 
@@ -83,6 +84,7 @@ tracker_check() {
   tracker_check_recordings
   tracker_check_idleness
 
+  tracker_run '! systemctl start etcd-announce@broken 2>/dev/null'
   tracker_run 'etcdctl site probe --unit web --unit dbus.socket --unit=-.mount --unit system.slice'
   says "$(print_failure 1 tracker_run 'etcdctl site probe --unit "no{such}"')" 'is not active: inactive'
 

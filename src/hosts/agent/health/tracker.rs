@@ -121,6 +121,11 @@ impl HealthTracker {
 
         // An umbrella unit, such as Debian's postgresql.service, stays active when its server fails.
         for name in &state.parts {
+            // The announcer is a part too, but its failure says nothing about the service.
+            if name.starts_with("etcd-announce@") {
+                continue;
+            }
+
             // A timer's job does not count, because it stays failed until its next run.
             let part = self.read(name).await?;
             if part.activity == Activity::Failed && !part.is_job() {

@@ -10,6 +10,7 @@ tracker_count_is() { [ "$(tracker_run 'etcdctl ls /checked' | wc -l)" = "$1" ]; 
 # tracker_announcer USER: write an announcer that no dependency stops, so that only its check can withdraw it.
 tracker_announcer() {
   tracker_unit "check-$1.service" '[Service]' "User=$1" Environment=ETCD_HOST_ADDRESS=127.0.0.1 \
+    Environment=ETCD_ANNOUNCE_UNIT=web.service \
     'Environment="ETCD_ANNOUNCE_CHECK=etcdctl site probe --unit web.service --unit worker.service --port 8000 --path /"' \
     "ExecStart=/usr/bin/etcdctl announce /checked/$1 up --ttl 10 --check-failures 2"
 }
@@ -97,6 +98,11 @@ tracker_check() {
   tracker_withdraws 8 "systemctl daemon-reexec; sleep 4; $kill_worker" 'systemctl start worker'
   tracker_withdraws 8 'systemctl start part@new' 'systemctl reset-failed'
   tracker_withdraws 14 'systemctl kill -s STOP web' 'systemctl kill -s CONT web'
+
+  # This version cannot stop an announcer with its crashed unit, so the announcer must not wait for two intervals.
+  if [ "$1" = 247 ]; then
+    tracker_withdraws 2 'systemctl kill -s KILL web' 'systemctl start web'
+  fi
 
   # Without a D-Bus daemon, only root can learn the units' state.
   tracker_run 'systemctl mask -q --now dbus.socket dbus.service'

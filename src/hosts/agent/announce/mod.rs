@@ -281,7 +281,10 @@ impl<'a> Service<'a> {
 
             // A hook releases the service once its `verify` has passed, so a failure is outdated then.
             let has_failed = matches!(health, Health::Failing(_));
+            let watches_unit = check.is_generated() && *health == Health::Passing;
+            let unit = self.unit.unwrap_or_default();
             tokio::select! {
+                () = Box::pin(tracker.wait_for_end(unit)), if watches_unit => {}
                 () = sleep(hysteresis.pause(intervals)) => {}
                 () = parts.release.notified(), if has_failed => {}
             }

@@ -1,7 +1,7 @@
 //! Asks systemd why an announcer is being stopped: because its service is being stopped on request,
 //! or because the service has exited.
 //!
-//! The announcer's unit has `BindsTo=` on the service, and gets the same stop job in both cases.
+//! The announcer's unit stops with the service, and gets the same stop job in both cases.
 //! The service's state tells them apart. In a requested stop, systemd stops the announcer first, so
 //! the service is still active. After a crash or an exit, the service is already inactive.
 

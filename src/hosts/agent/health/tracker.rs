@@ -4,6 +4,7 @@
 //! next check, so only systemd's record of its last start shows the crash.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -96,6 +97,22 @@ impl HealthTracker {
     pub(crate) async fn take_crash(&mut self, listed: &[String]) -> Option<HealthFault> {
         self.observe(listed).await.ok()?;
         Some(HealthFault::Crash(self.last_crash.take()?.unit))
+    }
+
+    /// Waits until the observed `unit` is not active, unless systemd would stop its announcer then.
+    pub(crate) async fn wait_for_end(&mut self, unit: &str) {
+        let known = self.daemons.get(unit);
+        if known.is_none_or(|state| state.can_propagate_stop) {
+            return pending().await;
+        }
+
+        loop {
+            if self.read(unit).await.is_ok_and(|state| !state.is_active()) {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+            self.watch.wait_for_change().await;
+        }
     }
 
     /// Updates what an announcer reports about its units.

@@ -41,6 +41,10 @@ impl Properties {
         }
     }
 
+    pub(super) fn can_propagate_stop(&self) -> bool {
+        self.get("PropagatesStopTo").is_some()
+    }
+
     fn get(&self, name: &str) -> Option<&Variant<'static>> {
         self.0.get(name).map(|value| &**value)
     }

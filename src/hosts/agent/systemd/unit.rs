@@ -58,6 +58,8 @@ pub(crate) struct UnitState {
     /// The path of a mount, or empty text for other units.
     pub(crate) mount_point: String,
     pub(crate) can_reload: bool,
+    /// Whether systemd supports `StopPropagatedFrom=`, which version 249 added.
+    pub(crate) can_propagate_stop: bool,
     pub(crate) is_oneshot: bool,
     /// Whether the unit is a socket that starts a service for each connection.
     pub(crate) accepts: bool,
@@ -122,6 +124,7 @@ impl UnitState {
             needs_daemon_reload: properties.is_true("NeedDaemonReload"),
             mount_point: text("Where").to_owned(),
             can_reload: properties.is_true("CanReload"),
+            can_propagate_stop: properties.can_propagate_stop(),
             is_oneshot: text("Type") == "oneshot",
             accepts: properties.is_true("Accept"),
             time_limit: find_time_limit(properties),

@@ -106,7 +106,7 @@ impl Announcer {
             bracketed_address,
             // With BindsTo=, each start of the announcer would also request a start of the unit. A
             // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
-            // added StopPropagatedFrom=, the announcer's own check notices the crash.
+            // added StopPropagatedFrom=, the announcer watches for the crash itself.
             dependencies: format!("PartOf={0}\nStopPropagatedFrom={0}", self.unit),
             check: self.format_check() + &format_variable(PROBE_VARIABLE, &probe),
             // Let a `health` command do what root can do by hand, such as `podman exec`.

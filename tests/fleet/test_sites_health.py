@@ -150,6 +150,29 @@ def test_only_a_new_change_must_work_behind_its_redirect(site):
     assert "write `health: {path: /}`" in site.ctl("status", ".")
 
 
+@pytest.mark.parametrize(("first", "release"), [("w1", "second"), ("w2", "second"), ("w1", "fatal")])
+def test_a_host_that_is_broken_behind_its_redirect_does_not_judge_a_change(site, first, release):
+    site.add_workers(["w2", "w3"])
+    site.write_groups({"web": {"hosts": list(site.hosts), "services": ["shop"]}})
+    broken = set()
+
+    def answer(request):
+        _, name, page = request.path.split("/")
+        is_broken = name in broken or site.hosts[name].read("/srv/shop") == "fatal"
+        return "login" if not page else 500 if is_broken else 200
+
+    site.server.answer = answer
+    write_release(site, "first", "/{{ inventory_hostname }}/")
+    site.apply()
+
+    broken.add("w1")
+    write_release(site, release, "/{{ inventory_hostname }}/")
+    said = site.ctl("apply", ".", "--first", first, status=FAILED)
+    assert ("was undone" in said) == (release == "fatal"), said
+    expected = "first" if release == "fatal" else release
+    assert [site.hosts[name].read("/srv/shop") for name in ("w2", "w3")] == [expected] * 2
+
+
 def test_the_suggested_setting_ends_the_warning_without_a_restart(site):
     site.server.answer = lambda request: 200 if request.headers["X-Forwarded-Proto"] == "https" else "https://shop.test/up"
     write_release(site, "first", "/up")

@@ -1,7 +1,7 @@
 //! Records the state of the services before a change.
 //!
 //! Only a lasting fault makes them count as failing. So a failed run of `verify` counts only if the
-//! cluster has seen a failure too, and a single crash does not count.
+//! cluster has seen a failure too, or cannot see it. A single crash does not count.
 
 use oxetcd_fleet::rollout::EarlierHealth;
 
@@ -22,7 +22,7 @@ impl Deployer {
             baseline.health == EarlierHealth::Failing && !is_up
         } else {
             baseline.restarts = trial.findings.restarts;
-            baseline.is_crash_loop() && granted.is_degraded
+            trial.findings.has_hidden_fault || baseline.is_crash_loop() && granted.is_degraded
         };
 
         baseline.health = if granted.is_down || has_lasting_fault {

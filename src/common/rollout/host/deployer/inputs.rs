@@ -106,6 +106,8 @@ pub struct Findings {
     pub passes: Option<bool>,
     /// The number of times in a row that systemd has restarted a unit before the change.
     pub restarts: u32,
+    /// Whether the service passes the check of its announcer, but already fails that of a new change.
+    pub has_hidden_fault: bool,
     /// Whether the last good files are in place, and the service works.
     pub has_recovered: bool,
     pub untried: UntriedSteps,

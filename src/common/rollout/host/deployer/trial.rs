@@ -44,7 +44,7 @@ pub enum TrialKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Record which of the affected services are announced, because they must return. Also record
-    /// which connections with the cluster work. Sets `restarts`.
+    /// which connections with the cluster work. Sets `restarts` and `has_hidden_fault`.
     NoteServices,
     /// Run `verify` once with the old files. Sets `passes`.
     ProbeBefore,

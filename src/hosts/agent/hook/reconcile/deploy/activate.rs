@@ -287,6 +287,11 @@ impl Attempt {
             Some(previous) if !self.record.is_command_pending => previous,
             Some(_) | None => &self.plan,
         };
+        self.probe_with(plan).await
+    }
+
+    /// Runs the `verify` of `plan` once, with the results of [`Self::probe_service`].
+    pub(crate) async fn probe_with(&self, plan: &StatePlan) -> Option<bool> {
         let mut spec = plan.verify.clone()?;
         let limit = plan.find_check_limit().max(Some(PROBE_TIMEOUT));
         spec.timeout = spec.timeout.min(limit);

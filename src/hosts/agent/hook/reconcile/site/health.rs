@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use oxetcd_hookfile::schema::health::HealthSetting;
 use oxetcd_hookfile::schema::probe::StatusRule;
@@ -16,6 +16,9 @@ use crate::hook::reconcile::undo::fetch_last_of_hook;
 /// The time after which a site's announcer ends a health check by default: a third of its TTL.
 const ANNOUNCER_LIMIT: Duration = Duration::from_millis(3300);
 
+/// The pause before a failure behind a redirect is confirmed.
+const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
+
 impl StatePlan {
     pub(crate) fn has_health_command(&self) -> bool {
         self.health().is_some_and(HealthSetting::is_command)
@@ -26,6 +29,12 @@ impl StatePlan {
     pub(crate) fn find_check_limit(&self) -> Option<Duration> {
         let configured = self.health().and_then(HealthSetting::to_process_limit);
         configured.or(self.hook.site_unit().and(Some(ANNOUNCER_LIMIT)))
+    }
+
+    fn follow_redirects(&mut self) {
+        if let Some(probe) = &mut self.probe {
+            probe.rule = StatusRule::NoServerError;
+        }
     }
 
     fn health(&self) -> Option<&HealthSetting> {
@@ -43,10 +52,28 @@ impl Attempt {
             return Ok(());
         }
 
-        if let Some(probe) = &mut Arc::make_mut(&mut self.plan).probe {
-            probe.rule = StatusRule::NoServerError;
-        }
+        Arc::make_mut(&mut self.plan).follow_redirects();
         Ok(())
+    }
+
+    /// Returns whether the installed service passes its plain `health` path with a redirect, but keeps
+    /// failing at the target of that redirect.
+    pub(crate) async fn is_broken_behind_redirect(&self) -> bool {
+        let installed = self.plan.find_previous(&self.record).unwrap_or(&self.plan);
+        let has_plain_path = installed.health().is_some_and(HealthSetting::is_plain_path);
+        if !has_plain_path || self.record.is_command_pending || self.record.has_never_passed() {
+            return false;
+        }
+
+        let mut following = installed.clone();
+        following.follow_redirects();
+        if self.probe_with(&following).await == Some(true) {
+            return false;
+        }
+
+        sleep(CONFIRMATION_PAUSE).await;
+        self.probe_with(installed).await == Some(true)
+            && self.probe_with(&following).await != Some(true)
     }
 
     /// Returns whether the service's last change is known to have passed here, as in a repair of drift.

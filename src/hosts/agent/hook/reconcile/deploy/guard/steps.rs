@@ -103,6 +103,10 @@ impl Guard {
                 Box::pin(self.count_restarts(trial)).await?;
                 Box::pin(note_baseline(&mut self.attempt)).await;
                 self.note_services(trial.terms.must_withdraw).await?;
+
+                // Excuse this host only if another one can test the change.
+                trial.findings.has_hidden_fault = !trial.terms.granted.replaceable.is_empty()
+                    && Box::pin(self.attempt.is_broken_behind_redirect()).await;
             }
             Step::ProbeBefore | Step::ProbeInterrupted => {
                 trial.findings.passes = attempt.probe_service().await

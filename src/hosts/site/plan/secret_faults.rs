@@ -5,7 +5,7 @@ use super::version::Fault;
 use crate::undefined;
 
 /// The words in every message with which a rendering with masks gives up on a correct template.
-const MASK_REFUSAL: &str = " a secret";
+const MASK_REFUSAL: &str = "a secret";
 
 /// Returns the mistake of a template that has failed with placeholders, or `None` if the template may
 /// be correct. A placeholder is a text, whereas a mask stands for a value of any type.

@@ -73,7 +73,8 @@ class Terminal:
 
     def has_shown(self, pattern):
         with suppress(BlockingIOError):
-            self.shown.extend(os.read(self.screen, 1 << 16))
+            while chunk := os.read(self.screen, 1 << 16):
+                self.shown.extend(chunk)
         return re.search(pattern, self.shown)
 
     def finish(self):

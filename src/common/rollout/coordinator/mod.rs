@@ -15,6 +15,7 @@
 //! why a host is waiting.
 
 mod changes;
+mod compat;
 mod completion;
 mod drains;
 mod failures;

@@ -1,6 +1,5 @@
 //! Handling of a hook's rollout messages ("steps"): registration, requests for a turn, and reports of success or failure.
 
-use oxetcd_fleet::compat::read_older_facts;
 use oxetcd_fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
 };
@@ -13,6 +12,7 @@ use oxetcd_fleet::rollout::{
     Verdict, View,
 };
 
+use super::compat::{lacks_baseline, read_facts};
 use super::failures::{FailureReport, had_own_crash_loop, record_failure};
 use super::observations::Evidence;
 use super::queue::{Answer, admit, is_repair, is_stalled};
@@ -55,7 +55,7 @@ pub(super) fn take_step(
         unregister(state, group, host);
         return Ok(Answer::accepted());
     };
-    let facts = read_older_facts(request.hook.clone().unwrap_or_default());
+    let facts = read_facts(state, evidence, (host, group), request);
     if let Some(answer) = follow_stage(state, step, facts.stage) {
         return Ok(answer);
     }
@@ -69,7 +69,7 @@ pub(super) fn take_step(
     if let RolloutStep::Ask { is_overdue, .. } = request.step {
         answer = admit(state, evidence, (host, Some(group)), is_overdue);
         if answer.verdict == Verdict::Accepted {
-            grant(state, evidence, step, view);
+            grant(state, evidence, step, view, &facts);
             set_first_stage(state, step, &facts);
         }
     }
@@ -376,7 +376,13 @@ fn enqueue(
 
 /// Lets a host begin the change that it has requested. The host gets a turn, unless it has no
 /// running service to disrupt.
-fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view: &View) {
+fn grant(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    step: &Step<'_>,
+    view: &View,
+    facts: &HookFacts,
+) {
     let &Step { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
         return;
@@ -402,6 +408,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         note_peers(state, evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
         let is_repair = is_repair(state, &state.rollouts[group], host, &participant);
+        let may_be_crashing = lacks_baseline(step.request)
+            && had_own_crash_loop(state, evidence, (host, group), facts);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
@@ -409,7 +417,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
             availability: if is_repair {
                 Availability::Down
             } else {
-                rate_before_turn(state, step, &participant)
+                rate_before_turn(state, step, &participant, may_be_crashing)
             },
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
@@ -447,6 +455,7 @@ fn rate_before_turn(
     state: &FleetState,
     step: &Step<'_>,
     participant: &Participant,
+    may_be_crashing: bool,
 ) -> Availability {
     let &Step { group, host, .. } = step;
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
@@ -475,7 +484,8 @@ fn rate_before_turn(
     // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
     // not blamed on the change.
     let availability = state.availability(host, &participant.hook);
-    let has_just_recovered = participant.is_losing_service() || participant.has_failed_repair();
+    let has_just_recovered =
+        may_be_crashing || participant.is_losing_service() || participant.has_failed_repair();
     if availability == Availability::Up && has_just_recovered {
         return Availability::Degraded;
     }

@@ -394,6 +394,24 @@ fn a_failed_turn_is_excused_only_by_an_earlier_crash_loop_of_that_host() {
 }
 
 #[test]
+fn the_crash_loop_of_a_host_of_release_0_6_0_halts_no_change() {
+    for (crashed, halts) in [("x", false), ("a", true), ("a b x", true)] {
+        for passes_turn in [false, true] {
+            let mut site = after_crashes(crashed);
+            if passes_turn {
+                site.update("x", 2);
+                site.report("x", Down);
+                site.wait(40);
+            } else {
+                site.facts.failed_step = String::from("hold");
+                site.fail("x", 2, Phase::RolledBack);
+            }
+            assert_eq!(site.is_halted(), halts, "{crashed}, {passes_turn}");
+        }
+    }
+}
+
+#[test]
 fn a_dead_host_does_not_make_a_shared_crash_a_local_one() {
     let mut site = after_crashes("a x");
     site.switch_off("b");

@@ -75,7 +75,8 @@ impl Deployer {
         let hook = request.hook.get_or_insert_default();
         hook.is_edited = Some(self.is_edited(facts));
         hook.restarted.clone_from(&self.evidence.restarted);
-        hook.baseline = self.evidence.baseline;
+        // Always send a baseline, because the leader takes a host without one for an older release.
+        hook.baseline = Some(self.evidence.baseline.unwrap_or_default());
 
         if let RolloutStep::Failed { .. } = request.step {
             let cause = hook.cause.insert(self.machine.find_cause());

@@ -28,7 +28,8 @@ tracker_withdraws() {
 
 tracker_boot() {
   hosts_end
-  install_on_disk h1
+  boot_new h1
+  install h1
   cat >"$(host_disk h1)/srv/web" <<'END'
 use IO::Socket::INET;
 my $listener = IO::Socket::INET->new(LocalAddr => '127.0.0.1:8000', Listen => 64, ReuseAddr => 1);
@@ -38,14 +39,15 @@ while (my $client = $listener->accept) {
 }
 END
   tracker_unit web.service '[Service]' 'ExecStart=/usr/bin/perl /srv/web'
-  tracker_unit worker.service '[Service]' 'ExecStart=/bin/sleep infinity'
+  tracker_unit 1st-worker_2.service '[Service]' 'ExecStart=/bin/sleep infinity'
+  # The check names an alias, but systemd's signals have the escaped form of the unit's own name.
+  ln -s 1st-worker_2.service "$(host_disk h1)/etc/systemd/system/worker.service"
   tracker_unit part@.service '[Unit]' PartOf=web.service '[Service]' ExecStart=/bin/false
   tracker_unit etcd-announce@broken.service '[Unit]' PartOf=web.service '[Service]' Type=oneshot ExecStart=/bin/false
   tracker_announcer root
   tracker_announcer nobody
 
-  host_boot h1
-  tracker_run 'systemctl stop "*.timer"; systemctl start etcd web worker check-root check-nobody'
+  tracker_run 'systemctl stop "*.timer"; systemctl daemon-reload; systemctl start etcd web worker check-root check-nobody'
   within 60 tracker_count_is 2
 }
 
@@ -59,7 +61,7 @@ tracker_check_recordings() {
   scenario_units_recording
 }
 
-# Neither announcer may start a process or a thread, or ask systemd again, in three rounds of checks.
+# Neither announcer may start a process or a thread, or subscribe again, in three rounds of checks.
 tracker_check_idleness() {
   local sample before
   # A child that has ended leaves its page faults in field 11.

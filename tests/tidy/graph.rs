@@ -44,6 +44,7 @@ const PARENTS_OF_ROOMS: &[&str] = &[
 
 /// The files at which the messages and the state of older releases arrive or leave. Only they may call a converter in `compat`.
 const BOUNDARIES: &[&str] = &[
+    "src/hosts/agent/announce/check.rs",
     "src/cli/ctl/change/wait.rs",
     "src/cli/ctl/rollout/applied_file.rs",
     "src/cli/ctl/rollout/keys_poller.rs",

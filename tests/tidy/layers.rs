@@ -256,6 +256,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/common/rollout/host/",
     "src/hosts/agent/saved_file.rs",
     "src/hosts/agent/services.rs",
+    "src/hosts/agent/systemd/bus.rs",
     "src/cluster/lifecycle/upstream/data_dir/",
     "src/common/fleet/rollout/",
     "src/common/rollout/coordinator/",

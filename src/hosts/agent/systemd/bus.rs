@@ -90,6 +90,7 @@ struct Message {
     kind: u8,
     /// The name of a signal or of an error.
     name: String,
+    path: String,
     body: Data<'static, 'static>,
 }
 
@@ -175,12 +176,16 @@ impl Bus {
         Ok(self)
     }
 
-    /// Waits until systemd signals a change, or the connection is lost.
-    pub(super) async fn wait_for_change(mut self) {
-        while let Ok(signal) = self.receive().await {
-            // A mere query makes systemd load an inactive unit, and unload it again.
-            if !matches!(signal.name.as_str(), "UnitNew" | "UnitRemoved") {
-                return;
+    /// Waits until an object changes, and returns its path. Returns `None` if any unit may have changed.
+    pub(super) async fn receive_change(&mut self) -> Option<String> {
+        loop {
+            let signal = self.receive().await.ok()?;
+            match signal.name.as_str() {
+                "PropertiesChanged" => return Some(signal.path),
+                // A mere query makes systemd load an inactive unit, and unload it again.
+                "UnitNew" | "UnitRemoved" => {}
+                // A job or a reload can give a unit a new part, for which that unit sends no signal.
+                _ => return None,
             }
         }
     }
@@ -233,13 +238,18 @@ impl Bus {
         let data = Data::new(bytes, Context::new(endian, 0));
 
         let (_, kind, .., fields): Header<'_> = data.deserialize()?.0;
-        let name = fields.iter().find_map(|field| match field {
-            (MEMBER | ERROR_NAME, Variant::Str(name)) => Some(name.to_string()),
-            _ => None,
-        });
+        let (mut name, mut path) = (String::new(), String::new());
+        for field in fields {
+            match field {
+                (MEMBER | ERROR_NAME, Variant::Str(text)) => name = text.to_string(),
+                (PATH, Variant::ObjectPath(text)) => path = text.as_str().to_owned(),
+                _ => {}
+            }
+        }
         Ok(Message {
             kind,
-            name: name.unwrap_or_default(),
+            name,
+            path,
             body: data.slice(body_start..),
         })
     }

@@ -95,15 +95,22 @@ fn to_unit_name(text: &str) -> String {
     name
 }
 
-async fn read_unit(unit: &str, limit: Duration) -> Result<UnitState, BusError> {
-    // systemd loads a unit when its path is accessed, and accepts any byte in its escaped form.
+/// Returns the path of a unit's object: sd_bus_path_encode(3).
+pub(super) fn to_object_path(name: &str) -> String {
     let mut path = format!("{}/unit/", MANAGER.path);
-    path.extend(
-        to_unit_name(unit)
-            .bytes()
-            .map(|byte| format!("_{byte:02x}")),
-    );
+    for (position, byte) in name.bytes().enumerate() {
+        if byte.is_ascii_alphabetic() || byte.is_ascii_digit() && position > 0 {
+            path.push(byte.into());
+        } else {
+            path += &format!("_{byte:02x}");
+        }
+    }
+    path
+}
 
+async fn read_unit(unit: &str, limit: Duration) -> Result<UnitState, BusError> {
+    // systemd loads a unit when its path is accessed.
+    let path = to_object_path(&to_unit_name(unit));
     let mut state = UnitState::from_properties(&read_properties(&path, limit).await?);
     if state.fragment.is_symlink() {
         state.source = state.fragment.canonicalize().unwrap_or_default();

@@ -160,26 +160,27 @@ def test_a_service_that_an_undone_change_has_taken_down_is_named(site, journal):
     assert f"since the change, worker is down on {DB}" in printed and "etcdctl restart worker" in printed
 
 
-def test_a_change_that_arrives_during_a_turn_keeps_the_order(site, journal):
+def test_a_change_that_arrives_during_a_hold_keeps_the_order(site, journal):
     write_logged(site, journal, "db", check=to_gate("db"))
-    write_logged(site, journal, "app", after=["db"], **{"after-start": to_gate("app")})
+    write_logged(site, journal, "app", after=["db"], **{"healthy-for": 8})
     site.place(db=[DB], app=[APP])
     site.apply()
     site.hosts[DB].close_gate("db")
-    site.hosts[APP].close_gate("app")
 
     def count_waits():
         return site.processes.read_log(f"{APP}-hooks").count("it comes after the service db")
 
-    earlier = count_waits()
+    def count_returns():
+        return site.processes.read_log(f"{APP}-units").count("\nannouncing ")
+
+    earlier, returns = count_waits(), count_returns()
     with ThreadPoolExecutor() as pool:
         try:
             pool.submit(site.attempt, "restart", "app")
-            site.hosts[APP].wait_at_gate("app")
+            wait_for(lambda: count_returns() > returns, "the hold begins")
             site.place("two", db=[DB], app=[APP])
             applying = pool.submit(site.apply)
             site.hosts[DB].wait_at_gate("db")
-            site.hosts[APP].open_gate("app")
             wait_for(lambda: count_waits() > earlier or "app two" in journal.read_text(), "the turn has ended")
         finally:
             site.hosts[DB].open_gate("db")

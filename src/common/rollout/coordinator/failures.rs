@@ -95,7 +95,14 @@ pub(super) fn record_failure(
 
         let has_failed_hold = old.hook.pace.is_some() && report.step() == TurnStep::Hold;
         let baseline = report.facts.baseline.unwrap_or_default();
-        failure.has_relapsed = has_failed_hold || baseline.is_crash_loop();
+        // The announcement of a service that was already failing is no sign of recovery either.
+        let was_announced = old
+            .state
+            .turn()
+            .is_some_and(|turn| turn.availability != Availability::Down);
+        let has_hidden_fault =
+            old.hook.pace.is_some() && was_announced && baseline.health == EarlierHealth::Failing;
+        failure.has_relapsed = has_failed_hold || baseline.is_crash_loop() || has_hidden_fault;
     }
     report.reason.clone_into(&mut failure.reason);
 

@@ -35,11 +35,12 @@ impl Deployer {
     }
 
     /// Corrects the baseline by a run of `verify`, because the failed instances may have recovered,
-    /// or belong to other services. A crash loop passes most runs, so no run can refute it.
+    /// or belong to other services. No run can refute a crash loop or a hidden fault, which pass it.
     pub(super) fn note_probe(&mut self, trial: &Trial) {
         if let Some(baseline) = &mut self.evidence.baseline
             && trial.terms.granted.is_degraded
             && !baseline.is_crash_loop()
+            && !trial.findings.has_hidden_fault
         {
             baseline.health = match trial.findings.passes {
                 Some(true) => EarlierHealth::Passing,

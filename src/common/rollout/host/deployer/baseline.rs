@@ -53,6 +53,9 @@ impl Deployer {
     /// Returns whether a site's service was failing before the change, so that a rollback would repair nothing.
     pub(super) fn had_failing_files(&self, trial: &Trial) -> bool {
         let baseline = self.evidence.baseline.unwrap_or_default();
-        trial.terms.granted.is_repair && baseline.health != EarlierHealth::Passing
+        let granted = &trial.terms.granted;
+
+        // Leave the retry of an undo to the leader, which allows the rollback once no other instance is healthy.
+        granted.is_repair && !granted.forbids_rollback && baseline.health != EarlierHealth::Passing
     }
 }

@@ -90,7 +90,7 @@ impl<'a> Planner<'a> {
         }
         if host.has_quorum && self.cluster.role(&host.name).is_none() {
             return Err(format!(
-                "it runs in a cluster, but no member that responds with this site's secret knows it; check its name, \
+                "it runs in a cluster, but no member that responds with this fleet's secret knows it; check its name, \
                  and that you can reach {address} from here"
             ));
         }
@@ -109,9 +109,12 @@ impl<'a> Planner<'a> {
             ));
         }
 
+        // The name alone proves nothing, because another fleet may have a worker of the same name.
+        let is_enrolled = is_known && kept.is_some_and(|text| self.is_member_named_in(text));
+
         // Keep the token of an enrolled worker, because a new one would restart its etcd.
         let token = match kept.and_then(find_token) {
-            Some(token) if is_known => Some(token),
+            Some(token) if is_enrolled => Some(token),
             Some(token) if !token.is_signed_by(self.secret) => {
                 return Err(format!(
                     "it has joined a fleet with another secret; to take it over, move {DOCUMENT_PATH} away"
@@ -121,6 +124,13 @@ impl<'a> Planner<'a> {
         };
         let document = format_for_host(self.header, self.secret, &host.name, token);
         document.map(Some).map_err(|exit| exit.reason().to_owned())
+    }
+
+    fn is_member_named_in(&self, document: &str) -> bool {
+        let written = self.header.members.values();
+        written
+            .filter_map(|text| parse_member_address(text).ok())
+            .any(|address| document.contains(&format!("\"{address}\"")))
     }
 
     /// Returns the one package that fits the host, if any were given, and the result of the check with it.

@@ -502,9 +502,11 @@ mod tests {
 
     #[test]
     fn the_reference_lists_exactly_these_settings() {
-        let reference = include_str!("../../../docs/reference/site-format.md");
+        let reference = include_str!("../../../docs/reference/settings.md");
         let tables = reference
             .split("\n\n")
+            .skip_while(|block| *block != "## Settings of a site")
+            .take_while(|block| *block != "## Settings of a hook")
             .filter(|block| block.starts_with("| setting"));
         let documented: Vec<Vec<&str>> = tables
             .map(|table| {

@@ -61,7 +61,7 @@ pub(crate) const COREOS: &[Key] = &[
 
 #[rustfmt::skip]
 pub(crate) const SECRETS: &[Key] = &[
-    key("secret", Shape::Any, "Secret of a member, from etcdctl secret new, or a list with the current secret first."),
+    key("secret", Shape::Any, "The fleet's secret, for a member, from etcdctl secret new, or a list with the current secret first."),
     key("join_token", Shape::Text, "Token of a worker, from etcdctl token new."),
 ];
 

@@ -80,7 +80,7 @@ impl UnconfirmedWithdrawal {
         let follower = self
             .follower
             .as_ref()
-            .map_or_else(|| String::from("a follower"), describe_follower);
+            .map_or_else(|| String::from("a subscriber"), describe_follower);
         format!(
             "{follower} may still send traffic to {}",
             self.label.escape_debug()

@@ -54,7 +54,7 @@ pub(super) fn commands() -> [Command; 2] {
                 name(),
                 args::option("reason", "TEXT", "Reason, which host list and the status of the units show.")
                     .default_value("no reason given"),
-                args::switch("force", "Drain despite another host's turn or reboot, a failing follower, or min-healthy. Also accept a name that host list does not show."),
+                args::switch("force", "Drain despite another host's turn or reboot, a failing subscriber, or min-healthy. Also accept a name that host list does not show."),
             ]),
         Command::new("resume")
             .about("End the drain of a host.")

@@ -18,7 +18,7 @@ first line of every copy, restart the members one at a time, and remove the old 
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("secret")
-        .about("Create the secret that hosts need to join a cluster.")
+        .about("Create the fleet's secret, which hosts need to join a cluster.")
         .subcommand_required(true)
         .after_help(EXAMPLE)
         .subcommand(

@@ -49,7 +49,7 @@ pub(crate) fn command() -> Command {
                     args::option(
                         "secret-file",
                         "FILE",
-                        "File with the secret of the cluster; its first secret is used.",
+                        "File with the fleet's secret; of several, the first is used.",
                     )
                     .default_value(MEMBER_SECRET_FILE),
                     args::seconds("ttl",

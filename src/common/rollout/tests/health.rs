@@ -285,7 +285,7 @@ fn a_drain_waits_for_a_peer_in_its_turn_and_only_warns_of_a_failed_one() {
     site.pass("b", 2);
     assert!(
         site.set_drain("a", Cause::Operator, Some(""), site.revision())
-            .contains("has not reached its followers")
+            .contains("has not reached its subscribers")
     );
 
     site.report("b", Down);

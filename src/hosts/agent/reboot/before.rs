@@ -338,7 +338,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             // makes that hook fail, frequent attempts would make this host's services flap.
             self.follower_grace = FOLLOWER_GRACE_MAX.min(self.follower_grace * 2);
             self.progress
-                .show("called this attempt off, because a follower is failing; trying again");
+                .show("called this attempt off, because a subscriber is failing; trying again");
             sleep(POLL_INTERVAL).await;
         }
         Ok(())

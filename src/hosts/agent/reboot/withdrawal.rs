@@ -76,7 +76,7 @@ impl DrainProgress {
             .announcer
             .as_ref()
             .and_then(|facts| facts.waits_for.as_ref());
-        let name = follower.map_or_else(|| String::from("a follower"), describe_follower);
+        let name = follower.map_or_else(|| String::from("a subscriber"), describe_follower);
         let is_failing = follower.is_some_and(|follower| follower.is_failing);
 
         let stop_delay = Duration::from_secs(service.stop_delay.unwrap_or(0));

@@ -113,7 +113,7 @@ pub const HOOK_KEYS: &[HookKey] = &[
         again after verify has passed."),
     default(State, "show-output", Text, "root", "Users who see the output of a failed step on other hosts: root, readers (of the \
         hook's keys) or none."),
-    default(State, "follower", Switch, "true", "Without rollout, make turns, drains and reboots wait until this hook has applied \
+    default(State, "follower", Switch, "true", "Without rollout, be a subscriber: make turns, drains and reboots wait until this hook has applied \
         the announcements that it watches."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
         the longest delay after a change (max), in seconds or with a unit."),

@@ -65,7 +65,7 @@ impl TurnSettings {
         }
         if !self.may_follow && has_rollout {
             warnings.push(
-                "`follower` has no effect, because a hook with `rollout` is never a follower",
+                "`follower` has no effect, because a hook with `rollout` is never a subscriber",
             );
         }
         warnings

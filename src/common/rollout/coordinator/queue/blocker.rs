@@ -239,7 +239,7 @@ impl fmt::Display for Blocker {
 
             Self::FailingFollower { follower, key } if follower.hook == UNREPORTED => write!(
                 f,
-                "the report of {} is incomplete, and may lack a follower of /{key}; {INCOMPLETE_REPORT_ADVICE}",
+                "the report of {} is incomplete, and may lack a subscriber of /{key}; {INCOMPLETE_REPORT_ADVICE}",
                 follower.host
             ),
             Self::FailingFollower { follower, key } => write!(
@@ -284,7 +284,7 @@ impl fmt::Display for Blocker {
 pub(crate) fn describe_health(host: &str, instance: &str, health: Health) -> String {
     let state = match health {
         Health::Silent => return format!("{host} is silent"),
-        Health::Settling => "has not reached its followers yet",
+        Health::Settling => "has not reached its subscribers yet",
         Health::Suspect => "is not confirmed by its health check",
         Health::Failed => "is down",
         Health::Stopped => "was stopped",

@@ -103,7 +103,7 @@ ETCD_OPTIONS = [
         "CA certificate for verifying peers (PEM). Peers without a certificate are rejected. \
          The names of etcd 2 work too: -peer-trusted-ca-file, -peer-client-cert-auth."),
     PeerSecretFile = value(&["peer-secret-file"], &["ETCD_PEER_SECRET_FILE"], "FILE", None, Peer,
-        "File with the secret that a host needs to join, from etcdctl secret new. The first line is the current secret; \
+        "File with the fleet's secret, which a host needs to join, from etcdctl secret new. The first line is the current secret; \
          further lines are earlier secrets (default: the systemd credential etcd.peer-secret, if it exists)."),
     PeerAllowedNames = value(&["peer-allowed-names"], &["ETCD_PEER_ALLOWED_NAMES"], "NAME,...", None, Peer,
         "Host names and IP addresses in certificates of -peer-ca-file whose holders may join without a secret, \

@@ -1,7 +1,7 @@
 //! The view of all hosts, and the followers of an announcement.
 
 use oxetcd_base::api::Api;
-use oxetcd_fleet::report::view::View;
+use oxetcd_fleet::report::view::FleetView;
 use oxetcd_fleet::report::{FLEET_PATH, FOLLOWERS_PATH, FollowerProgress};
 
 use super::{Client, Request};
@@ -26,7 +26,7 @@ pub enum FleetError {
 #[doc(hidden)]
 impl Client {
     /// Reads the view of all hosts.
-    pub async fn read_fleet(&self) -> Result<View, FleetError> {
+    pub async fn read_fleet(&self) -> Result<FleetView, FleetError> {
         let response = self.send(&Request::page(FLEET_PATH)).await?;
         let member = &response.member;
         match response.status {

@@ -4,7 +4,7 @@
 use oxetcd_agent::announce::{describe_follower, select_awaited};
 use oxetcd_client::Client;
 use oxetcd_client::fleet::FleetError;
-use oxetcd_fleet::report::view::{Host, Presence, View};
+use oxetcd_fleet::report::view::{FleetView, Host, Presence};
 use oxetcd_fleet::report::{ANNOUNCED, DRAINED, Item, PendingFollower};
 use oxetcd_fleet::rollout::{is_same_service, to_service_keys};
 
@@ -27,7 +27,7 @@ impl UnconfirmedWithdrawal {
     /// announces the same key.
     pub(super) async fn find(
         client: &Client,
-        view: &View,
+        view: &FleetView,
         host: &Host,
         service: &Item,
         index: Option<u64>,
@@ -88,7 +88,7 @@ impl UnconfirmedWithdrawal {
     }
 }
 
-fn has_other_instance(view: &View, host: &Host, service: &Item) -> bool {
+fn has_other_instance(view: &FleetView, host: &Host, service: &Item) -> bool {
     let to_key = |item: &Item| {
         to_service_keys(&[&[item.label()]])
             .pop()

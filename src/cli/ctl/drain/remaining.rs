@@ -15,7 +15,7 @@ use oxetcd_base::api::Api;
 use oxetcd_base::proto::RangeRequest;
 use oxetcd_client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use oxetcd_client::{Answer, Client, Error, Get, Node};
-use oxetcd_fleet::report::view::{Host, Presence, View};
+use oxetcd_fleet::report::view::{FleetView, Host, Presence};
 use oxetcd_fleet::report::{ANNOUNCED, HOLDING, Item, NOT_RUNNING};
 
 use super::followers::UnconfirmedWithdrawal;
@@ -193,7 +193,7 @@ impl<'a> WithdrawalWatch<'a> {
 }
 
 /// Lists `/services`, `/locks`, and every v2 directory in which any host announces a service or uses a lock.
-fn list_directories(view: &View) -> BTreeSet<String> {
+fn list_directories(view: &FleetView) -> BTreeSet<String> {
     let mut directories = BTreeSet::from(STANDARD_DIRECTORIES);
     for host in &view.hosts {
         let services = host
@@ -284,7 +284,7 @@ fn list_held_locks(host: &Host) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Returns whether an announcer of this key runs on another host.
-fn is_announced_elsewhere(key: &str, host: &Host, view: &View) -> bool {
+fn is_announced_elsewhere(key: &str, host: &Host, view: &FleetView) -> bool {
     let others = view.hosts.iter().filter(|other| other.name != host.name);
     let mut services = others.flat_map(|other| &other.items.services);
     services.any(|item| item.key_or_name() == key && item.state != NOT_RUNNING)
@@ -292,7 +292,11 @@ fn is_announced_elsewhere(key: &str, host: &Host, view: &View) -> bool {
 
 /// Returns a name and a message for the operator if `node` appears to be a lock or a service key of
 /// `host`. The name is the lock's directory or the service's key.
-fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'n str, String)> {
+fn attribute_to_host<'n>(
+    node: &'n Node,
+    host: &Host,
+    view: &FleetView,
+) -> Option<(&'n str, String)> {
     let value = node.value.as_deref().unwrap_or_default();
     let is_name = |word: &str| word == host.name || Some(word) == host.hostname.as_deref();
     let others = view.hosts.iter().filter(|other| other.name != host.name);

@@ -14,7 +14,7 @@ use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::status::{self, Statuses};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_client::{FleetError, report};
-use oxetcd_fleet::report::view::{Host, View};
+use oxetcd_fleet::report::view::{FleetView, Host};
 use oxetcd_fleet::report::{Items, Push, is_valid_name};
 use oxetcd_fleet::site_names::name_steps;
 use oxetcd_system::host::stderr;
@@ -169,7 +169,7 @@ impl From<FleetError> for Exit {
     }
 }
 
-async fn read(session: &Session) -> Result<View, Exit> {
+async fn read(session: &Session) -> Result<FleetView, Exit> {
     let view = session.client.read_fleet().await?;
     if !view.unreached.is_empty() {
         stderr::line(format_args!(

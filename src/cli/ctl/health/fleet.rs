@@ -3,7 +3,7 @@
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::FleetError;
 use oxetcd_client::report::read_own_report_with_hooks;
-use oxetcd_fleet::report::view::{Check, Host, Presence, Problem, Role, View};
+use oxetcd_fleet::report::view::{Check, FleetView, Host, Presence, Problem, Role};
 use oxetcd_fleet::report::{self, Report};
 use oxetcd_fleet::rollout::advice::format_host_command;
 
@@ -41,7 +41,7 @@ pub(super) async fn diagnose(
         }
     };
     let holders = reboot_lock::diagnose(&view);
-    let View {
+    let FleetView {
         member,
         unreached,
         mut hosts,

@@ -1,6 +1,6 @@
 //! The check of `doctor` for holders of the reboot lock that may never release it.
 
-use oxetcd_fleet::report::view::{Presence, RebootHolder, View, format_age};
+use oxetcd_fleet::report::view::{FleetView, Presence, RebootHolder, format_age};
 
 use super::finding::{Finding, Level, finding};
 
@@ -8,12 +8,12 @@ use super::finding::{Finding, Level, finding};
 const REBOOT_SECONDS_MAX: u64 = 15 * 60;
 
 /// Names the holders that do not report.
-pub(super) fn diagnose(view: &View) -> Vec<Finding> {
+pub(super) fn diagnose(view: &FleetView) -> Vec<Finding> {
     let holders = view.reboot_holders.iter();
     holders.filter_map(|holder| check(view, holder)).collect()
 }
 
-fn check(view: &View, holder: &RebootHolder) -> Option<Finding> {
+fn check(view: &FleetView, holder: &RebootHolder) -> Option<Finding> {
     let host = holder.host.as_ref().and_then(|name| view.host(name));
     let (level, state) = match host.map(|host| (host.state, host.seen)) {
         Some((Presence::Reporting | Presence::Unknown, _)) => return None,

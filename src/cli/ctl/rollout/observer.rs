@@ -39,7 +39,7 @@ pub(crate) struct Observer<'a> {
 
 /// One attempt to answer a question.
 #[derive(Clone, Copy)]
-struct Attempt {
+struct Inquiry {
     question: Question,
     /// Whether the previous attempt was about another question.
     is_new: bool,
@@ -86,12 +86,12 @@ impl<'a> Observer<'a> {
                 sleep(pause).await;
             }
 
-            let attempt = Attempt {
+            let inquiry = Inquiry {
                 question,
                 is_new,
                 waited: self.seen.begin_attempt(question, start.elapsed()),
             };
-            let answered = Box::pin(self.answer(attempt)).await;
+            let answered = Box::pin(self.answer(inquiry)).await;
             pause = answered.map_err(|exit| (question, exit))?;
         }
     }
@@ -102,9 +102,9 @@ impl<'a> Observer<'a> {
     }
 
     /// Records one answer. Returns the pause before the same question is asked again.
-    async fn answer(&mut self, attempt: Attempt) -> Result<Duration, Exit> {
-        match attempt.question {
-            Question::Change(id, role) => return self.poll_change(id, role, attempt).await,
+    async fn answer(&mut self, inquiry: Inquiry) -> Result<Duration, Exit> {
+        match inquiry.question {
+            Question::Change(id, role) => return self.poll_change(id, role, inquiry).await,
             Question::Leftovers(id) => self.read_leftovers(id).await,
             Question::Overlap(id) => {
                 let has_other_key = match self.file {
@@ -120,13 +120,13 @@ impl<'a> Observer<'a> {
             }
             Question::Lagging => self.poll_lagging().await?,
             Question::Keys | Question::Reversals => {
-                return Box::pin(self.confirm_keys(attempt)).await;
+                return Box::pin(self.confirm_keys(inquiry)).await;
             }
 
             Question::OtherJobs => {
                 // If the other jobs cannot be read, report the failure that is known.
-                if !self.hooks.has_outcomes || self.poll_other_jobs(attempt).await.is_err() {
-                    self.seen.give_up(attempt.question);
+                if !self.hooks.has_outcomes || self.poll_other_jobs(inquiry).await.is_err() {
+                    self.seen.give_up(inquiry.question);
                 }
             }
             Question::Values => {
@@ -142,7 +142,7 @@ impl<'a> Observer<'a> {
                 let present = present.map_err(|error| explain("its hosts", "listed", &error))?;
                 self.seen.record_effects(&present);
             }
-            Question::Instances => self.poll_instances(attempt).await?,
+            Question::Instances => self.poll_instances(inquiry).await?,
         }
         Ok(POLL_INTERVAL)
     }
@@ -151,21 +151,21 @@ impl<'a> Observer<'a> {
         &mut self,
         id: u64,
         role: ChangeRole,
-        attempt: Attempt,
+        inquiry: Inquiry,
     ) -> Result<Duration, Exit> {
-        if attempt.is_new {
+        if inquiry.is_new {
             self.begin_following(id, role).await;
         }
 
         let poller = self.pollers.entry(id);
         let poller = poller.or_insert_with(|| ChangePoller::new(id));
-        let polling = poller.poll(self.session, self.hooks, &mut self.deadline, attempt.waited);
+        let polling = poller.poll(self.session, self.hooks, &mut self.deadline, inquiry.waited);
         let pause = polling.await?;
 
         let progress = poller.followed.progress.clone();
         self.seen.record_change(id, progress);
         if pause.is_none() {
-            self.seen.give_up(attempt.question);
+            self.seen.give_up(inquiry.question);
         }
         Ok(pause.unwrap_or_default())
     }
@@ -222,7 +222,7 @@ impl<'a> Observer<'a> {
         Ok(())
     }
 
-    async fn confirm_keys(&mut self, attempt: Attempt) -> Result<Duration, Exit> {
+    async fn confirm_keys(&mut self, inquiry: Inquiry) -> Result<Duration, Exit> {
         if self.keys.take().is_some() {
             let line = "another job has run; checking the hosts again";
             print_progress(self.session, line);
@@ -242,10 +242,10 @@ impl<'a> Observer<'a> {
             }
         };
         let mut pause = POLL_INTERVAL;
-        if attempt.question == Question::Reversals {
+        if inquiry.question == Question::Reversals {
             poller.read_reversals(&mut self.seen).await?;
         } else {
-            pause = poller.poll(&mut self.seen, attempt.waited).await?;
+            pause = poller.poll(&mut self.seen, inquiry.waited).await?;
         }
 
         // Explain a failure at once, because the job may go on to wait for other jobs.
@@ -258,12 +258,12 @@ impl<'a> Observer<'a> {
         Ok(pause)
     }
 
-    async fn poll_other_jobs(&mut self, attempt: Attempt) -> Result<(), RecordError> {
-        if attempt.is_new {
+    async fn poll_other_jobs(&mut self, inquiry: Inquiry) -> Result<(), RecordError> {
+        if inquiry.is_new {
             self.deadline.note_progress();
         }
         let (Some(file), false) = (self.file, self.deadline.remaining().is_zero()) else {
-            self.seen.give_up(attempt.question);
+            self.seen.give_up(inquiry.question);
             return Ok(());
         };
 
@@ -281,10 +281,10 @@ impl<'a> Observer<'a> {
         Ok(())
     }
 
-    async fn poll_instances(&mut self, attempt: Attempt) -> Result<(), Exit> {
+    async fn poll_instances(&mut self, inquiry: Inquiry) -> Result<(), Exit> {
         // Only `--timeout` may shorten the time that the instances get.
         self.deadline.note_progress();
-        let remaining = INSTANCE_GRACE.saturating_sub(attempt.waited);
+        let remaining = INSTANCE_GRACE.saturating_sub(inquiry.waited);
         let remaining = remaining.min(self.deadline.remaining());
 
         let awaited = self.seen.job().instances.as_ref();
@@ -296,11 +296,11 @@ impl<'a> Observer<'a> {
 
         self.seen.record_instances(view);
         if self.deadline.remaining().is_zero() {
-            self.seen.give_up(attempt.question);
+            self.seen.give_up(inquiry.question);
         }
 
         let down = self.seen.instances().and_then(describe_down);
-        let is_due = attempt.waited > REPORT_DELAY && !remaining.is_zero();
+        let is_due = inquiry.waited > REPORT_DELAY && !remaining.is_zero();
         if let Some(down) = down
             && is_due
             && !self.has_named_down_instances

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use oxetcd_fleet::report::view::{Presence, Role, View};
+use oxetcd_fleet::report::view::{FleetView, Presence, Role};
 use oxetcd_lifecycle::membership::enrolment::{HostList, ListedHost};
 use oxetcd_lifecycle::membership::replacement::SecretList;
 
@@ -16,7 +16,7 @@ use crate::terminal::table;
 pub(super) struct Trusted {
     pub(super) secrets: SecretList,
     pub(super) hosts: HostList,
-    view: View,
+    view: FleetView,
 }
 
 impl Trusted {

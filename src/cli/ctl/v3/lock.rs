@@ -14,7 +14,7 @@ use clap::{ArgMatches, Command};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use oxetcd_agent::drain::{CHECK_TIMEOUT, DrainWatch};
-use oxetcd_agent::lock::{Contender, Rivals, Signals, Turn, end_of, publish, report};
+use oxetcd_agent::lock::{Contender, Rivals, Signals, TieBreak, end_of, publish, report};
 use oxetcd_base::api::Api;
 use oxetcd_base::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
@@ -284,16 +284,16 @@ async fn wait_for_rivals(
     mut own: RangeResponse,
     mut rivals: Rivals,
 ) -> Outcome<RangeResponse> {
-    let mut turn = Turn::Wait;
+    let mut turn = TieBreak::Wait;
     loop {
         let found = own.kvs.first_mut().ok_or_else(expired)?;
-        if turn == Turn::Run {
+        if turn == TieBreak::Run {
             found.value.clear();
             return Ok(own);
         }
         let (key, id) = (found.key.clone(), found.create_revision.unsigned_abs());
         turn = rivals.check(&Contender::new(id, &found.value)).await;
-        if let Turn::Yield(note) = &turn {
+        if let TieBreak::Yield(note) = &turn {
             let put = PutRequest {
                 key: key.clone(),
                 value: note.clone().into(),

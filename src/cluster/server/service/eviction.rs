@@ -8,7 +8,7 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 use oxetcd_base::util::tick::wait_for_tick;
-use oxetcd_fleet::report::view::{RebootHolder, View};
+use oxetcd_fleet::report::view::{FleetView, RebootHolder};
 use oxetcd_fleet::rollout::{Cause, Change, DrainCommand, Request, RolloutStep};
 use oxetcd_replication::consensus::Role;
 use oxetcd_store::Store;
@@ -26,7 +26,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 impl Service {
     /// Removes the rollout records, drains and reboot lock of the host with this name or machine id. Returns whether
     /// anything was removed.
-    pub(crate) async fn evict(&self, name: &str, view: &View) -> Result<bool, RecordError> {
+    pub(crate) async fn evict(&self, name: &str, view: &FleetView) -> Result<bool, RecordError> {
         if self.is_member_name(name) && self.hosts().get(name).is_some() {
             return self.evict_namesake(name, view).await.map(|()| true);
         }
@@ -41,7 +41,7 @@ impl Service {
     /// Evicts a worker that has the same name as a member. Only releases the worker's reboot lock,
     /// and ends the drain that its reboot began. The other records under that name belong to the
     /// member, so they stay.
-    async fn evict_namesake(&self, name: &str, view: &View) -> Result<(), RecordError> {
+    async fn evict_namesake(&self, name: &str, view: &FleetView) -> Result<(), RecordError> {
         let has_name = |holder: &RebootHolder| holder.host.as_deref() == Some(name);
         self.free_reboot_lock(|holder| holder.is_worker && has_name(holder))
             .await?;

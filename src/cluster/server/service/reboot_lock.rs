@@ -2,7 +2,7 @@
 //! (CoreOS's reboot manager) keeps one for each group of hosts.
 
 use oxetcd_base::access::Principal;
-use oxetcd_fleet::report::view::{RebootHolder, View};
+use oxetcd_fleet::report::view::{FleetView, RebootHolder};
 use oxetcd_fleet::rollout::semaphore::{DIRECTORY, Note, Semaphore};
 use oxetcd_replication::consensus::authorship::find_author_or_member;
 use oxetcd_store::transaction::{Comparison, Operation, Test};
@@ -26,7 +26,7 @@ struct Lock {
 impl Service {
     /// Lists the reboot lock's holders from the local store. If a holder has recorded only its
     /// machine ID, looks up its host name in `view`.
-    pub(crate) fn list_reboot_holders(&self, view: &View) -> Vec<RebootHolder> {
+    pub(crate) fn list_reboot_holders(&self, view: &FleetView) -> Vec<RebootHolder> {
         let store = self.applied().store.clone();
         let holders = read_locks(&store).flat_map(|lock| lock.holders);
         let named = holders.map(|holder| RebootHolder {

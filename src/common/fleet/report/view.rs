@@ -32,7 +32,7 @@ const RECORD_DETAIL_BYTES_MAX: usize = 2000;
 
 /// The status of all hosts in the fleet, as collected by one member.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct View {
+pub struct FleetView {
     /// The name of the member that produced this view.
     pub member: String,
     /// The members whose reports could not be fetched.
@@ -152,7 +152,7 @@ pub enum Check {
     Report,
 }
 
-impl View {
+impl FleetView {
     /// Returns the host name of a holder of the reboot lock. If the lock does not record the name,
     /// looks it up by machine id, which must match exactly one host.
     pub fn name_holder<'a>(&'a self, holder: &'a RebootHolder) -> Option<&'a str> {

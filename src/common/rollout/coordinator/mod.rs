@@ -54,7 +54,7 @@ pub use self::observations::{Observations, ObservedFollower, ObservedHost, Obser
 use self::queue::Answer;
 pub use self::queue::Queue;
 pub use self::repetition::confirm_repetition;
-use self::steps::Step;
+use self::steps::HostRequest;
 use self::timers::Timers;
 
 /// The longest expected gap between two runs of the coordinator, which runs periodically even when
@@ -274,7 +274,7 @@ fn carry_out_change(
             origin,
         } => {
             let trust = origin.as_ref().map(|&StepOrigin { trust, .. }| trust);
-            let step = Step {
+            let step = HostRequest {
                 group,
                 host,
                 daemon: *instance,

@@ -19,7 +19,7 @@ use super::queue::{Answer, admit, is_repair, is_stalled};
 use super::redundancy::note_peers;
 use super::rules::Rule;
 
-pub(super) struct Step<'a> {
+pub(super) struct HostRequest<'a> {
     pub(super) group: &'a Group,
     pub(super) host: &'a str,
     /// The ID of the daemon process that sent the request.
@@ -33,9 +33,9 @@ pub(super) struct Step<'a> {
 pub(super) fn take_step(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
-    step: &Step<'_>,
+    step: &HostRequest<'_>,
 ) -> Result<Answer, Refusal> {
-    let &Step {
+    let &HostRequest {
         group,
         host,
         request,
@@ -90,10 +90,10 @@ pub(super) fn take_step(
 /// have started, and a request for the lock of `before-start` while another host is using that lock.
 fn follow_stage(
     state: &mut FleetState,
-    step: &Step<'_>,
+    step: &HostRequest<'_>,
     stage: Option<TurnStage>,
 ) -> Option<Answer> {
-    let &Step { group, host, .. } = step;
+    let &HostRequest { group, host, .. } = step;
     match stage? {
         TurnStage::Preparing => None,
         TurnStage::Starting => {
@@ -110,7 +110,7 @@ fn follow_stage(
 }
 
 /// Sets the stage of a turn that was just granted or confirmed.
-fn set_first_stage(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts) {
+fn set_first_stage(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
     if facts.pace.is_none() {
         return;
     }
@@ -125,7 +125,7 @@ fn set_first_stage(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts) {
     set_stage(state, step, stage);
 }
 
-fn set_stage(state: &mut FleetState, step: &Step<'_>, stage: TurnStage) {
+fn set_stage(state: &mut FleetState, step: &HostRequest<'_>, stage: TurnStage) {
     let participant = state.participant_mut(step.host, step.group);
     if let Some(turn) = participant.and_then(|participant| participant.state.turn_mut()) {
         turn.stage = stage;
@@ -134,7 +134,7 @@ fn set_stage(state: &mut FleetState, step: &Step<'_>, stage: TurnStage) {
 
 fn find_lock_holder<'a>(
     state: &'a FleetState,
-    step: &Step<'a>,
+    step: &HostRequest<'a>,
 ) -> Option<(&'a String, &'a Participant)> {
     let mut others = state.rollouts.get(step.group)?.others(step.host);
     others.find(|(_, other)| other.has_start_lock() && Rule::OneBeforeStart.applies())
@@ -169,7 +169,7 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     state.removed = state.next_revision();
 }
 
-fn validate(state: &FleetState, step: &Step<'_>) -> Result<(), Refusal> {
+fn validate(state: &FleetState, step: &HostRequest<'_>) -> Result<(), Refusal> {
     check_step(step.group, step.host, step.request)?;
     if let Some(HookFacts {
         affected: Some(names),
@@ -198,7 +198,7 @@ fn validate(state: &FleetState, step: &Step<'_>) -> Result<(), Refusal> {
 
 /// Adds the host to the rollout if it is not registered yet, and updates the stored settings of its
 /// hook.
-fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &View) {
+fn register(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts, view: &View) {
     let revision = state.next_revision();
     let is_drained = state.has_drain(step.host, Cause::Operator);
     let rollout = state.rollouts.entry(step.group.clone()).or_default();
@@ -265,8 +265,13 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
 
 /// Updates `state` for a hook's rollout message. A success or failure is recorded. A request for a
 /// turn is queued, but not yet granted.
-fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, facts: &HookFacts) {
-    let &Step { group, host, .. } = step;
+fn record(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    step: &HostRequest<'_>,
+    facts: &HookFacts,
+) {
+    let &HostRequest { group, host, .. } = step;
     match &step.request.step {
         RolloutStep::Applied { view } => record_pass(state, evidence, step, view, facts),
 
@@ -330,7 +335,7 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
 
 fn enqueue(
     state: &mut FleetState,
-    step: &Step<'_>,
+    step: &HostRequest<'_>,
     mut request: TurnRequest,
     condition: Condition,
 ) {
@@ -379,11 +384,11 @@ fn enqueue(
 fn grant(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
-    step: &Step<'_>,
+    step: &HostRequest<'_>,
     view: &View,
     facts: &HookFacts,
 ) {
-    let &Step { group, host, .. } = step;
+    let &HostRequest { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
         return;
     };
@@ -453,11 +458,11 @@ fn grant(
 /// whether its baseline needs a run of `verify`.
 fn rate_before_turn(
     state: &FleetState,
-    step: &Step<'_>,
+    step: &HostRequest<'_>,
     participant: &Participant,
     may_be_crashing: bool,
 ) -> Availability {
-    let &Step { group, host, .. } = step;
+    let &HostRequest { group, host, .. } = step;
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
         .affected_instances(host, &participant.hook)
@@ -497,11 +502,11 @@ fn rate_before_turn(
 fn record_pass(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
-    step: &Step<'_>,
+    step: &HostRequest<'_>,
     view: &View,
     facts: &HookFacts,
 ) {
-    let &Step { group, host, .. } = step;
+    let &HostRequest { group, host, .. } = step;
     let Some(before) = state.participant(host, group).cloned() else {
         return;
     };

@@ -36,7 +36,7 @@ use holder::Holder;
 use queue::QueueNode;
 pub use rival::{Rivals, end_of};
 pub use signals::Signals;
-pub use tie::{Contender, Turn};
+pub use tie::{Contender, TieBreak};
 
 /// The offset that is added to a fatal signal's number to form the exit code, as in a shell.
 pub const CODE_SIGNALLED: i32 = 128;

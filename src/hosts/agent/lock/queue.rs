@@ -12,7 +12,7 @@ use oxetcd_system::host::stderr;
 
 use super::clock::{now, sleep_until, timeout};
 use super::rival::queued;
-use super::{Contender, LockError, Rivals, Turn};
+use super::{Contender, LockError, Rivals, TieBreak};
 
 /// The grace period between SIGTERM and SIGKILL for a command whose lock was lost.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
@@ -197,9 +197,9 @@ impl<'c> QueueNode<'c> {
             let deciding = async {
                 loop {
                     match rivals.check(&contender).await {
-                        Turn::Wait => {}
-                        Turn::Run => return None,
-                        Turn::Yield(note) => return Some(note),
+                        TieBreak::Wait => {}
+                        TieBreak::Run => return None,
+                        TieBreak::Yield(note) => return Some(note),
                     }
                 }
             };

@@ -17,7 +17,7 @@ use oxetcd_client::v3::{self, is_etcd_3, prefix_end};
 use oxetcd_client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key};
 use oxetcd_system::host::stderr;
 
-use super::tie::{Contender, Turn};
+use super::tie::{Contender, TieBreak};
 
 /// The backoff for polling the lock of the same name in the other keyspace (v2 or v3), until that
 /// lock is free too.
@@ -86,12 +86,12 @@ impl Rivals {
     }
 
     /// Decides whether `contender` should run, wait or yield, based on a linearizable read of the
-    /// same lock in the other keyspace (v2 or v3). Sleeps before returning `Turn::Wait`.
+    /// same lock in the other keyspace (v2 or v3). Sleeps before returning `TieBreak::Wait`.
     ///
     /// If connections to the v2 API keep failing, this function assumes that the server has only
     /// v3. An outage would look the same, so a caller with a v3 lock must check between calls that
     /// the server still responds.
-    pub async fn check(&mut self, contender: &Contender) -> Turn {
+    pub async fn check(&mut self, contender: &Contender) -> TieBreak {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
 
@@ -115,10 +115,10 @@ impl Rivals {
             Ok(rivals) => {
                 self.has_seen_any |= !rivals.is_empty();
                 match contender.decide(self.api, &rivals) {
-                    Turn::Wait => {
+                    TieBreak::Wait => {
                         self.show(format!("waiting for {name}, held in the {other} keyspace"))
                     }
-                    turn @ (Turn::Run | Turn::Yield(_)) => return turn,
+                    turn @ (TieBreak::Run | TieBreak::Yield(_)) => return turn,
                 }
             }
             Err(why) if may_run_blind => {
@@ -126,7 +126,7 @@ impl Rivals {
                     "warning: cannot tell whether {name} is held in the {other} keyspace, so a job there may run at the \
                      same time: {why}"
                 ));
-                return Turn::Run;
+                return TieBreak::Run;
             }
             Err(why) => {
                 self.client.prefer_next();
@@ -139,7 +139,7 @@ impl Rivals {
         }
 
         sleep(self.polling.next_delay()).await;
-        Turn::Wait
+        TieBreak::Wait
     }
 
     fn show(&mut self, status: String) {

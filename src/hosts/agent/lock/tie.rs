@@ -30,7 +30,7 @@ pub struct Contender {
 
 /// The next step for the process at the head of a lock's queue.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum TieBreak {
     Run,
     Wait,
     /// Wait, and let the lock's contenders in the other keyspace (v2 or v3) go first.
@@ -60,9 +60,9 @@ impl Contender {
     /// This process is first in the lock's queue in the keyspace `api`. Each rival is first in a
     /// queue of the other keyspace. There can be several rivals, because v3 has separate queues for
     /// the lock names `a` and `/a`.
-    pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> Turn {
+    pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> TieBreak {
         if rivals.iter().all(|rival| rival.after.contains(&self.id)) {
-            return Turn::Run;
+            return TieBreak::Run;
         }
 
         let must_yield = |rival: &Self| match api {
@@ -73,10 +73,10 @@ impl Contender {
             Api::V3 => !rival.after.is_empty() && !self.after.contains(&rival.id),
         };
         if !rivals.iter().any(must_yield) {
-            return Turn::Wait;
+            return TieBreak::Wait;
         }
 
         let ids = Vec::from_iter(rivals.iter().map(|rival| rival.id.to_string()));
-        Turn::Yield(format!("{NOTE}{}", ids.join(",")))
+        TieBreak::Yield(format!("{NOTE}{}", ids.join(",")))
     }
 }

@@ -27,7 +27,7 @@ use oxetcd_base::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address}
 use oxetcd_fleet::report::instance::{Instance, Sightings};
 use oxetcd_fleet::report::own::Reporter;
 use oxetcd_fleet::report::table::{Full, HeardReport, SharedEntry, Table};
-use oxetcd_fleet::report::view::{self, Enrolment, Host, Presence, Role, View};
+use oxetcd_fleet::report::view::{self, Enrolment, FleetView, Host, Presence, Role};
 use oxetcd_fleet::report::{self, Heartbeat, RefusedHost, Report, to_json};
 use oxetcd_replication::consensus::Handle;
 use oxetcd_replication::transport::Local;
@@ -269,16 +269,16 @@ impl Reports {
     }
 
     /// Returns the view with what the other members know now.
-    pub async fn gather_view(&self) -> View {
-        View {
+    pub async fn gather_view(&self) -> FleetView {
+        FleetView {
             unreached: self.gather().await,
             ..self.local_view()
         }
     }
 
     /// Returns the view without asking the other members.
-    pub fn local_view(&self) -> View {
-        View {
+    pub fn local_view(&self) -> FleetView {
+        FleetView {
             unreached: Vec::new(),
             reboot_holders: Vec::new(),
             member: self.local.name.clone(),

@@ -48,7 +48,7 @@ pub struct CoveredHooks {
     /// The hosts that were already failing before the change. Each maps to the store index of the
     /// keys that the host failed to apply.
     pub earlier_failures: BTreeMap<String, u64>,
-    pub trial: Trial,
+    pub trial: TrialState,
     /// The value of [`HookResult::changed`] for each host, once the outcome is final.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub changed: BTreeMap<String, bool>,
@@ -58,7 +58,7 @@ pub struct CoveredHooks {
 /// still be decided after its keys have been overwritten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Trial {
+pub enum TrialState {
     Untried,
     Running { host: String },
     Passed,
@@ -152,7 +152,7 @@ impl ChangeRecord {
                     group: group.clone(),
                     hosts: BTreeSet::from([host.to_owned()]),
                     earlier_failures: BTreeMap::new(),
-                    trial: Trial::Untried,
+                    trial: TrialState::Untried,
                     changed: BTreeMap::new(),
                 };
                 self.covered.insert(position, hooks);

@@ -4,7 +4,9 @@
 //! - whether a hook tried the change's values before a later change overwrote them.
 
 use oxetcd_fleet::rollout::Phase;
-use oxetcd_fleet::rollout::state::{ChangeRecord, CoveredHooks, ParticipantState, Trial, Watch};
+use oxetcd_fleet::rollout::state::{
+    ChangeRecord, CoveredHooks, ParticipantState, TrialState, Watch,
+};
 
 use super::hooks::{FleetHooks, KnownHook};
 use crate::coordinator::rules::Rule;
@@ -66,7 +68,11 @@ fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
     result.applied > failed_index && fails_anew
 }
 
-fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHooks<'_>) -> Trial {
+fn advance_trial(
+    change: &ChangeRecord,
+    covered: &CoveredHooks,
+    fleet: FleetHooks<'_>,
+) -> TrialState {
     let hooks = || {
         covered
             .hosts
@@ -75,26 +81,26 @@ fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHook
     };
 
     if hooks().any(|hook| has_lost_service(change, &hook)) {
-        return Trial::Abandoned;
+        return TrialState::Abandoned;
     }
     match &covered.trial {
-        Trial::Passed => Trial::Passed,
-        Trial::Running { host } => follow_turn(change, &fleet.find(&covered.group, host)),
+        TrialState::Passed => TrialState::Passed,
+        TrialState::Running { host } => follow_turn(change, &fleet.find(&covered.group, host)),
 
-        Trial::Untried | Trial::Abandoned => {
+        TrialState::Untried | TrialState::Abandoned => {
             let without_rollout =
                 || hooks().filter(|hook| hook.registered.is_none() && hook.reported.is_some());
             let mut turns = hooks().map(|hook| follow_turn(change, &hook));
 
-            if let Some(running) = turns.find(|trial| matches!(trial, Trial::Running { .. })) {
+            if let Some(running) = turns.find(|trial| matches!(trial, TrialState::Running { .. })) {
                 running
             } else if without_rollout().any(|hook| change.has_values_at(hook.applied_index())) {
-                Trial::Passed
+                TrialState::Passed
             } else if without_rollout()
                 .filter_map(|hook| hook.abandoned_index())
                 .any(|index| change.has_values_at(index))
             {
-                Trial::Abandoned
+                TrialState::Abandoned
             } else {
                 covered.trial.clone()
             }
@@ -103,20 +109,20 @@ fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHook
 }
 
 /// Returns how far the hook has got in applying `change`, judging by the hook's rollout phase.
-fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> Trial {
+fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> TrialState {
     let Some((_, participant)) = hook.registered else {
-        return Trial::Untried;
+        return TrialState::Untried;
     };
     let phase = participant.state.phase();
 
     if phase == Phase::Applied {
-        Trial::Passed
+        TrialState::Passed
     } else if phase == Phase::Changing && change.has_values_at(participant.view.index) {
-        Trial::Running {
+        TrialState::Running {
             host: hook.host.to_owned(),
         }
     } else {
-        Trial::Abandoned
+        TrialState::Abandoned
     }
 }
 

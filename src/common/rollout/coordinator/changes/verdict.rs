@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use oxetcd_fleet::rollout::history::UndoObjection;
 use oxetcd_fleet::rollout::presence::SILENCE;
-use oxetcd_fleet::rollout::state::{ChangeRecord, CoveredHooks, Trial};
+use oxetcd_fleet::rollout::state::{ChangeRecord, CoveredHooks, TrialState};
 use oxetcd_fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
@@ -205,7 +205,7 @@ impl<'a> Judge<'a> {
             .change
             .covered
             .iter()
-            .any(|covered| covered.trial == Trial::Abandoned);
+            .any(|covered| covered.trial == TrialState::Abandoned);
 
         let result = if has_succeeded && results.iter().all(has_own_values) {
             return ChangeOutcome::Succeeded;

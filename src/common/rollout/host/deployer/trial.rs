@@ -1,7 +1,7 @@
 //! Orders the steps of a *trial*, which is one attempt to make the service run a set of files.
 //!
 //! Each kind of trial has a fixed list of steps, and skips those that it does not need. The steps
-//! `Withdraw` and `Activate` are the two halves of a [`Turn`].
+//! `Withdraw` and `Activate` are the two halves of a [`TurnMachine`].
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::inputs::Findings;
 use super::{Deployer, Fault, FaultKind, HostFacts, Task, Update};
 use crate::host::Outcome;
 use crate::host::contact::ContactPath;
-use crate::host::turn::Turn;
+use crate::host::turn::TurnMachine;
 
 /// The hold of the canary and of a repair, unless the hook sets `healthy-for` or `canary-healthy-for`.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
@@ -229,7 +229,7 @@ impl Terms {
 
 impl Trial {
     /// Returns whether the hook's next start may skip the command, if a stop interrupts `turn` now.
-    pub fn can_resume(&self, turn: &Turn) -> bool {
+    pub fn can_resume(&self, turn: &TurnMachine) -> bool {
         self.kind == TrialKind::Change && self.findings.is_after_command && turn.has_return()
     }
 }

@@ -6,7 +6,7 @@
 //! |--- the hook's services are not announced ----|    (includes `healthy-for`)
 //! ```
 //!
-//! The hook calls [`Turn::next`] many times a second, even while the command or `verify` runs.
+//! The hook calls [`TurnMachine::next`] many times a second, even while the command or `verify` runs.
 
 mod inputs;
 mod service;
@@ -86,17 +86,17 @@ const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TurnAction {
     Wait,
-    /// Ask the cluster whether the turn is still granted, then call [`Turn::confirmed`].
+    /// Ask the cluster whether the turn is still granted, then call [`TurnMachine::confirmed`].
     Confirm,
     /// Do the same, and name this stage in the request.
     Report(TurnStage),
-    /// Install the new files, or restore the old files in a rollback. Then call `Turn::next` again.
+    /// Install the new files, or restore the old files in a rollback. Then call `TurnMachine::next` again.
     Replace,
-    /// Start the command, and call [`Turn::finished`] when it ends. Report success if the hook has no command.
+    /// Start the command, and call [`TurnMachine::finished`] when it ends. Report success if the hook has no command.
     RunCommand,
-    /// Start one run of `verify`, and call [`Turn::finished`] when it ends.
+    /// Start one run of `verify`, and call [`TurnMachine::finished`] when it ends.
     Verify,
-    /// Terminate the command or `verify`, which has timed out. Then call [`Turn::finished`].
+    /// Terminate the command or `verify`, which has timed out. Then call [`TurnMachine::finished`].
     Terminate,
     /// End the turn with this result, and terminate `verify` if it is still running.
     End(TurnEnd),
@@ -170,13 +170,13 @@ struct PhaseClock {
 
 /// The state machine for one attempt to apply or roll back a change on this host.
 #[derive(Debug)]
-pub struct Turn {
+pub struct TurnMachine {
     plan: TurnPlan,
     services: Vec<TrackedService>,
     phase: TurnPhase,
     task: Task,
     clock: PhaseClock,
-    /// The `now` argument of the last call to [`Turn::next`].
+    /// The `now` argument of the last call to [`TurnMachine::next`].
     now: Instant,
     confirmed_at: Instant,
     /// Whether the last confirmation has given this turn the lock of `before-start`.
@@ -196,7 +196,7 @@ pub struct Turn {
     is_last_verify: bool,
 }
 
-impl Turn {
+impl TurnMachine {
     pub fn new(mut plan: TurnPlan, now: Instant) -> Self {
         plan.withholds &= Rule::WithdrawFirst.applies();
 

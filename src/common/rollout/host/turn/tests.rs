@@ -6,7 +6,7 @@ const KEY: &str = "/services/web/a";
 
 /// A host with one replaceable service. Its command and `verify` end at once, unless their result is none.
 struct Host {
-    turn: Turn,
+    turn: TurnMachine,
     now: Instant,
     observed: Observation,
     command: Option<bool>,
@@ -44,7 +44,7 @@ impl Host {
     fn new(plan: TurnPlan) -> Self {
         let now = Instant::now();
         let mut host = Self {
-            turn: Turn::new(plan, now),
+            turn: TurnMachine::new(plan, now),
             now,
             observed: Observation::default(),
             command: Some(true),

@@ -1,4 +1,4 @@
-//! Executes the actions of a [`Turn`]. It withdraws the services before the files are replaced. Afterwards it runs the
+//! Executes the actions of a [`TurnMachine`]. It withdraws the services before the files are replaced. Afterwards it runs the
 //! command and `verify`, and waits until the services are healthy and announced again.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use oxetcd_fleet::rollout::{Group, Request, Response, TurnStage, TurnTerms};
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::evidence::Durations;
 use oxetcd_rollout::host::turn::{
-    AffectedService, Delay, Turn, TurnAction, TurnEnd, TurnPhase, TurnPlan,
+    AffectedService, Delay, TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan,
 };
 
 use super::apply::{ApplyError, Attempt};
@@ -74,7 +74,7 @@ pub(crate) struct TrialTerms {
 /// The runtime state of a turn, in which this host applies one change or rollback and verifies its
 /// services.
 pub(crate) struct Activation {
-    pub(crate) turn: Turn,
+    pub(crate) turn: TurnMachine,
     pub(super) terms: TrialTerms,
     observer: Observer,
     pub(super) contact: ContactWatch,
@@ -221,7 +221,7 @@ impl Attempt {
         let observer = Observer::start(&self.client, &self.record.services);
         let plan = self.plan_turn(terms, is_resumed, &observer.read_announcers().await);
         let mut activation = Box::new(Activation {
-            turn: Turn::new(plan, Instant::now()),
+            turn: TurnMachine::new(plan, Instant::now()),
             terms: terms.clone(),
             observer,
             contact: ContactWatch::Off,
@@ -376,7 +376,7 @@ impl Attempt {
 
     async fn begin_withholding(
         &mut self,
-        turn: &Turn,
+        turn: &TurnMachine,
         terms: &TrialTerms,
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {

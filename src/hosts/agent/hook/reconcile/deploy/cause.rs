@@ -84,7 +84,7 @@ mod tests {
     /// The replicated records keep only the text, so that must lead to the same cause.
     #[test]
     fn the_type_and_the_text_of_a_failure_agree() {
-        use {CauseKind as Kind, TurnStep as Step};
+        use CauseKind as Kind;
 
         let limit = Duration::from_secs(3);
         let migration = Outcome::InStep("before-start", Box::new(Outcome::TimedOut(limit)));
@@ -98,28 +98,28 @@ mod tests {
             (
                 ApplyError::PrepareCommand("packages", Outcome::Exited(100)),
                 Kind::Other,
-                Step::Packages,
+                TurnStep::Packages,
             ),
             (
                 ApplyError::HookCheck(Outcome::Exited(1)),
                 Kind::Other,
-                Step::Check,
+                TurnStep::Check,
             ),
-            (foreign, Kind::ForeignFile, Step::Check),
+            (foreign, Kind::ForeignFile, TurnStep::Check),
             (
                 ApplyError::Command("sh".to_owned(), migration),
                 Kind::Timeout,
-                Step::BeforeStart,
+                TurnStep::BeforeStart,
             ),
             (
                 ApplyError::Verify(limit, Outcome::Exited(1)),
                 Kind::Other,
-                Step::Health,
+                TurnStep::Health,
             ),
             (
                 ApplyError::Return(Loss::Died("web".to_owned())),
                 Kind::ServiceDied,
-                Step::Return,
+                TurnStep::Return,
             ),
         ] {
             let cause = FailureCause {

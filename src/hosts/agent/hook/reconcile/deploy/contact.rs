@@ -13,7 +13,7 @@ use oxetcd_client::report::survey_contact;
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_rollout::host::contact::{ContactCheck, ContactPath, ContactVerdict};
 use oxetcd_rollout::host::deployer::{Deployer, Trial, TrialKind};
-use oxetcd_rollout::host::turn::Turn;
+use oxetcd_rollout::host::turn::TurnMachine;
 
 use super::apply::{ApplyError, Attempt};
 use crate::hook::shutdown::Stage;
@@ -56,7 +56,7 @@ impl ContactWatch {
     /// Follows `turn`, and fails once contact is lost. Call this before each decision of the turn.
     pub(super) async fn poll(
         &mut self,
-        turn: &Turn,
+        turn: &TurnMachine,
         client: &Arc<Client>,
     ) -> Result<(), ApplyError> {
         match self {

@@ -15,8 +15,8 @@ use super::trials::to_failure;
 use super::{Millis, NEVER, SECOND, World};
 use crate::host::deployer::{Fault, FaultKind, Trial};
 use crate::host::turn::{
-    AffectedService, Announcement, AwaitedFollower, Observation, ServiceStatus, StopRequest, Turn,
-    TurnAction, TurnEnd, TurnPhase, TurnPlan, UnitProgress,
+    AffectedService, Announcement, AwaitedFollower, Observation, ServiceStatus, StopRequest,
+    TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan, UnitProgress,
 };
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
@@ -26,7 +26,7 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(12);
 const WITHHOLDING_LEASE: Millis = 15 * SECOND;
 
 pub(super) struct RunningTurn {
-    pub(super) turn: Turn,
+    pub(super) turn: TurnMachine,
     pub(super) confirmation: Option<Request>,
     has_restarted: bool,
     earlier_withholding: Option<Withholding>,
@@ -155,7 +155,7 @@ impl World {
 
     pub(super) fn begin_turn(&mut self, id: usize, trial: &Trial) {
         let running = RunningTurn {
-            turn: Turn::new(self.plan_turn(id, trial), self.instant()),
+            turn: TurnMachine::new(self.plan_turn(id, trial), self.instant()),
             confirmation: trial.terms.confirmation.clone(),
             has_restarted: false,
             earlier_withholding: self

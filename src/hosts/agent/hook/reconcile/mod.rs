@@ -58,7 +58,7 @@ mod writable;
 
 pub use commands::once::{OnceError, write_once};
 pub use commands::preview::{KeyChange, Previewer};
-pub(super) use deploy::apply::ApplyError;
+pub(super) use deploy::ApplyError;
 pub(super) use keys::feed::{Feeds, Relisting};
 pub(super) use keys::prefix_watch::PrefixWatch;
 pub use keys::state::{read_part, read_state};

@@ -21,7 +21,7 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::sandbox;
 
 use super::commands::once::lock_gate;
-use super::deploy::apply::{Attempt, TrialRecovery};
+use super::deploy::Attempt;
 use super::deploy::guard::Guard;
 use super::keys::feed::{Feed, FeedState, Feeds, Relisting};
 use super::output::Signature;
@@ -40,13 +40,11 @@ use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
 use super::{compat, undo, writable};
-use crate::hook::environment::hook_variables;
 use crate::hook::event::run::RunError;
 use crate::hook::lookout::Lookout;
 use crate::hook::notify::Notify;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::HookStatus;
-use crate::hook::tail::OutputTail;
 use crate::hook::{hold, sleep_until};
 
 /// The interval at which files are polled for changes by other programs.
@@ -182,19 +180,12 @@ pub(in crate::hook) async fn run(
     let _ = run.claim_files();
     run.find_leftovers();
 
-    let attempt = Attempt {
-        balancer: Balancer::start(&run.plan, &run.record, feeds, &client, &run.notify),
-        plan: Arc::clone(&run.plan),
-        context: hook_variables(&run.plan.name, &client),
-        client,
-        file: Arc::new(file),
-        record: run.record.clone(),
-        stage: run.stage.clone(),
-        print,
-        written: Vec::new(),
-        output: OutputTail::default(),
-        recovery: TrialRecovery::default(),
-    };
+    let balancer = Balancer::start(&run.plan, &run.record, feeds, &client, &run.notify);
+    let plan = Arc::clone(&run.plan);
+    let record = run.record.clone();
+    let mut attempt = Attempt::new(plan, client, file, record, run.stage.clone(), print);
+    attempt.balancer = balancer;
+
     let notify = Rc::clone(&run.notify);
     let claims = Rc::clone(&run.claims);
     let guard = Guard::new(

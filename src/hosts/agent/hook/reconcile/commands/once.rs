@@ -24,7 +24,7 @@ use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
 use crate::hook::event::state::StateError;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, TrialRecovery};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::keys::state::read_parts;
 use crate::hook::reconcile::output::{NEW, to_temporary};
 use crate::hook::reconcile::plan::StatePlan;
@@ -40,7 +40,6 @@ use crate::hook::reconcile::storage::record::{RecordFile, RenderRecord};
 use crate::hook::reconcile::storage::registration::to_group;
 use crate::hook::reconcile::storage::unchecked::has_unchecked_files;
 use crate::hook::shutdown::Shutdown;
-use crate::hook::tail::OutputTail;
 use crate::hook::{lock_file, status};
 
 /// The pause between two attempts to write the files.
@@ -167,19 +166,9 @@ async fn try_write(
         print(Some(&plan.name), &line);
     }
 
-    let mut attempt = Attempt {
-        plan: Arc::clone(plan),
-        client: Arc::clone(client),
-        file: Arc::new(file),
-        record,
-        context: Vec::new(),
-        stage: shutdown.stage.clone(),
-        print,
-        written: Vec::new(),
-        output: OutputTail::default(),
-        recovery: TrialRecovery::default(),
-        balancer: None,
-    };
+    let stage = shutdown.stage.clone();
+    let mut attempt = Attempt::new(Arc::clone(plan), client.clone(), file, record, stage, print);
+    attempt.runner.context.clear();
 
     if plan.must_prepare(&attempt.record) {
         if attempt.record.has_never_passed() || plan.lacks_owner {

@@ -15,11 +15,11 @@ use oxetcd_rollout::host::turn::{
     AffectedService, Delay, TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan,
 };
 
-use super::apply::{ApplyError, Attempt};
 use super::contact::ContactWatch;
 use super::observer::Observer;
 use super::process::TurnProcess;
 use super::verify::Verification;
+use super::{ApplyError, Attempt};
 use crate::announce::withhold::{Selection, is_supported_by};
 use crate::health::HealthTracker;
 use crate::hook::command::Outcome;
@@ -239,11 +239,11 @@ impl Attempt {
             log_at: None,
         });
 
-        let before = self.recovery.withheld.selection.clone();
+        let before = self.lease.selection.clone();
         self.begin_withholding(&activation.turn, terms).await?;
         if !is_resumed && let Err(error) = Box::pin(self.drive(&mut activation)).await {
             if self.withholds() && self.withhold(before).is_err() {
-                self.release_services();
+                self.lease.release();
             }
             return Err(error);
         }
@@ -318,7 +318,7 @@ impl Attempt {
     }
 
     fn plan_turn(&self, terms: &TrialTerms, is_resumed: bool, announcers: &[Item]) -> TurnPlan {
-        let withdrawn = &self.recovery.withheld.selection.keys;
+        let withdrawn = &self.lease.selection.keys;
         let services = self.record.services.iter().map(|service| AffectedService {
             key: service.name.clone(),
             is_replaceable: service.is_among(&terms.granted.replaceable),
@@ -399,7 +399,7 @@ impl Attempt {
             let _ = self.save().await;
         }
 
-        keys.extend_from_slice(&self.recovery.withheld.selection.keys);
+        keys.extend_from_slice(&self.lease.selection.keys);
         let names = self.plan.named_services().to_vec();
         if let Err(error) = self.withhold(Selection { keys, names }) {
             let reason = format!("cannot withhold the services: {error}");
@@ -428,10 +428,10 @@ impl Attempt {
             let action = activation.decide(self).await;
             self.log_delay(activation);
             if let Some(step) = activation.find_step(self.plan.verify.is_some()) {
-                self.output.begin_step(step);
+                self.runner.output.begin_step(step);
             }
             if activation.is_after_command() && !activation.turn.is_withholding() {
-                self.release_services();
+                self.lease.release();
             }
 
             match action {
@@ -439,8 +439,7 @@ impl Attempt {
                 TurnAction::End(end) => {
                     activation.process.terminate().await;
                     if matches!(end, TurnEnd::Postponed(_)) {
-                        self.recovery.postponed_by =
-                            activation.observer.find_failing_follower().await;
+                        self.postponed_by = activation.observer.find_failing_follower().await;
                     }
 
                     // Check a failure that may get no rollback too, because its remedy needs contact.
@@ -524,7 +523,7 @@ impl Attempt {
         // informative.
         let is_too_slow = check_limit.is_some_and(|limit| outcome == Outcome::TimedOut(limit));
         if activation.failure.is_none() || is_too_slow || !matches!(outcome, Outcome::TimedOut(_)) {
-            activation.failure = Some((outcome, self.output.take()));
+            activation.failure = Some((outcome, self.runner.output.take()));
         }
 
         // `verify` passed earlier in this turn, but has now failed. Check that the cluster is
@@ -552,8 +551,8 @@ impl Attempt {
         let limit = activation.turn.verify_limit();
         let failure = activation.failure.take();
         let (outcome, output) = failure.unwrap_or((Outcome::TimedOut(limit), String::new()));
-        self.output.take();
-        self.output.push(output.as_bytes());
+        self.runner.output.take();
+        self.runner.output.push(output.as_bytes());
 
         match end {
             TurnEnd::Passed => Ok(()),
@@ -601,7 +600,7 @@ impl Attempt {
         }
     }
 
-    fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         *self.stage.borrow() >= Stage::Stopping
     }
 }

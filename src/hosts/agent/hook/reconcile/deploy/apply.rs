@@ -2,29 +2,25 @@
 //! runs the hook's command once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::watch;
 
 use oxetcd_client::Client;
-use oxetcd_fleet::report::REFUSAL;
 use oxetcd_fleet::rollout::state::FollowerName;
-use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::site::find_announcer;
 use oxetcd_hookfile::wanted::{Content, Rendered};
-use oxetcd_rollout::host::contact::ContactPath;
-use oxetcd_rollout::host::turn::Loss;
-use oxetcd_system::host::systemd::UnitFault;
 
 use super::deferred::{DeferredWork, open_replaced};
+use super::error::{ApplyError, in_thread};
+use super::good_files::GoodFiles;
+use super::lease::ServiceLease;
+use super::runner::CommandRunner;
 use super::stage::{StagedPaths, overlaps_disk_work, prepare_commit, stage};
-use crate::announce::withhold::{Selection, Withholding};
-use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::elsewhere;
+use crate::hook::environment::hook_variables;
 use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::{NewFile, WriteError, is_atomic, sync_each};
 use crate::hook::reconcile::owned_units::{list_owned_units, unload_pruned};
@@ -33,60 +29,31 @@ use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
 use crate::hook::reconcile::site::inputs::BalancerInputs;
 use crate::hook::reconcile::storage::backup;
-use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::reconcile::storage::owned::OwnedPaths;
 use crate::hook::reconcile::storage::record::{RecordFile, RenderRecord};
 use crate::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all};
 use crate::hook::shutdown::Stage;
 use crate::hook::tail::OutputTail;
-use crate::hook::user::UserError;
 
-/// The context that a hook needs to apply a change on this host: its settings, client and state
-/// file.
+/// The owner of a hook's state file, which changes the host and records each change there. It lives
+/// as long as the hook.
 pub(crate) struct Attempt {
     pub(crate) plan: Arc<StatePlan>,
     pub(crate) client: Arc<Client>,
-    pub(crate) file: Arc<RecordFile>,
+    file: Arc<RecordFile>,
     /// The content of the state file.
     pub(crate) record: RenderRecord,
-    /// The environment variables that every command receives.
-    pub(crate) context: Vec<(&'static str, String)>,
     pub(crate) stage: watch::Receiver<Stage>,
     pub(crate) print: PrintLine,
     /// A log line for each file that was replaced, whether the command succeeded or not.
     pub(crate) written: Vec<String>,
-    /// The output of the last command.
-    pub(crate) output: OutputTail,
-    pub(crate) recovery: TrialRecovery,
+    pub(crate) runner: CommandRunner,
+    pub(crate) good: GoodFiles,
+    pub(crate) lease: ServiceLease,
+    /// The failing hook that has postponed the trial, because it did not confirm a withdrawal.
+    pub(crate) postponed_by: Option<FollowerName>,
     /// The state of following, if the hook lists the instances of a site's services.
     pub(crate) balancer: Option<Balancer>,
-}
-
-/// In-memory state that a hook keeps between attempts, to recover from a failed change. It includes
-/// the files to roll back to, and the disk space reserved for them.
-#[derive(Default)]
-pub(crate) struct TrialRecovery {
-    /// The last successfully applied files, if they have yet to be saved to disk for a future
-    /// rollback.
-    pub(crate) unsaved: Option<FileSet>,
-    /// The files that last succeeded on all hosts. Set once a rollback chooses to restore them. If
-    /// `None`, the rollback restores the files that last succeeded on this host.
-    pub(crate) proven: Option<FileSet>,
-    /// Open handles to the replaced files, which keep their disk space allocated. A rollback closes
-    /// the handles first, so that it has room even on a full disk.
-    pub(crate) replaced: Vec<File>,
-    pub(crate) withheld: Withheld,
-    /// The failing hook that has postponed this attempt, because it did not confirm a withdrawal.
-    pub(crate) postponed_by: Option<FollowerName>,
-}
-
-/// The services that the hook is keeping unannounced.
-#[derive(Default)]
-pub(crate) struct Withheld {
-    /// The guard for the local file that tells announcers to keep the services withdrawn. It is
-    /// not an etcd lease. Dropping the guard removes the file.
-    pub(crate) lease: Option<Withholding>,
-    pub(crate) selection: Selection,
 }
 
 /// A change whose new files are ready to be installed. They have been written beside the old files,
@@ -154,203 +121,35 @@ impl Change {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ApplyError {
-    #[error("{0}")]
-    Prepare(Arc<PrepareError>),
-    #[error("{0}")]
-    Write(WriteError),
-    /// The files were left unchanged, because the hook's keys may be incomplete, for example after
-    /// it has lost permission to read some of them. Holds the reason.
-    #[error("nothing was changed: {0}")]
-    Held(String),
-    #[error("cannot write the state file {0}: {1}")]
-    Record(PathBuf, std::io::Error),
-    /// A template's check command rejected the new file. Holds the file's destination path, and how
-    /// the command ended.
-    #[error("the check of the new {0} {1}; no file was replaced")]
-    Check(String, Outcome),
-    #[error("the check of the new files {0}; restored the old files, and ran no command")]
-    HookCheck(Outcome),
-    #[error(
-        "{0}; correct that line, or create what it names in `prepare`; restored the old files, and ran no command"
-    )]
-    Unit(Box<UnitFault>),
-    /// A site would replace a file that no hook has written. `diff` may contain secrets.
-    #[error("{path} {refusal}; {remedy}", refusal = REFUSAL)]
-    Foreign {
-        path: PathBuf,
-        diff: String,
-        remedy: &'static str,
-    },
-    /// A command that precedes the files has failed. Holds its name, such as `prepare`.
-    #[error("{0} {1}; no file was replaced")]
-    PrepareCommand(&'static str, Outcome),
-    /// Packages cannot be installed, although no command has failed. Holds the reason.
-    #[error("packages: {0}")]
-    Packages(String),
-    #[error("{0}; create it before the files are written, or correct `owner`")]
-    MissingOwner(UserError),
-    #[error("the owners of the files exist now; starting again")]
-    NewOwner,
-    /// The hook's command failed. Holds the command's name and how it ended.
-    #[error("{0} {1}")]
-    Command(String, Outcome),
-    /// `verify` did not pass in time. Holds the timeout, and how the last run of `verify` ended.
-    #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
-    Verify(Duration, Outcome),
-    /// `verify` passed at first, but failed after this many seconds.
-    #[error("verify passed for only {0} s: then it {1}")]
-    Relapse(u64, Outcome),
-    #[error("{0}")]
-    Return(Loss),
-    #[error("{} any more; the firewall must admit new connections to both ports of the members, and their replies", .0.describe_loss())]
-    Contact(ContactPath),
-    /// The hook's command was not started, for a reason unrelated to the change. For example, the
-    /// service's announcement could not be withdrawn.
-    #[error("postponed: {0}")]
-    Postponed(String),
-    #[error(
-        "cancelled the change, because the keys or the hook have changed; no file was replaced"
-    )]
-    Cancelled,
-    #[error("stopped waiting for the service, because a key change alters the rendered files")]
-    Superseded,
-    #[error("stopped before the files had passed; going on at the next start")]
-    Interrupted,
-    /// The thread that writes the files panicked.
-    #[error("cannot write the files: {0}")]
-    Lost(String),
-}
-
-impl ApplyError {
-    /// Returns the error in a few words, for a status line.
-    pub(crate) fn summary(&self) -> String {
-        match self {
-            Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
-            Self::Prepare(error) if matches!(**error, PrepareError::MissingKey(_)) => {
-                String::from("template not rendered: its source-key has no value")
-            }
-            Self::Prepare(error) if matches!(**error, PrepareError::Copy(_)) => {
-                String::from("keys not copied")
-            }
-            Self::Prepare(error) => match error.fail_message() {
-                Some(message) => format!("template: {message}"),
-                None => String::from("template not rendered"),
-            },
-            Self::Write(error) => format!("file not written: {error}"),
-            Self::Record(..) | Self::Postponed(_) | Self::Cancelled | Self::Superseded => {
-                self.to_string()
-            }
-            Self::Relapse(seconds, outcome) => format!(
-                "verify: {} after passing for {seconds} s",
-                outcome.summary()
-            ),
-            Self::Return(Loss::Died(_)) => String::from("a service has died"),
-            Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
-            Self::Return(Loss::NotArrived(_)) => String::from("a service is not announced"),
-            Self::Return(loss @ Loss::Refused(_)) => loss.to_string(),
-            Self::Contact(path) => format!("contact: {}", path.describe_loss()),
-            Self::Lost(_) => String::from("file not written"),
-            Self::Held(_) => String::from("files kept, because keys are missing"),
-            Self::Check(_, outcome) | Self::HookCheck(outcome) => {
-                format!("check: {}", outcome.summary())
-            }
-            Self::Unit(fault) => fault.to_string(),
-            Self::PrepareCommand(name, outcome) => format!("{name}: {}", outcome.summary()),
-            Self::Foreign { .. } | Self::Packages(_) | Self::MissingOwner(_) | Self::NewOwner => {
-                self.to_string()
-            }
-            Self::Command(_, outcome) => outcome.summary(),
-            Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
-            Self::Interrupted => String::from("interrupted"),
-        }
-    }
-
-    /// Returns the output of the failed step. For a step without output, returns the error message instead.
-    pub(crate) fn take_output(&self, output: &OutputTail) -> String {
-        let is_cut_short = matches!(self, Self::Interrupted | Self::Superseded);
-        if !is_cut_short && self.outcome().is_none() {
-            output.take();
-            output.push(self.to_string().as_bytes());
-        }
-        output.take()
-    }
-
-    /// Returns the setting whose time limit has expired, if that is the cause.
-    pub(crate) fn find_expired_limit(&self, is_of_site: bool) -> Option<&'static str> {
-        if matches!(self, Self::Verify(..)) {
-            return Some(if is_of_site {
-                "health-timeout"
-            } else {
-                "verify-timeout"
-            });
-        }
-
-        let (Self::Check(_, outcome)
-        | Self::HookCheck(outcome)
-        | Self::PrepareCommand(_, outcome)
-        | Self::Command(_, outcome)) = self
-        else {
-            return None;
-        };
-        outcome.is_timeout().then_some("timeout")
-    }
-
-    /// Returns whether the error is a local disk problem: a full disk, or a state file that cannot be written.
-    pub(crate) fn is_of_disk(&self) -> bool {
-        matches!(self, Self::Record(..))
-            || matches!(self, Self::Write(error) if error.is_disk_full())
-    }
-
-    /// Returns whether a command was terminated because the process that runs the hooks is shutting
-    /// down.
-    pub(crate) fn is_shutdown(&self) -> bool {
-        matches!(
-            self,
-            Self::Check(_, Outcome::Stopped)
-                | Self::HookCheck(Outcome::Stopped)
-                | Self::PrepareCommand(_, Outcome::Stopped)
-                | Self::Command(_, Outcome::Stopped)
-                | Self::Interrupted
-        )
-    }
-
-    /// Returns the exit code of a hook that ends with this error.
-    pub(crate) fn code(&self) -> u8 {
-        self.outcome().map_or(1, Outcome::code)
-    }
-
-    /// Returns how the failed command has ended, if a command has failed.
-    fn outcome(&self) -> Option<&Outcome> {
-        match self {
-            Self::Check(_, outcome)
-            | Self::HookCheck(outcome)
-            | Self::Command(_, outcome)
-            | Self::PrepareCommand(_, outcome)
-            | Self::Verify(_, outcome)
-            | Self::Relapse(_, outcome) => Some(outcome),
-            Self::Prepare(_)
-            | Self::Write(_)
-            | Self::Held(_)
-            | Self::Record(..)
-            | Self::Foreign { .. }
-            | Self::Unit(_)
-            | Self::Packages(_)
-            | Self::MissingOwner(_)
-            | Self::NewOwner
-            | Self::Return(_)
-            | Self::Contact(_)
-            | Self::Postponed(_)
-            | Self::Cancelled
-            | Self::Superseded
-            | Self::Interrupted
-            | Self::Lost(_) => None,
-        }
-    }
-}
-
 impl Attempt {
+    pub(crate) fn new(
+        plan: Arc<StatePlan>,
+        client: Arc<Client>,
+        file: RecordFile,
+        record: RenderRecord,
+        stage: watch::Receiver<Stage>,
+        print: PrintLine,
+    ) -> Self {
+        Self {
+            runner: CommandRunner {
+                context: hook_variables(&plan.name, &client),
+                output: OutputTail::default(),
+                stage: stage.clone(),
+            },
+            plan,
+            client,
+            file: Arc::new(file),
+            record,
+            stage,
+            print,
+            written: Vec::new(),
+            good: GoodFiles::default(),
+            lease: ServiceLease::default(),
+            postponed_by: None,
+            balancer: None,
+        }
+    }
+
     /// Writes the newly rendered files beside the files that they will replace. Validates each new
     /// file with its template's `check` command.
     pub(crate) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
@@ -368,8 +167,6 @@ impl Attempt {
         let files = files.map_err(ApplyError::Prepare)?;
         let has_key_changes = files.is_empty() && tree != self.record.tree;
 
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
         let StagedPaths {
             digests,
             changed,
@@ -377,7 +174,9 @@ impl Attempt {
             restored,
             new,
             edited,
-        } = in_thread(move || stage(&plan, &record, files, &removals)).await?;
+        } = self
+            .on_disk(move |plan, record| stage(plan, record, files, &removals))
+            .await?;
         let changed: Vec<&Path> = changed.iter().map(PathBuf::as_path).collect();
 
         let has_lost_access = is_partial && self.record.was_whole;
@@ -569,6 +368,7 @@ impl Attempt {
             .await;
 
         let cluster = self
+            .runner
             .context
             .iter()
             .find(|(name, _)| *name == "ETCD_CLUSTER_ID");
@@ -593,9 +393,10 @@ impl Attempt {
         self.record.end_command();
         self.save().await?;
 
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
-        in_thread(move || OwnedPaths::update(&plan, |owned| owned.finish(&record)).map(drop)).await
+        self.on_disk(move |plan, record| {
+            OwnedPaths::update(plan, |owned| owned.finish(record)).map(drop)
+        })
+        .await
     }
 
     /// Decides which files to back up. Skips a file that was already replaced since the command
@@ -651,19 +452,14 @@ impl Attempt {
         )))
     }
 
-    pub(crate) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
-        Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
-    }
-
-    /// Returns the `Input` for the next command. The commands share one buffer for captured output,
-    /// so this first clears that buffer.
-    pub(crate) fn begin_input(&self) -> Input {
-        self.output.take();
-        Input {
-            tail: Some(self.output.clone()),
-            context: self.context.clone(),
-            ..Input::default()
-        }
+    /// Runs disk I/O that needs the plan and the record on a blocking thread.
+    pub(crate) async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&StatePlan, &RenderRecord) -> Result<T, WriteError> + Send + 'static,
+    ) -> Result<T, ApplyError> {
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        in_thread(move || work(&plan, &record)).await
     }
 
     pub(crate) fn log(&self, text: &str) {
@@ -678,15 +474,5 @@ impl Attempt {
             Ok(saved) => saved.map_err(|error| ApplyError::Record(self.plan.state.clone(), error)),
             Err(error) => Err(ApplyError::Lost(error.to_string())),
         }
-    }
-}
-
-/// Runs disk I/O on a blocking thread.
-pub(crate) async fn in_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
-) -> Result<T, ApplyError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(ApplyError::Write),
-        Err(error) => Err(ApplyError::Lost(error.to_string())),
     }
 }

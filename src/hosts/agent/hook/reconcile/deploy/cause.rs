@@ -3,7 +3,7 @@
 use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
 use oxetcd_rollout::host::turn::Loss;
 
-use super::apply::ApplyError;
+use super::ApplyError;
 use crate::hook::command::Outcome;
 
 impl ApplyError {

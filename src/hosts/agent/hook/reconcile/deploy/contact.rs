@@ -15,8 +15,7 @@ use oxetcd_rollout::host::contact::{ContactCheck, ContactPath, ContactVerdict};
 use oxetcd_rollout::host::deployer::{Deployer, Trial, TrialKind};
 use oxetcd_rollout::host::turn::TurnMachine;
 
-use super::apply::{ApplyError, Attempt};
-use crate::hook::shutdown::Stage;
+use super::{ApplyError, Attempt};
 
 /// The pause between two surveys.
 const SURVEY_PAUSE: Duration = Duration::from_secs(2);
@@ -95,10 +94,10 @@ impl ContactWatch {
                     return Ok(());
                 }
                 ContactVerdict::Lost(path) => return Err(ApplyError::Contact(path)),
-                ContactVerdict::Pending => attempt.output.begin_step(TurnStep::Contact),
+                ContactVerdict::Pending => attempt.runner.output.begin_step(TurnStep::Contact),
             }
 
-            if *attempt.stage.borrow() >= Stage::Stopping {
+            if attempt.is_stopping() {
                 return Err(ApplyError::Interrupted);
             }
             attempt.follow_during(sleep(SURVEY_PAUSE)).await;

@@ -3,13 +3,13 @@
 use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, bound_output};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 
-use super::apply::{ApplyError, Attempt};
+use super::{ApplyError, Attempt};
 use crate::hook::status;
 
 impl Attempt {
     /// Returns `error` with the output of the last command, for the host's report.
     pub(crate) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        let text = error.take_output(&self.output);
+        let text = error.take_output(&self.runner.output);
         let mut failure = self.describe_failure(error.to_cause(), error.summary(), text);
         failure.index = index;
         failure

@@ -9,13 +9,12 @@ use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
 
-use super::apply::{ApplyError, Attempt, Change, in_thread};
+use super::{ApplyError, Attempt, Change, in_thread};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::output::{NewFile, write_new};
 use crate::hook::reconcile::plan::FilePlan;
 use crate::hook::reconcile::storage::unchecked::UncheckedFiles;
-use crate::hook::shutdown::Stage;
 
 /// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After
 /// this time, a hook proceeds without the lock, to avoid a deadlock.
@@ -136,8 +135,8 @@ impl Attempt {
     }
 
     async fn run_check(&self, spec: Arc<CommandSpec>) -> Outcome {
-        self.output.begin_step(TurnStep::Check);
-        self.execute(spec).await
+        self.runner.output.begin_step(TurnStep::Check);
+        self.runner.execute(spec).await
     }
 
     /// Puts the new files in place. Dropping the result restores the old files.
@@ -173,7 +172,7 @@ impl Attempt {
         let mut has_waited = false;
         loop {
             match Lock::take(&path) {
-                Err(StateError::InUse(_)) if *self.stage.borrow() >= Stage::Stopping => {
+                Err(StateError::InUse(_)) if self.is_stopping() => {
                     return Err(ApplyError::Interrupted);
                 }
                 Err(StateError::InUse(_)) if Instant::now() < deadline => {

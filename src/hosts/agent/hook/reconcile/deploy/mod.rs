@@ -2,33 +2,41 @@
 //!
 //! - `guard` carries out the decisions of the hook's state machine,
 //!   `oxetcd_rollout::host::deployer`.
-//! - `trial` compares files, and keeps and restores the last good files.
+//! - `trial` compares files, and restores those that `good_files` keeps.
 //! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.
+//! - `runner` runs commands, and `error` has the reasons for a failure.
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.
 //! - `process` manages the child processes for `activate`.
 //! - `observer` monitors the affected services.
 //! - `arrivals` monitors the named services that were not announced before.
 //! - `contact` monitors new connections between the host and the cluster.
-//! - `withheld` keeps the services from being announced until they are verified.
+//! - `withheld` decides which services stay unannounced, and `lease` tells the announcers.
 //! - `deferred` syncs files to disk while the command runs.
 
 pub(crate) mod activate;
-pub(crate) mod apply;
+mod apply;
 mod arrivals;
 pub(crate) mod cause;
 mod contact;
 mod deferred;
+mod error;
 mod failure;
 pub(crate) mod file_checks;
+mod good_files;
 pub(crate) mod guard;
+mod lease;
 pub(crate) mod observer;
 pub(crate) mod process;
+mod runner;
 pub(crate) mod stage;
 pub(crate) mod trial;
 mod verify;
 pub(crate) mod withheld;
+
+pub(crate) use apply::{Attempt, Change};
+pub(crate) use error::{ApplyError, in_thread};
 
 #[cfg(test)]
 mod tests;

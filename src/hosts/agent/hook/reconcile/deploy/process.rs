@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_rollout::host::turn::TICK;
 
-use super::apply::{ApplyError, Attempt};
 use super::verify::Verification;
+use super::{ApplyError, Attempt};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::reconcile::loading;
 use crate::hook::shutdown::Stage;
@@ -48,7 +48,7 @@ impl TurnProcess {
             loading::run_command(
                 Arc::clone(&attempt.plan),
                 spec,
-                attempt.begin_input(),
+                attempt.runner.begin_input(),
                 stage,
             )
         })

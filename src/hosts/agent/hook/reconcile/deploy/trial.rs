@@ -6,13 +6,13 @@ use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::wanted::{Content, Rendered, to_digests};
 use oxetcd_rollout::host::deployer::{Comparison, Update};
 
-use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
+use super::good_files::GoodFiles;
 use super::stage::save_old_files;
+use super::{ApplyError, Attempt, Change, in_thread};
 use crate::hook::environment::hook_variables;
 use crate::hook::reconcile::output::{is_in_place, open_file};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::reconcile::rendering::prepare::Prepared;
-use crate::hook::reconcile::retirement::units::to_unit_call;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::in_place::classify_update;
 use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone, may_commit_edit};
@@ -26,22 +26,20 @@ impl Attempt {
     /// Compares the files on disk with the rendered files. An unreadable file counts as different,
     /// so that the hook tries to replace it and reports the error.
     pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
         let mut files = prepared.files.clone().ok();
         let removals = prepared.removals.clone();
         let tree = prepared.tree.clone();
-        let unsaved = self.recovery.unsaved.clone();
+        let unsaved = self.good.unsaved.clone();
 
-        let comparing = in_thread(move || {
+        let comparing = self.on_disk(move |plan, record| {
             let mut parents = Vec::new();
             if let Some(files) = &mut files {
                 let owned = OwnedPaths::peek(&plan.state);
-                parents.extend(owned.list_new_parents(&plan, files));
+                parents.extend(owned.list_new_parents(plan, files));
                 files.extend_from_slice(&parents);
-                let pruned = owned.list_removals(&plan, files, &removals);
+                let pruned = owned.list_removals(plan, files, &removals);
                 if !removals.is_deferred {
-                    let due = owned.list_restorations(&plan, files, &removals);
+                    let due = owned.list_restorations(plan, files, &removals);
                     files.extend(due.into_iter().map(|restoration| restoration.original));
                 }
                 files.extend(
@@ -53,13 +51,13 @@ impl Attempt {
 
             let mut differing = Vec::from_iter(files.iter().flatten());
             differing.retain(|file| {
-                let needs_write = !is_in_place(file) && !is_left_alone(&plan, &record, file);
-                needs_write || may_commit_edit(&plan, &record, file)
+                let needs_write = !is_in_place(file) && !is_left_alone(plan, record, file);
+                needs_write || may_commit_edit(plan, record, file)
             });
-            let is_comparable = files.is_some() && !has_unchecked_files(&plan);
+            let is_comparable = files.is_some() && !has_unchecked_files(plan);
             let is_same = is_comparable && differing.is_empty();
             let update = if is_comparable {
-                classify_update(&plan, &record, &differing, &parents)
+                classify_update(plan, record, &differing, &parents)
             } else {
                 Update::Change
             };
@@ -67,22 +65,22 @@ impl Attempt {
             let digests = to_digests(files.as_deref().unwrap_or_default());
             let good = unsaved.or_else(|| {
                 plan.rolls_back.then(|| {
-                    FileSet::load_with(&plan, &record, digests.keys().cloned().collect()).ok()
+                    FileSet::load_with(plan, record, digests.keys().cloned().collect()).ok()
                 })?
             });
 
             // If the hook's definition was edited, allow a rollback even if the rendered files are
             // unchanged. The rollback still has an effect, because it runs the previous
             // definition's commands.
-            let has_previous = good.is_some() && plan.find_previous(&record).is_some();
+            let has_previous = good.is_some() && plan.find_previous(record).is_some();
             Ok(Comparison {
                 is_current: is_same
-                    && plan.find_untried_steps(&record) == UntriedSteps::None
+                    && plan.find_untried_steps(record) == UntriedSteps::None
                     && !record.is_command_pending
                     && (plan.has_templates() || tree == record.tree),
                 is_new: record.index == 0 && plan.lacks_all_files(),
                 update,
-                is_turn_futile: has_loss_of_turn(&plan, &record),
+                is_turn_futile: has_loss_of_turn(plan, record),
                 can_remove: good.as_ref().is_some_and(FileSet::is_empty),
                 can_roll_back: has_previous
                     || good.is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
@@ -122,7 +120,7 @@ impl Attempt {
         in_thread(move || good.save(&plan)).await?;
 
         if !self.record.is_command_pending {
-            self.recovery.replaced = change
+            self.good.replaced = change
                 .new
                 .iter()
                 .flat_map(|file| open_file(&file.old))
@@ -175,23 +173,15 @@ impl Attempt {
         change: Change,
         files: Option<FileSet>,
     ) -> Result<(), ApplyError> {
-        self.recovery = TrialRecovery {
+        self.good = GoodFiles {
             unsaved: files.filter(|files| files.is_recorded_in(&self.record)),
-            ..TrialRecovery::default()
+            ..GoodFiles::default()
         };
-        let saved = self.save_good_files().await;
-        self.finish(change).await.and(saved)
-    }
+        self.lease.release();
+        self.postponed_by = None;
 
-    /// Saves the last successfully applied files to disk for a future rollback, unless they are
-    /// already saved.
-    pub(crate) async fn save_good_files(&mut self) -> Result<(), ApplyError> {
-        if let Some(files) = self.recovery.unsaved.clone() {
-            let plan = Arc::clone(&self.plan);
-            in_thread(move || files.save(&plan)).await?;
-            self.recovery.unsaved = None;
-        }
-        Ok(())
+        let saved = self.good.save(&self.plan).await;
+        self.finish(change).await.and(saved)
     }
 
     /// Recreates lost output files from the rendered files in `prepared`, without running the
@@ -217,7 +207,7 @@ impl Attempt {
             install_all(plan, &new)
         })
         .await?;
-        (self.print)(Some(&self.plan.name), "restored the last good files");
+        self.log("restored the last good files");
         Ok(true)
     }
 
@@ -260,52 +250,39 @@ impl Attempt {
 
     /// Returns the files that a rollback restores.
     async fn load_good_files(&self) -> Result<FileSet, ApplyError> {
-        if let Some(files) = self.find_unsaved_files() {
+        if let Some(files) = self.good.find_in_memory() {
             return Ok(files);
         }
 
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
-        in_thread(move || FileSet::load(&plan, &record)).await
-    }
-
-    /// Returns the in-memory copy of the files to roll back to, if any. It takes precedence over
-    /// the copy on disk.
-    fn find_unsaved_files(&self) -> Option<FileSet> {
-        let TrialRecovery {
-            proven, unsaved, ..
-        } = &self.recovery;
-        proven.as_ref().or(unsaved.as_ref()).cloned()
+        self.on_disk(FileSet::load).await
     }
 
     /// Selects the files for a rollback: those that last succeeded on all hosts if they are preferred
     /// and were kept, and otherwise those that last succeeded on this host.
     pub(crate) async fn choose_rollback_files(&mut self, prefers_proven: bool) {
-        self.recovery.proven = None;
+        self.good.proven = None;
         if !prefers_proven {
             return;
         }
 
-        self.recovery.proven = self
+        self.good.proven = self
             .load_good_files()
             .await
             .ok()
             .and_then(FileSet::into_earlier);
-        if self.recovery.proven.is_some() {
+        if self.good.proven.is_some() {
             self.log("returning to the files that last succeeded on the whole rollout");
         }
     }
 
     /// Returns whether any output file is missing or differs from its last good version.
     pub(crate) async fn lacks_good_files(&self) -> bool {
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
-        let unsaved = self.find_unsaved_files();
+        let unsaved = self.good.find_in_memory();
 
-        let comparing = in_thread(move || {
-            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
-            let good = good.without_edited(&plan, &record).without_taken(&plan);
-            Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
+        let comparing = self.on_disk(move |plan, record| {
+            let good = unsaved.map_or_else(|| FileSet::load(plan, record), Ok)?;
+            let good = good.without_edited(plan, record).without_taken(plan);
+            Ok(!good.is_empty() && !good.is_within(&FileSet::capture(plan)?))
         });
         comparing.await.unwrap_or(true)
     }
@@ -349,8 +326,7 @@ impl Attempt {
     async fn remove_busy_mount(&self, mount: &str) -> Result<(), ApplyError> {
         for unit in self.plan.hook.site_units() {
             if unit.ends_with(".service") {
-                let stop = to_unit_call("stop", &[unit.as_str()]).await;
-                self.run_call(stop).await?;
+                self.runner.control("stop", unit).await?;
             }
         }
         self.remove_added_unit(mount).await
@@ -358,17 +334,16 @@ impl Attempt {
 
     /// Restores the last good files, without running the hook's command.
     pub(crate) async fn restore(&mut self) -> Result<(), ApplyError> {
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
-        let unsaved = self.find_unsaved_files();
-        let good = in_thread(move || {
-            // The hook's `check` might have left temporarily installed files in place. Revert them
-            // first, because doing so later would overwrite the restored files.
-            restore_old_files(&plan)?;
-            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
-            Ok(good.without_edited(&plan, &record).without_taken(&plan))
-        })
-        .await?;
+        let unsaved = self.good.find_in_memory();
+        let good = self
+            .on_disk(move |plan, record| {
+                // The hook's `check` might have left temporarily installed files in place. Revert them
+                // first, because doing so later would overwrite the restored files.
+                restore_old_files(plan)?;
+                let good = unsaved.map_or_else(|| FileSet::load(plan, record), Ok)?;
+                Ok(good.without_edited(plan, record).without_taken(plan))
+            })
+            .await?;
 
         let mut digests = good.to_digests();
         digests.retain(|dest, _| self.record.files.contains_key(dest));
@@ -378,7 +353,7 @@ impl Attempt {
         let _ = self.save().await;
 
         let plan = Arc::clone(&self.plan);
-        self.recovery.replaced.clear();
+        self.good.replaced.clear();
         in_thread(move || {
             good.save_displaced(&plan, &before);
             let created = OwnedPaths::peek(&plan.state).create_directories(&plan);
@@ -388,12 +363,12 @@ impl Attempt {
 
         self.record.files.extend(digests);
         self.note_installed(Installed::Passed);
-        let plan = Arc::clone(&self.plan);
-        let record = self.record.clone();
         // Ignore an error here too. The hook's next start repeats the update.
-        let _ =
-            in_thread(move || OwnedPaths::update(&plan, |owned| owned.forget_reverted(&record)))
-                .await;
+        let _ = self
+            .on_disk(move |plan, record| {
+                OwnedPaths::update(plan, |owned| owned.forget_reverted(record))
+            })
+            .await;
 
         self.written
             .push(String::from("restored the last good files"));
@@ -409,10 +384,10 @@ impl Attempt {
 
     /// Records that the restored files have passed. The caller must save the state file afterwards.
     pub(crate) async fn commit_rollback(&mut self) {
-        if let Some(proven) = self.recovery.proven.take() {
-            self.recovery.unsaved = Some(proven);
+        if let Some(proven) = self.good.proven.take() {
+            self.good.unsaved = Some(proven);
             // Ignore an error, because `Guard::run` retries the save.
-            let _ = self.save_good_files().await;
+            let _ = self.good.save(&self.plan).await;
         }
         self.forget_other_switches();
         self.record.end_command();
@@ -421,7 +396,7 @@ impl Attempt {
     /// Recomputes the environment variables for the hook's commands. The variables include the
     /// members' URLs, which may have changed.
     pub(crate) fn refresh_context(&mut self) {
-        self.context = hook_variables(&self.plan.name, &self.client);
+        self.runner.context = hook_variables(&self.plan.name, &self.client);
 
         if self.plan.is_service()
             && let Some(address) = self.plan.host.facts().address
@@ -429,7 +404,9 @@ impl Attempt {
             self.record.site.address = Some(address);
         }
         if let Some(address) = &self.record.site.address {
-            self.context.push(("ETCD_HOST_ADDRESS", address.clone()));
+            self.runner
+                .context
+                .push(("ETCD_HOST_ADDRESS", address.clone()));
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use oxetcd_hookfile::schema::probe::Probe;
 use oxetcd_system::host::stderr;
 
-use super::apply::Attempt;
+use super::Attempt;
 use crate::health::{HealthFault, HealthTracker, to_health_command};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::reconcile::plan::StatePlan;
@@ -28,7 +28,7 @@ pub(super) struct Verification {
 impl Verification {
     pub(super) fn new(attempt: &Attempt, plan: &StatePlan) -> Self {
         // A `health` command leaves the sandbox, so that it can do what root can do by hand, such as `podman exec`.
-        let mut input = attempt.begin_input();
+        let mut input = attempt.runner.begin_input();
         if plan.has_health_command() {
             input.unit = unconfined::choose_unit(&plan.name, &plan.state);
         }

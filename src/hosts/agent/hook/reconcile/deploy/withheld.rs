@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::rollout::TurnTerms;
 
-use super::apply::{Attempt, Withheld};
-use crate::announce::withhold::{self, Selection, Withholding};
+use super::Attempt;
+use crate::announce::withhold::{self, Selection};
 use crate::hook::shutdown::Stage;
 use crate::services::list_announced;
 
@@ -24,30 +24,15 @@ impl Attempt {
         self.plan.withholds() || self.record.site.has_failed_undo
     }
 
-    /// Writes the file that tells this host's announcers not to announce the services in
-    /// `selection`. The file is written even if `selection` is empty, because it also tells the
-    /// announcers that a rollout turn is running.
     pub(crate) fn withhold(&mut self, selection: Selection) -> io::Result<()> {
-        let withheld = &mut self.recovery.withheld;
-        match &withheld.lease {
-            Some(lease) => lease.change(selection.clone())?,
-            None => {
-                withheld.lease = Some(Withholding::begin(
-                    &self.client,
-                    &self.plan.name,
-                    selection.clone(),
-                )?)
-            }
-        }
-
-        withheld.selection = selection;
-        Ok(())
+        self.lease
+            .withhold(&self.client, &self.plan.name, selection)
     }
 
     /// Withdraws the instance if the turn that has just failed is an undo that gets no rollback. A
     /// failed check or reload leaves the undone release running, and that release may look healthy.
     pub(super) async fn withdraw_after_failed_undo(&mut self, granted: &TurnTerms) {
-        if !granted.forbids_rollback || *self.stage.borrow() >= Stage::Stopping {
+        if !granted.forbids_rollback || self.is_stopping() {
             return;
         }
         self.record.site.has_failed_undo = true;
@@ -67,15 +52,11 @@ impl Attempt {
         }
     }
 
-    pub(crate) fn release_services(&mut self) {
-        self.recovery.withheld = Withheld::default();
-    }
-
     /// Allows the hook's services to be announced again. Does nothing if the hook has a `services`
     /// list and a change is unfinished, because services with unverified files must get no traffic.
     pub(crate) fn release_unless_pending(&mut self) {
-        if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
-            self.release_services();
+        if !self.record.is_command_pending || self.lease.selection.names.is_empty() {
+            self.lease.release();
         }
     }
 
@@ -85,7 +66,7 @@ impl Attempt {
         if self.record.is_command_pending {
             return;
         }
-        self.release_services();
+        self.lease.release();
 
         let returning = async {
             while *self.stage.borrow() == Stage::Running {
@@ -112,16 +93,6 @@ impl Attempt {
             self.withhold_until_verified(Vec::new());
         } else if self.plan.at_once.is_some() {
             withhold::release(&self.client, &self.plan.name);
-        }
-    }
-
-    /// Stops renewing the lease file, but does not remove it.
-    ///
-    /// The file keeps the hook's services unannounced until its TTL expires. This gives a restarted
-    /// hook time to take over the file.
-    pub(crate) fn abandon_lease(&mut self) {
-        if let Some(lease) = self.recovery.withheld.lease.take() {
-            lease.abandon();
         }
     }
 }

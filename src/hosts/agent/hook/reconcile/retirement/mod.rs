@@ -26,9 +26,9 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
 use self::reload::Reload;
-use self::units::{are_stopped, to_unit_call};
-use super::deploy::apply::{ApplyError, Attempt, Change, TrialRecovery};
+use self::units::are_stopped;
 use super::deploy::process::TurnProcess;
+use super::deploy::{ApplyError, Attempt, Change};
 use super::output::Signature;
 use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
 use super::plan::StatePlan;
@@ -37,11 +37,10 @@ use super::site::replaceable::ReplaceableFiles;
 use super::storage::owned;
 use super::storage::record::RecordFile;
 use super::storage::unchecked::restore_old_files;
+use super::units::to_unit_call;
 use crate::hook::command::CommandSpec;
-use crate::hook::environment::hook_variables;
 use crate::hook::event::state::StateError;
 use crate::hook::shutdown::Stage;
-use crate::hook::tail::OutputTail;
 use crate::systemd::UnitState;
 
 /// The retirement of one hook. It holds the lock of the hook's state file.
@@ -97,19 +96,8 @@ impl Retirement {
 
         let has_acted =
             record.site.acted_at > 0 || record.has_never_passed() && record.is_command_pending;
-        let attempt = Attempt {
-            plan: Arc::new(plan.clone()),
-            context: hook_variables(&plan.name, client),
-            client: Arc::clone(client),
-            file: Arc::new(file),
-            record,
-            stage,
-            print,
-            written: Vec::new(),
-            output: OutputTail::default(),
-            recovery: TrialRecovery::default(),
-            balancer: None,
-        };
+        let client = Arc::clone(client);
+        let attempt = Attempt::new(Arc::new(plan.clone()), client, file, record, stage, print);
         Ok(Self {
             attempt,
             reload: Reload::choose(&plan.hook, dests),
@@ -178,7 +166,7 @@ impl Retirement {
 
     /// Lets the withdrawn services be announced again.
     pub(in crate::hook) fn release(&mut self) {
-        self.attempt.release_services();
+        self.attempt.lease.release();
     }
 
     /// Stops the withdrawn `units`, prunes, and reloads. `stopped` also has the units that an
@@ -236,7 +224,10 @@ impl Retirement {
         }
 
         if self.has_unit_files && has_systemd() {
-            self.attempt.call_systemctl(&["daemon-reload"]).await?;
+            self.attempt
+                .runner
+                .call_systemctl(&["daemon-reload"])
+                .await?;
         }
 
         let loaded = match reload {
@@ -359,10 +350,8 @@ impl Retirement {
         // Two services that share a unit may leave together, and the one with the unit's file stops it.
         let has_failed = result.as_ref().is_err_and(|error| !error.is_shutdown());
         if has_failed && are_stopped(self.plan.hook.site_units()).await? {
-            (self.attempt.print)(
-                Some(&self.plan.name),
-                "the reload has failed, but its unit has stopped and needs none",
-            );
+            self.attempt
+                .log("the reload has failed, but its unit has stopped and needs none");
             self.missed_reload = None;
             return Ok(());
         }

@@ -8,8 +8,7 @@ use std::path::Path;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::units::is_shared_type;
 
-use super::units::to_unit_call;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd};
 use crate::hook::reconcile::storage::record::list_passed_hooks;
 use crate::systemd::{BusError, UnitState};
@@ -38,7 +37,7 @@ impl Attempt {
                 self.stop_units(std::slice::from_ref(unit)).await?;
             } else if has_systemd() {
                 // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
-                let _ = self.call_systemctl(&["disable", "--", unit]).await;
+                let _ = self.runner.call_systemctl(&["disable", "--", unit]).await;
             }
         }
         Ok(())
@@ -95,7 +94,7 @@ impl Attempt {
             return Err(Obstacle::Files(state.mount_point));
         }
 
-        self.run_call(to_unit_call("stop", &[unit]).await).await?;
+        self.runner.control("stop", unit).await?;
         self.log(&format!("stopped {unit}"));
         Ok(())
     }

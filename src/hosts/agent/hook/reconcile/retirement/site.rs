@@ -9,7 +9,7 @@ use oxetcd_hookfile::schema::site::{find_main_unit, is_announcer_path};
 use super::Retirement;
 use super::units::is_down;
 use crate::hook::command::Outcome;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::storage::owned;
 use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};

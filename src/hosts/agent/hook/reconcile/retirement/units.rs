@@ -1,14 +1,9 @@
 //! Stops the systemd units and announcers whose files are pruned.
 
-use std::sync::Arc;
-
 use oxetcd_client::report::report_retirement;
 
-use crate::hook::command::CommandSpec;
-use crate::hook::plan::TIMEOUT;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
-use crate::hook::reconcile::units::{extend_limit, to_systemctl};
 use crate::systemd::{BusError, UnitState};
 
 impl From<BusError> for ApplyError {
@@ -33,15 +28,6 @@ pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
     Ok(!units.is_empty())
 }
 
-/// Returns the call that stops, restarts or reloads `units`, with enough time for their own limits.
-pub(in crate::hook::reconcile) async fn to_unit_call(
-    verb: &str,
-    units: &[&str],
-) -> Arc<CommandSpec> {
-    let limit = extend_limit(TIMEOUT, units).await;
-    to_systemctl(&[&[verb, "--"], units].concat(), limit)
-}
-
 impl Attempt {
     /// Stops and disables `units`, which may already be stopped or removed.
     pub(in crate::hook::reconcile) async fn stop_units(
@@ -58,13 +44,13 @@ impl Attempt {
             let instances = if stem.ends_with('@') { "*" } else { "" };
             let pattern = format!("{stem}{instances}[.]{kind}");
 
-            self.run_call(to_unit_call("stop", &[&pattern]).await)
-                .await?;
-            self.call_systemctl(&["reset-failed", "--", &pattern])
+            self.runner.control("stop", &pattern).await?;
+            self.runner
+                .call_systemctl(&["reset-failed", "--", &pattern])
                 .await?;
 
             // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
-            let disabled = self.call_systemctl(&["disable", "--", unit]).await;
+            let disabled = self.runner.call_systemctl(&["disable", "--", unit]).await;
             if unit.starts_with(ANNOUNCER) {
                 disabled?;
                 if self.plan.is_service()
@@ -77,29 +63,5 @@ impl Attempt {
             self.log(&format!("stopped {unit}"));
         }
         Ok(())
-    }
-
-    pub(in crate::hook::reconcile) async fn call_systemctl(
-        &self,
-        arguments: &[&str],
-    ) -> Result<(), ApplyError> {
-        self.run_call(to_systemctl(arguments, Some(TIMEOUT))).await
-    }
-
-    pub(in crate::hook::reconcile) async fn run_call(
-        &self,
-        call: Arc<CommandSpec>,
-    ) -> Result<(), ApplyError> {
-        let outcome = self.execute(Arc::clone(&call)).await;
-        if outcome.is_success() {
-            return Ok(());
-        }
-
-        let words = call
-            .words
-            .iter()
-            .filter(|word| *word != "--no-ask-password");
-        let name = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
-        Err(ApplyError::Command(name, outcome))
     }
 }

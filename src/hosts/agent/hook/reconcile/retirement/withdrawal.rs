@@ -8,7 +8,7 @@ use oxetcd_fleet::report::{Item, NOT_RUNNING};
 use oxetcd_fleet::rollout::matches_service_name;
 
 use crate::announce::withhold::{Selection, is_supported_by};
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::shutdown::Stage;
 use crate::services::{may_be_announced, read_complete_report, to_unit};
 
@@ -36,7 +36,7 @@ impl Attempt {
                 keys: announcers.iter().map(Item::label).collect(),
                 names: names.to_vec(),
             };
-            if selection != self.recovery.withheld.selection {
+            if selection != self.lease.selection {
                 self.withhold(selection).map_err(failed)?;
             }
 

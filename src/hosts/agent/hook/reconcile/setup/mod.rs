@@ -30,7 +30,7 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::SystemFile;
 use oxetcd_rollout::host::Progress;
 
-use super::deploy::apply::in_thread;
+use super::deploy::in_thread;
 use super::plan::StatePlan;
 use super::storage::record::RenderRecord;
 use crate::hook::command::{self, Input, Outcome};

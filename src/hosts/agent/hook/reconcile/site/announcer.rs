@@ -14,7 +14,7 @@ use oxetcd_hookfile::site::find_announcer;
 use oxetcd_system::host::atomic_file;
 
 use crate::hook::reconcile::compat;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::output::{NewFile, WriteError};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
 use crate::hook::reconcile::plan::StatePlan;
@@ -100,8 +100,8 @@ impl Attempt {
             self.write_announcer(announcer, &host).await?;
 
             // `reenable` also reloads systemd, and removes the link from an earlier service unit.
-            Box::pin(self.call_systemctl(&["reenable", "--", name])).await?;
-            Box::pin(self.call_systemctl(&["restart", "--", name])).await?;
+            Box::pin(self.runner.call_systemctl(&["reenable", "--", name])).await?;
+            Box::pin(self.runner.call_systemctl(&["restart", "--", name])).await?;
             self.log(&format!("started {name}"));
         }
         self.record.site.announcer = started;
@@ -121,7 +121,7 @@ impl Attempt {
         let host = self.locate_host()?;
         let has_moved = self.find_announced_host() != Some(&host);
         if self.write_announcer(announcer, &host).await? || has_moved {
-            self.call_systemctl(&["daemon-reload"]).await?;
+            self.runner.call_systemctl(&["daemon-reload"]).await?;
         }
         if !has_moved {
             return Ok(());
@@ -129,7 +129,8 @@ impl Attempt {
 
         // Do not wait, because a stopping announcer waits for balancers, which may include this hook.
         let name = &announcer.name;
-        self.call_systemctl(&["try-restart", "--no-block", "--", name])
+        self.runner
+            .call_systemctl(&["try-restart", "--no-block", "--", name])
             .await?;
         self.log(&format!("moved {name} to {}", host.address));
         if let Some(started) = &mut self.record.site.announcer {
@@ -152,7 +153,7 @@ impl Attempt {
             let path = Path::new(UNIT_DIRECTORY).join(&started.name);
             let removed = atomic_file::remove_if_exists(&path);
             removed.map_err(|error| ApplyError::Write(WriteError::new(&path, error)))?;
-            self.call_systemctl(&["daemon-reload"]).await?;
+            self.runner.call_systemctl(&["daemon-reload"]).await?;
         }
         self.record.site.announcer = None;
         Ok(())
@@ -234,7 +235,8 @@ impl Attempt {
         let restored = Vec::from_iter(stopped.filter(|file| file.exists()).cloned());
 
         for unit in list_owned_units(self.plan.is_service(), &restored) {
-            self.call_systemctl(&["enable", "--now", "--", &unit])
+            self.runner
+                .call_systemctl(&["enable", "--now", "--", &unit])
                 .await?;
             self.log(&format!("started {unit}"));
         }

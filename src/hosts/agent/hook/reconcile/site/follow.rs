@@ -15,8 +15,8 @@ use oxetcd_hookfile::wanted::{Rendered, to_digests};
 use super::balancer::{Balancer, Installed};
 use super::inputs::BalancerInputs;
 use super::instances::Instances;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::deploy::process::TurnProcess;
+use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::output::write_new;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
@@ -244,7 +244,7 @@ impl Attempt {
             .await
             .map_err(to_apply_error)?;
 
-        if let Some(unsaved) = &mut self.recovery.unsaved {
+        if let Some(unsaved) = &mut self.good.unsaved {
             for file in &files {
                 unsaved.set_content(file);
             }

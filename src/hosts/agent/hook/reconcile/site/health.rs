@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_hookfile::schema::health::HealthSetting;
 use oxetcd_hookfile::schema::probe::StatusRule;
 
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo::fetch_last_of_hook;

@@ -16,8 +16,8 @@ use oxetcd_hookfile::units::{asks_for_reload, needs_daemon_reload};
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Update;
 
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::deploy::stage::save_old_files;
+use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
@@ -94,12 +94,12 @@ pub(crate) async fn load_system_files(
     paths: &BTreeSet<PathBuf>,
 ) -> Result<(), ApplyError> {
     if has_systemd() && paths.iter().any(|path| needs_daemon_reload(path)) {
-        attempt.call_systemctl(&["daemon-reload"]).await?;
+        attempt.runner.call_systemctl(&["daemon-reload"]).await?;
     }
 
     let runner = Runner {
         plan: &attempt.plan,
-        input: &attempt.begin_input(),
+        input: &attempt.runner.begin_input(),
         stage: &attempt.stage,
     };
     let applied = Box::pin(system_files::apply_changed(&runner, paths)).await;
@@ -123,7 +123,7 @@ pub(crate) async fn reload_units(
 
     for unit in list_reloadable(hook).await {
         let call = to_systemctl(&["reload", "--", &unit], attempt.plan.spec.timeout);
-        attempt.run_call(call).await?;
+        attempt.runner.run_call(call).await?;
     }
     Ok(())
 }

@@ -9,15 +9,13 @@ use oxetcd_client::Client;
 use oxetcd_hookfile::schema::directory::PrintLine;
 
 use super::balancer::Balancer;
-use crate::hook::environment::hook_variables;
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::deploy::apply::{Attempt, TrialRecovery};
+use crate::hook::reconcile::deploy::Attempt;
 use crate::hook::reconcile::keys::feed::Feeds;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::declared::find_declaring_hook;
 use crate::hook::reconcile::storage::record::RecordFile;
 use crate::hook::shutdown::Stage;
-use crate::hook::tail::OutputTail;
 
 /// Follows with the last good inputs until `stage` rises, or another hook takes one of the files.
 /// Returns at once if the hook is no working balancer. Holds the lock of the state file meanwhile.
@@ -44,19 +42,10 @@ pub(in crate::hook) async fn follow_while_leaving(
         return;
     }
 
-    let mut attempt = Attempt {
-        balancer: Balancer::start(&plan, &record, &Feeds::default(), &client, &notify),
-        context: hook_variables(&plan.name, &client),
-        plan: Arc::new(plan),
-        client,
-        file: Arc::new(file),
-        record,
-        stage: stage.clone(),
-        print,
-        written: Vec::new(),
-        output: OutputTail::default(),
-        recovery: TrialRecovery::default(),
-    };
+    let balancer = Balancer::start(&plan, &record, &Feeds::default(), &client, &notify);
+    let mut attempt = Attempt::new(Arc::new(plan), client, file, record, stage.clone(), print);
+    attempt.balancer = balancer;
+
     while *stage.borrow() == Stage::Running && !has_lost_file(&attempt.plan) {
         attempt.follow_backends().await;
         tokio::select! {

@@ -11,7 +11,7 @@ use similar::TextDiff;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
 use super::replaceable::ReplaceableFiles;
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::output::{self, WriteError, is_in_place};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::setup::defaults;

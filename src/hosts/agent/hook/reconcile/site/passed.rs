@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::balancer::Installed;
 use super::inputs::BalancerInputs;
-use crate::hook::reconcile::deploy::apply::{Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Attempt, in_thread};
 use crate::hook::reconcile::storage::site::SiteRecord;
 
 impl Attempt {

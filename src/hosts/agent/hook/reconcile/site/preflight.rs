@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::systemd::{find_unit_fault, has_unmet_need};
 
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt, Change, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt, Change, in_thread};
 use crate::hook::reconcile::undo::fetch_last_of_hook;
 
 /// The time after which a lookup is abandoned, and the unit counts as valid.

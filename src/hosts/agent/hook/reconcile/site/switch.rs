@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::owned_units::has_systemd;
-use crate::hook::reconcile::retirement::units::{is_down, to_unit_call};
+use crate::hook::reconcile::retirement::units::is_down;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitReversal;
 use crate::hook::reconcile::undo;
@@ -99,7 +99,7 @@ impl Attempt {
         };
 
         if reversal == UnitReversal::Stop {
-            self.run_call(to_unit_call(verb, &[unit]).await).await?;
+            self.runner.control(verb, unit).await?;
         } else {
             // The failed change may have had a drop-in.
             reload_daemon().await;

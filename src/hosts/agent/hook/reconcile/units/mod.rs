@@ -25,6 +25,7 @@ use oxetcd_hookfile::schema::file::Hook;
 pub(super) use self::plan::UnitTurn;
 use self::plan::{Call, UnitChange, Verb};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::hook::plan::TIMEOUT;
 use crate::hook::shutdown::Stage;
 use crate::systemd::{Activity, UnitState, run_systemctl};
 
@@ -257,4 +258,10 @@ async fn find_units(change: &UnitChange) -> Option<Vec<UnitState>> {
             }
         }
     }
+}
+
+/// Returns the call that stops, restarts or reloads `units`, with enough time for their own limits.
+pub(super) async fn to_unit_call(verb: &str, units: &[&str]) -> Arc<CommandSpec> {
+    let limit = extend_limit(TIMEOUT, units).await;
+    to_systemctl(&[&[verb, "--"], units].concat(), limit)
 }

@@ -13,7 +13,7 @@ use oxetcd_hookfile::wanted::Rendered;
 
 use super::plan::{UnitChange, UnitTurn};
 use super::{activate, describe_stopped, find_units};
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
@@ -259,7 +259,7 @@ impl Attempt {
             ..UnitChange::default()
         };
 
-        let input = self.begin_input();
+        let input = self.runner.begin_input();
         let outcome = Box::pin(activate(
             &change,
             &[],

@@ -2,21 +2,26 @@
 //! output, and the systemd journal of the affected units.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, TurnStep, bound_output};
 use oxetcd_fleet::rollout::{ListedHalt, View, matches_service_name};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_hookfile::units::list_named_units;
+use oxetcd_rollout::host::deployer::Deployer;
 
-use super::Guard;
-use crate::hook::reconcile::deploy::apply::ApplyError;
+use super::packages::explain_held_daemons;
+use crate::hook::notify::Notify;
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::status;
 use crate::journal::read_last_lines;
 use crate::services::to_unit;
 use crate::systemd::UnitState;
 
-pub(super) struct CauseContext {
+pub(super) struct FailureReporter {
+    notify: Rc<Notify>,
     /// The Unix time, in seconds, from which a failure report quotes the systemd journal. It is set
     /// when the hook starts, and again when a change begins.
     pub(super) since: u64,
@@ -26,45 +31,52 @@ pub(super) struct CauseContext {
     has_reported_loss: bool,
 }
 
-impl CauseContext {
-    pub(super) fn new() -> Self {
+impl FailureReporter {
+    pub(super) fn new(notify: Rc<Notify>) -> Self {
         Self {
+            notify,
             since: status::now(),
             passed: None,
             has_reported_loss: false,
         }
     }
-}
 
-impl Guard {
-    /// Reports why applying the current keys failed. The report quotes the end of the systemd
-    /// journal, so call this before a rollback adds its own lines there.
-    pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
-        let mut text = error.take_output(&self.attempt.output);
-        if let Some(note) = self.explain_held_daemons(error).await {
+    /// Reports `error` with the output of the failed step.
+    pub(super) async fn report_error(
+        &self,
+        attempt: &Attempt,
+        prepared: Option<&Prepared>,
+        error: &ApplyError,
+    ) -> StepFailure {
+        let mut text = error.take_output(&attempt.runner.output);
+        if let Some(note) = explain_held_daemons(attempt, error).await {
             text = format!("{}\n{note}\n", text.trim_end());
         }
-        self.report_failure(error.to_cause(), error.summary(), text)
+        self.report(attempt, prepared, error.to_cause(), error.summary(), text)
             .await
     }
 
     /// Records in the hook's status that applying the current keys has failed.
-    /// Returns the recorded details.
-    pub(super) async fn report_failure(
+    /// Returns the recorded details. They quote the journal, so call this before a rollback adds to it.
+    pub(super) async fn report(
         &self,
+        attempt: &Attempt,
+        prepared: Option<&Prepared>,
         cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
-        let mut failure = self.capture_failure(cause, reason, text).await;
-        if let Some(prepared) = &self.prepared {
+        let mut failure = self.capture(attempt, cause, reason, text).await;
+        if let Some(prepared) = prepared {
             failure.index = prepared.index;
             failure.output.state.clone_from(&prepared.state);
         }
 
-        self.update(|status| status.failure = Some(failure.clone()));
+        self.notify.update(&attempt.plan.name, |status| {
+            status.failure = Some(failure.clone());
+        });
         // A client asks for the cause as soon as the change has failed.
-        if self.attempt.plan.is_service() {
+        if attempt.plan.is_service() {
             self.notify.report_soon();
         }
         failure
@@ -72,36 +84,37 @@ impl Guard {
 
     /// Records a failure in the hook's status if a service went down after this host's successful
     /// turn. The hook learns of the outage from the cluster, and records it only once.
-    pub(super) async fn report_lost_service(&mut self) {
-        let queue_status = self.deployer.machine().queue_status();
+    pub(super) async fn report_lost_service(&mut self, attempt: &Attempt, deployer: &Deployer) {
+        let queue_status = deployer.machine().queue_status();
         let is_lost =
             queue_status.is_some_and(|queue_status| queue_status.has_lost_service == Some(true));
-        let was_reported = std::mem::replace(&mut self.cause.has_reported_loss, is_lost);
+        let was_reported = std::mem::replace(&mut self.has_reported_loss, is_lost);
         if !is_lost || was_reported {
             return;
         }
-        let Some(passed) = &self.cause.passed else {
+        let Some(passed) = &self.passed else {
             return;
         };
 
         let reason = String::from("a service went down after the host had passed");
         let mut failure = self
-            .capture_failure(FailureCause::default(), reason, String::new())
+            .capture(attempt, FailureCause::default(), reason, String::new())
             .await;
         failure.step = String::from(ListedHalt::OBSERVATION);
         failure.index = passed.index;
         failure.output.state.clone_from(&passed.state);
-        self.update(|status| status.failure = Some(failure));
+        self.notify
+            .update(&attempt.plan.name, |status| status.failure = Some(failure));
     }
 
     /// Restricts who may read the output of the last failure, if a reload has made `show-output`
     /// stricter. A more permissive setting is not applied retroactively.
-    pub(super) fn restrict_last_failure(&self) {
-        self.update(|status| {
+    pub(super) fn restrict_last_failure(&self, attempt: &Attempt) {
+        self.notify.update(&attempt.plan.name, |status| {
             let Some(failure) = &mut status.failure else {
                 return;
             };
-            match self.attempt.plan.hook.turn.show_output {
+            match attempt.plan.hook.turn.show_output {
                 ShowOutput::Readers => {}
                 ShowOutput::Root => failure.output.is_for_readers = false,
                 ShowOutput::Nobody => failure.output = StepOutput::default(),
@@ -109,18 +122,19 @@ impl Guard {
         });
     }
 
-    async fn capture_failure(
+    async fn capture(
         &self,
+        attempt: &Attempt,
         cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
         // The service's journal explains a failure only once the service has read the new files.
         let is_of_service = cause.step > TurnStep::Files && cause.step != TurnStep::Contact;
-        let mut failure = self.attempt.describe_failure(cause, reason, text);
+        let mut failure = attempt.describe_failure(cause, reason, text);
 
-        if is_of_service && self.attempt.plan.hook.turn.show_output != ShowOutput::Nobody {
-            failure.output.journal = Box::pin(self.read_journal()).await;
+        if is_of_service && attempt.plan.hook.turn.show_output != ShowOutput::Nobody {
+            failure.output.journal = Box::pin(self.read_journal(attempt)).await;
             bound_output(&mut failure.output);
         }
         failure
@@ -131,8 +145,8 @@ impl Guard {
     /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
     /// announced service, that service's unit is read too. With `reload` or `restart`, the failed units
     /// are read, or else all listed ones.
-    async fn read_journal(&self) -> String {
-        let hook = &self.attempt.plan.hook;
+    async fn read_journal(&self, attempt: &Attempt) -> String {
+        let hook = &attempt.plan.hook;
         let mut units = Vec::new();
         for unit in list_named_units(hook) {
             if UnitState::query(unit)
@@ -155,7 +169,7 @@ impl Guard {
             return String::new();
         }
 
-        let report = read_own_report(&self.attempt.client).await;
+        let report = read_own_report(&attempt.client).await;
         units.extend(names.iter().map(String::as_str));
         for announcer in report.iter().flat_map(|report| &report.items.services) {
             let key = announcer.key_or_name();
@@ -170,7 +184,7 @@ impl Guard {
         let units = units
             .iter()
             .map(|unit| unit.trim_end_matches(".service").to_owned());
-        let secrets = self.attempt.output.secrets();
-        read_last_lines(&BTreeSet::from_iter(units), self.cause.since, &secrets).await
+        let secrets = attempt.runner.output.secrets();
+        read_last_lines(&BTreeSet::from_iter(units), self.since, &secrets).await
     }
 }

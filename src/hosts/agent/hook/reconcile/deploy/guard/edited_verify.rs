@@ -36,7 +36,10 @@ impl Guard {
     async fn reject_verify(&self, outcome: &Outcome) -> String {
         let reason = format!("edited verify: {}", outcome.summary());
         let cause = FailureCause::new(CauseKind::Other, TurnStep::Health);
-        self.report_failure(cause, reason.clone(), self.attempt.output.take())
+        let prepared = self.prepared.as_ref();
+        let output = self.attempt.runner.output.take();
+        self.failures
+            .report(&self.attempt, prepared, cause, reason.clone(), output)
             .await;
         self.update(|status| status.fail(reason.clone(), status::now()));
 
@@ -63,7 +66,7 @@ impl Guard {
                 process.enforce(limit);
             }
 
-            let is_stopping = *self.attempt.stage.borrow() >= Stage::Stopping;
+            let is_stopping = self.attempt.is_stopping();
             if is_stopping || self.has_newer_rendering() {
                 process.terminate().await;
                 return None;

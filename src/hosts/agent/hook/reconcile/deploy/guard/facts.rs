@@ -4,7 +4,7 @@ use oxetcd_rollout::host::contact::ContactCheck;
 use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings, Stop};
 
 use super::Guard;
-use crate::hook::reconcile::deploy::apply::Attempt;
+use crate::hook::reconcile::deploy::Attempt;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::setup;
 use crate::hook::reconcile::storage::drift::has_loss_of_turn;

@@ -7,11 +7,9 @@ mod drift;
 mod edited_verify;
 mod facts;
 mod idle;
-mod minimum;
 mod order;
 mod packages;
 mod prepare;
-mod progress;
 mod repair;
 mod show;
 mod site;
@@ -30,11 +28,12 @@ use oxetcd_fleet::rollout::View;
 use oxetcd_rollout::host::deployer::{Comparison, Deployer, Task, Update};
 use oxetcd_rollout::host::{Progress, Status};
 
-use self::cause::CauseContext;
-use self::order::OrderContext;
+use self::cause::FailureReporter;
+use self::drift::DriftMonitor;
+use self::order::OrderGate;
 use self::turn::TurnContext;
-use super::apply::{ApplyError, Attempt};
 use super::contact::survey_between_trials;
+use super::{ApplyError, Attempt};
 use crate::hook::notify::Notify;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::output::Signature;
@@ -62,8 +61,8 @@ pub(crate) struct Guard {
     /// The hook's membership in its rollout; `None` without `rollout`.
     registration: Option<Registration>,
     turn: TurnContext,
-    cause: CauseContext,
-    order: OrderContext,
+    failures: FailureReporter,
+    order: OrderGate,
     targets: watch::Receiver<Option<Prepared>>,
     /// Tells the render loop to reread the hook file and keys when the cluster asks for that. The
     /// value is the ID of the cluster's latest request.
@@ -78,7 +77,7 @@ pub(crate) struct Guard {
     /// programs. It is recorded after the hook's command succeeds, so that the command's own edits
     /// are not reverted.
     passed: Option<Passed>,
-    drift: DriftDetector,
+    drift: DriftMonitor,
     /// The index of the keys whose paths were last checked for foreign files outside a turn.
     surveyed: Option<u64>,
     /// The status that was last reported.
@@ -108,12 +107,20 @@ impl Guard {
         let deployer = attempt.start_deployer();
         attempt.record.evidence.clone_from(deployer.evidence());
 
+        let Attempt { plan, runner, .. } = &attempt;
+        notify.report_steps(&plan.name, &runner.output, plan.hook.turn.show_output);
+
         let mut guard = Self {
             deployer,
             is_rolling_back,
             turn: TurnContext::new(&attempt.plan),
-            cause: CauseContext::new(),
-            order: OrderContext::default(),
+            failures: FailureReporter::new(Rc::clone(&notify)),
+            order: OrderGate::default(),
+            drift: DriftMonitor {
+                detector: DriftDetector::default(),
+                notify: Rc::clone(&notify),
+                claims: Rc::clone(&claims),
+            },
             targets,
             probe,
             attempt,
@@ -121,7 +128,6 @@ impl Guard {
             claims,
             registration,
             own_writes: watch::Sender::new(Some(Signature::new())),
-            drift: DriftDetector::default(),
             prepared: None,
             is_held: false,
             passed: None,
@@ -130,11 +136,7 @@ impl Guard {
             code: None,
         };
 
-        let Attempt { plan, output, .. } = &guard.attempt;
-        guard
-            .notify
-            .report_steps(&plan.name, output, plan.hook.turn.show_output);
-        guard.restrict_last_failure();
+        guard.failures.restrict_last_failure(&guard.attempt);
         guard.describe_hook();
         guard
     }
@@ -189,7 +191,7 @@ impl Guard {
                     tokio::select! {
                         () = self.wait_for_queue_status(until, facts.has_outage) => {}
                         () = backends => {}
-                        ended = wait_for_restart(&starts) => self.note_restart(ended).await,
+                        ended = wait_for_restart(&starts) => self.drift.note_restart(&mut self.attempt, ended).await,
                         Ok(()) = targets.changed() => targets.mark_changed(),
                         Ok(()) = feed.changed(), if self.prepared.is_none() => {}
                         Ok(()) = stage.changed() => {}
@@ -197,7 +199,7 @@ impl Guard {
                 }
                 Task::Exit => {
                     self.prepare_wait(None).await;
-                    self.attempt.abandon_lease();
+                    self.attempt.lease.abandon();
                     return self.code.unwrap_or(0);
                 }
             }
@@ -229,19 +231,22 @@ impl Guard {
 
         self.note_drift().await;
         self.attempt.release_unless_pending();
-        self.report_lost_service().await;
+        self.failures
+            .report_lost_service(&self.attempt, &self.deployer)
+            .await;
     }
 
     /// Saves the last good files and publishes the status. Returns the end of the wait, which is
     /// before `until` if the save or the query about the order must be repeated.
     async fn prepare_wait(&mut self, mut until: Option<Instant>) -> Option<Instant> {
-        if let Err(error) = self.attempt.save_good_files().await {
+        if let Err(error) = self.attempt.good.save(&self.attempt.plan).await {
             self.update(|status| status.fail(error.summary(), status::now()));
             until = until.into_iter().chain([Instant::now() + SAVE_PAUSE]).min();
         }
 
         self.show(true);
-        until.into_iter().chain(self.find_order_poll()).min()
+        let poll = self.order.find_poll(&self.deployer);
+        until.into_iter().chain(poll).min()
     }
 
     /// Saves the settings that have passed, if they have changed and `task` does not save them anyway.
@@ -301,7 +306,7 @@ impl Guard {
         let Some(prepared) = self.prepared.clone() else {
             return;
         };
-        self.attempt.output.learn_secrets(&prepared.secrets);
+        self.attempt.runner.output.learn_secrets(&prepared.secrets);
 
         // A site's files contain the host's name. Identify them by their keys, so that only the
         // first host has to stay healthy for the default time.
@@ -330,7 +335,7 @@ impl Guard {
 
         self.turn.only_reloads = false;
         if comparison.is_current || has_passed {
-            self.cause.passed = Some(view.clone());
+            self.failures.passed = Some(view.clone());
         } else if let Ok(files) = &prepared.files {
             self.turn.only_reloads = Box::pin(self.attempt.would_only_reload(files)).await;
         }
@@ -342,7 +347,7 @@ impl Guard {
 
         self.describe_hook();
         comparison.is_current |= has_passed;
-        if self.drift.has_reboot_loss {
+        if self.drift.detector.has_reboot_loss {
             comparison.update = Update::Change;
         }
         self.deployer.observe(view, comparison);
@@ -389,11 +394,16 @@ impl Guard {
         error.summary()
     }
 
+    async fn note_drift(&mut self) {
+        let has_rendering = self.prepared.is_some();
+        self.drift.check(&mut self.attempt, has_rendering).await;
+    }
+
     fn update(&self, change: impl FnOnce(&mut HookStatus)) {
         self.notify.update(&self.attempt.plan.name, change);
     }
 
     fn print(&self, text: &str) {
-        (self.attempt.print)(Some(&self.attempt.plan.name), text);
+        self.attempt.log(text);
     }
 }

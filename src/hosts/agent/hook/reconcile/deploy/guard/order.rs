@@ -12,8 +12,11 @@ use oxetcd_client::Fault;
 use oxetcd_fleet::rollout::HookStage;
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
 use oxetcd_hookfile::wanted::Content;
+use oxetcd_rollout::host::deployer::Deployer;
 
 use super::Guard;
+use crate::hook::notify::Notify;
+use crate::hook::reconcile::deploy::Attempt;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::storage::owned::list_prunable;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
@@ -33,9 +36,9 @@ const UNORDERED_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which such a hook sends no query to a cluster that cannot decide one.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(600);
 
-/// A hook's in-memory state for keeping the order.
+/// A hook's latest clearance, and the state of polling for the next one.
 #[derive(Default)]
-pub(super) struct OrderContext {
+pub(super) struct OrderGate {
     clearance: Clearance,
     /// The index and the digest of the rendering that `clearance` is about.
     subject: Option<(u64, String)>,
@@ -59,21 +62,22 @@ impl Guard {
             return;
         }
         let Some(prepared) = &self.prepared else {
-            self.order = OrderContext::default();
+            self.order = OrderGate::default();
             return;
         };
 
         let subject = Some((prepared.index, prepared.digest.clone()));
-        let is_poll_due = self.find_order_wait().is_some()
+        let is_poll_due = self.order.find_wait(&self.deployer).is_some()
             && self
-                .find_order_poll()
+                .order
+                .find_poll(&self.deployer)
                 .is_none_or(|time| time <= Instant::now());
         let was_deferred = self.order.clearance.removal_wait.is_some();
         let may_hold_turn = self.deployer.machine().may_hold_turn();
         let has_expired = self.order.is_for_turn && !may_hold_turn;
         if self.order.subject != subject || has_expired || is_poll_due {
             let query = self.to_query(prepared);
-            let mut clearance = self.fetch_clearance(&query).await;
+            let mut clearance = self.order.ask(&self.attempt, &self.deployer, &query).await;
             if clearance.wait.is_none()
                 && let Some(reason) = self.attempt.find_backend_wait()
             {
@@ -83,7 +87,7 @@ impl Guard {
                     ..OrderWait::default()
                 });
             }
-            self.note_clearance(&query, clearance);
+            self.order.note_clearance(&self.attempt, &query, clearance);
             self.order.subject = subject;
             self.order.is_for_turn = may_hold_turn;
         }
@@ -110,97 +114,6 @@ impl Guard {
         if !is_deferred && self.deployer.machine().is_current() {
             self.order.owes_removals = false;
         }
-    }
-
-    /// Returns the time of the next query, if the hook is waiting.
-    pub(super) fn find_order_poll(&self) -> Option<Instant> {
-        self.find_order_wait()?;
-        let asked_at = self.order.asked_at?;
-
-        let waited = asked_at.saturating_duration_since(self.order.waiting_since?);
-        let pause = (waited / 10).clamp(POLL_MIN, POLL_MAX);
-        Some(asked_at + pause.max(POLL_PER_HOST * self.order.clearance.hosts))
-    }
-
-    /// Adds the wait to the hook's status, and logs a new reason.
-    pub(super) fn show_order(&self) {
-        let wait = self.find_order_wait();
-        let plan = &self.attempt.plan;
-        let mut order = plan.to_order();
-        order.wait = wait.cloned();
-        order.owes_removals = self.order.owes_removals;
-        if !plan.is_untried(&self.attempt.record) && !order.owes_removals {
-            order.was_after.clear();
-            order.backends = plan.list_instance_prefixes(false);
-        }
-
-        // A follower cannot confirm a withdrawal while its change is stuck. Do not count other waits,
-        // because a failing follower would block the turns that it is waiting for.
-        let is_change_stuck =
-            wait.is_some_and(|wait| wait.is_stuck) && !self.deployer.machine().is_current();
-
-        let before = self.notify.update(&plan.name, |status| {
-            status.is_behind = false;
-            if let Some(follower) = &mut status.follower {
-                follower.is_failing = is_change_stuck;
-            }
-
-            let progress = status.progress.as_mut()?;
-            match wait {
-                Some(wait) if wait.is_stuck => {
-                    status.halted = Some(wait.reason.clone());
-                    progress.inability = Some(wait.reason.clone());
-                }
-                Some(wait) => status.queued = Some(wait.reason.clone()),
-                None => {}
-            }
-            std::mem::replace(&mut progress.order, order).wait
-        });
-
-        // Hooks on other hosts may be waiting for this status.
-        let is_ordered = self.order.clearance != Clearance::default();
-        if is_ordered && (wait.is_none() || wait != before.as_ref()) {
-            self.notify.report_soon();
-        }
-        if let Some(wait) = wait
-            && before.is_none_or(|before| before.reason != wait.reason)
-        {
-            self.print(&format!("waiting: {}", wait.reason));
-        }
-    }
-
-    fn find_order_wait(&self) -> Option<&OrderWait> {
-        let clearance = &self.order.clearance;
-        let machine = self.deployer.machine();
-
-        if machine.is_current() {
-            clearance
-                .removal_wait
-                .as_ref()
-                .or(clearance.mistake.as_ref())
-        } else if machine.can_defer() {
-            clearance.wait.as_ref()
-        } else {
-            None
-        }
-    }
-
-    fn note_clearance(&mut self, query: &OrderQuery, clearance: Clearance) {
-        if let Some(warning) = &clearance.warning
-            && clearance.warning != self.order.clearance.warning
-        {
-            self.print(&format!("warning: {warning}"));
-        }
-
-        let now = Instant::now();
-        if clearance != self.order.clearance {
-            self.order.waiting_since = Some(now);
-        }
-        // Removals at the start of a hook may have been deferred before a restart.
-        let is_inherited = self.order.subject.is_none() && query.has_removals;
-        self.order.owes_removals |= is_inherited || clearance.removal_wait.is_some();
-        self.order.asked_at = Some(now);
-        self.order.clearance = clearance;
     }
 
     fn to_query(&self, prepared: &Prepared) -> OrderQuery {
@@ -267,14 +180,112 @@ impl Guard {
         };
         follows && !self.deployer.machine().is_current()
     }
+}
 
-    async fn fetch_clearance(&mut self, query: &OrderQuery) -> Clearance {
+impl OrderGate {
+    /// Returns the time of the next query, if the hook is waiting.
+    pub(super) fn find_poll(&self, deployer: &Deployer) -> Option<Instant> {
+        self.find_wait(deployer)?;
+        let asked_at = self.asked_at?;
+
+        let waited = asked_at.saturating_duration_since(self.waiting_since?);
+        let pause = (waited / 10).clamp(POLL_MIN, POLL_MAX);
+        Some(asked_at + pause.max(POLL_PER_HOST * self.clearance.hosts))
+    }
+
+    /// Adds the wait to the hook's status, and logs a new reason.
+    pub(super) fn show(&self, attempt: &Attempt, deployer: &Deployer, notify: &Notify) {
+        let wait = self.find_wait(deployer);
+        let plan = &attempt.plan;
+        let mut order = plan.to_order();
+        order.wait = wait.cloned();
+        order.owes_removals = self.owes_removals;
+        if !plan.is_untried(&attempt.record) && !order.owes_removals {
+            order.was_after.clear();
+            order.backends = plan.list_instance_prefixes(false);
+        }
+
+        // A follower cannot confirm a withdrawal while its change is stuck. Do not count other waits,
+        // because a failing follower would block the turns that it is waiting for.
+        let is_change_stuck =
+            wait.is_some_and(|wait| wait.is_stuck) && !deployer.machine().is_current();
+
+        let before = notify.update(&plan.name, |status| {
+            status.is_behind = false;
+            if let Some(follower) = &mut status.follower {
+                follower.is_failing = is_change_stuck;
+            }
+
+            let progress = status.progress.as_mut()?;
+            match wait {
+                Some(wait) if wait.is_stuck => {
+                    status.halted = Some(wait.reason.clone());
+                    progress.inability = Some(wait.reason.clone());
+                }
+                Some(wait) => status.queued = Some(wait.reason.clone()),
+                None => {}
+            }
+            std::mem::replace(&mut progress.order, order).wait
+        });
+
+        // Hooks on other hosts may be waiting for this status.
+        let is_ordered = self.clearance != Clearance::default();
+        if is_ordered && (wait.is_none() || wait != before.as_ref()) {
+            notify.report_soon();
+        }
+        if let Some(wait) = wait
+            && before.is_none_or(|before| before.reason != wait.reason)
+        {
+            attempt.log(&format!("waiting: {}", wait.reason));
+        }
+    }
+
+    fn find_wait(&self, deployer: &Deployer) -> Option<&OrderWait> {
+        let clearance = &self.clearance;
+        let machine = deployer.machine();
+
+        if machine.is_current() {
+            clearance
+                .removal_wait
+                .as_ref()
+                .or(clearance.mistake.as_ref())
+        } else if machine.can_defer() {
+            clearance.wait.as_ref()
+        } else {
+            None
+        }
+    }
+
+    fn note_clearance(&mut self, attempt: &Attempt, query: &OrderQuery, clearance: Clearance) {
+        if let Some(warning) = &clearance.warning
+            && clearance.warning != self.clearance.warning
+        {
+            attempt.log(&format!("warning: {warning}"));
+        }
+
+        let now = Instant::now();
+        if clearance != self.clearance {
+            self.waiting_since = Some(now);
+        }
+        // Removals at the start of a hook may have been deferred before a restart.
+        let is_inherited = self.subject.is_none() && query.has_removals;
+        self.owes_removals |= is_inherited || clearance.removal_wait.is_some();
+        self.asked_at = Some(now);
+        self.clearance = clearance;
+    }
+
+    async fn ask(
+        &mut self,
+        attempt: &Attempt,
+        deployer: &Deployer,
+        query: &OrderQuery,
+    ) -> Clearance {
         let is_ordered = query.order.has_predecessors()
             || query.has_removals
             || !query.local_successors.is_empty()
-            || self.order.clearance.wait.is_some();
+            || self.clearance.wait.is_some();
         let may_wait = is_ordered || query.can_await_backends || query.awaits_survey;
-        if !may_wait && !self.may_have_to_yield(query) {
+        if !may_wait && !self.may_have_to_yield(deployer, query) {
             return Clearance::default();
         }
 
@@ -283,11 +294,11 @@ impl Guard {
         } else {
             UNORDERED_TIMEOUT
         };
-        let fetching = Box::pin(self.attempt.client.fetch_clearance(query));
+        let fetching = Box::pin(attempt.client.fetch_clearance(query));
         let cause = match timeout(limit, fetching).await {
             Ok(Ok(clearance)) => return clearance,
             Ok(Err(error)) if error.fault() != Fault::Unavailable => {
-                self.order.unsupported_at = Some(Instant::now());
+                self.unsupported_at = Some(Instant::now());
                 return decide_locally(query, &error.to_string());
             }
             Ok(Err(error)) => error.to_string(),
@@ -310,14 +321,14 @@ impl Guard {
     }
 
     /// Returns whether the rendering may be an undo that a hook on another host must precede.
-    fn may_have_to_yield(&self, query: &OrderQuery) -> bool {
+    fn may_have_to_yield(&self, deployer: &Deployer, query: &OrderQuery) -> bool {
         let mut keys = query.scope.keys.iter();
         let has_only_announcements = keys.all(|key| has_announcements(key));
-        let unsupported_at = self.order.unsupported_at;
+        let unsupported_at = self.unsupported_at;
 
         (1..query.index).contains(&query.applied)
             && !has_only_announcements
-            && !self.deployer.machine().is_current()
+            && !deployer.machine().is_current()
             && unsupported_at.is_none_or(|time| time.elapsed() > UNSUPPORTED_PAUSE)
     }
 }

@@ -9,7 +9,7 @@ use oxetcd_fleet::report::TurnStep;
 use super::Guard;
 use crate::hook::command::Outcome;
 use crate::hook::plan::TIMEOUT;
-use crate::hook::reconcile::deploy::apply::{ApplyError, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
 use crate::hook::reconcile::setup::inventory::Inventory;
 use crate::hook::reconcile::setup::owed_starts::OwedStarts;
 use crate::hook::reconcile::setup::packages::to_install_command;
@@ -103,14 +103,14 @@ impl Guard {
             "note: the installation has made no progress for {} s\n",
             TIMEOUT.as_secs()
         );
-        self.attempt.output.push(note.as_bytes());
+        self.attempt.runner.output.push(note.as_bytes());
         Err(ApplyError::PrepareCommand(name, Outcome::TimedOut(TIMEOUT)))
     }
 
     /// Starts the held daemons of the listed packages in a turn that runs no command.
     pub(super) async fn start_held_daemons(&self) -> Result<(), ApplyError> {
         let attempt = &self.attempt;
-        let input = attempt.begin_input();
+        let input = attempt.runner.begin_input();
         let started = Box::pin(start_owed_units(&attempt.plan, &[], &input, &attempt.stage)).await;
         started
             .map_err(|outcome| ApplyError::Command("the start of the daemons".to_owned(), outcome))
@@ -125,30 +125,6 @@ impl Guard {
             self.print(&format!("warning: {error}"));
         }
     }
-
-    /// Returns a note if `error` may only mean that a new package's daemon is not running yet.
-    pub(super) async fn explain_held_daemons(&self, error: &ApplyError) -> Option<&'static str> {
-        let has_failed_check = matches!(error, ApplyError::HookCheck(_));
-        let note = if has_failed_check {
-            NEVER_STARTED
-        } else if error.to_cause().step == TurnStep::Prepare {
-            STARTS_LATER
-        } else {
-            return None;
-        };
-
-        // A new RPM's daemon has not run either, although nothing has held it back.
-        let plan = Arc::clone(&self.attempt.plan);
-        if has_failed_check && plan.has_untried_packages(&self.attempt.record) {
-            return Some(note);
-        }
-        let owed = in_thread(move || OwedStarts::read(&plan)).await.ok()?;
-        if owed.units.is_empty() {
-            None
-        } else {
-            Some(note)
-        }
-    }
 }
 
 async fn read_inventory() -> Result<Inventory, ApplyError> {
@@ -158,4 +134,31 @@ async fn read_inventory() -> Result<Inventory, ApplyError> {
             "neither dpkg nor rpm lists a package on this host; fetch the program with `prepare`",
         ))
     })
+}
+
+/// Returns a note if `error` may only mean that a new package's daemon is not running yet.
+pub(super) async fn explain_held_daemons(
+    attempt: &Attempt,
+    error: &ApplyError,
+) -> Option<&'static str> {
+    let has_failed_check = matches!(error, ApplyError::HookCheck(_));
+    let note = if has_failed_check {
+        NEVER_STARTED
+    } else if error.to_cause().step == TurnStep::Prepare {
+        STARTS_LATER
+    } else {
+        return None;
+    };
+
+    // A new RPM's daemon has not run either, although nothing has held it back.
+    let plan = Arc::clone(&attempt.plan);
+    if has_failed_check && plan.has_untried_packages(&attempt.record) {
+        return Some(note);
+    }
+    let owed = in_thread(move || OwedStarts::read(&plan)).await.ok()?;
+    if owed.units.is_empty() {
+        None
+    } else {
+        Some(note)
+    }
 }

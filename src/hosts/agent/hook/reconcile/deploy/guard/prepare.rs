@@ -17,7 +17,7 @@ use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 use super::Guard;
 use crate::hook::command::{self, CommandSpec};
 use crate::hook::event::state::{Lock, StateError};
-use crate::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{ApplyError, Attempt};
 use crate::hook::reconcile::durability::sync_local;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::setup::system_files::to_sysusers_command;
@@ -61,7 +61,7 @@ impl Guard {
         }
 
         // The commands can take minutes, in which the hook or the fleet may have changed.
-        if *self.attempt.stage.borrow() >= Stage::Stopping {
+        if self.attempt.is_stopping() {
             return Err(ApplyError::Interrupted);
         }
         self.renew_turn(trial).await
@@ -133,23 +133,23 @@ impl Guard {
         stage: watch::Receiver<Stage>,
     ) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.attempt.plan);
-        let mut input = self.attempt.begin_input();
+        let mut input = self.attempt.runner.begin_input();
         input.unit = unconfined::choose_unit(&plan.name, &plan.state);
 
         // Give the commands of following another buffer, so that they leave the output alone.
         self.print(&format!("running {name}"));
-        let output = self.attempt.output.clone();
+        let output = self.attempt.runner.output.clone();
         output.begin_step(TurnStep::of_command(name).unwrap_or_default());
-        self.attempt.output = output.fork();
+        self.attempt.runner.output = output.fork();
         let running = Box::pin(command::run(Arc::new(spec), input, stage));
         let outcome = self.follow_during(running).await;
-        self.attempt.output = output;
+        self.attempt.runner.output = output;
 
         // Sync after a failure too, because the next try may skip the work that seems to be done.
         let synced = self.sync_effects().await;
         if outcome.is_success() {
             synced
-        } else if *self.attempt.stage.borrow() >= Stage::Stopping {
+        } else if self.attempt.is_stopping() {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
         } else if plan.is_service()

@@ -1,21 +1,19 @@
 //! Writes missing or externally edited output files again, without running the hook's command.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use oxetcd_rollout::host::deployer::RepairResult;
 
 use super::Guard;
-use crate::hook::reconcile::deploy::apply::{ApplyError, in_thread};
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::site::in_place;
 use crate::hook::reconcile::storage::drift::save_edits;
 
 impl Guard {
     pub(super) async fn restore_files(&mut self) {
-        let plan = Arc::clone(&self.attempt.plan);
-        let record = self.attempt.record.clone();
-        if plan.is_service()
-            && let Err(error) = in_thread(move || save_edits(&plan, &record)).await
+        let attempt = &self.attempt;
+        if attempt.plan.is_service()
+            && let Err(error) = attempt.on_disk(save_edits).await
         {
             self.print(&format!("warning: {error}"));
         }

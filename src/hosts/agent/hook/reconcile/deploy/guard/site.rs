@@ -8,7 +8,7 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Step;
 
 use super::Guard;
-use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
 use crate::hook::reconcile::storage::refusal::Refusal;

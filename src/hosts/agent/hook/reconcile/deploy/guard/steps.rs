@@ -12,8 +12,8 @@ use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
 use super::Guard;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
-use crate::hook::reconcile::deploy::apply::{ApplyError, Change};
 use crate::hook::reconcile::deploy::contact::{ContactWatch, keep_lost_paths, note_baseline};
+use crate::hook::reconcile::deploy::{ApplyError, Change};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::shutdown::Stage;
 use crate::hook::status;
@@ -53,7 +53,7 @@ impl Guard {
             self.attempt.plan = present.for_rollback(&self.attempt.record);
         }
 
-        self.attempt.output.begin_trial(TrialStyle {
+        self.attempt.runner.output.begin_trial(TrialStyle {
             is_rollback: trial.kind == TrialKind::Rollback,
             keeps_ended: present.is_service(),
         });
@@ -77,14 +77,14 @@ impl Guard {
             // The baseline must reach the disk with the record that precedes the new files.
             self.attempt.record.evidence.baseline = self.deployer.evidence().baseline;
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
-            self.attempt.output.end_step();
+            self.attempt.runner.output.end_step();
         }
 
         if result.is_ok() {
-            Box::pin(self.compare_after_turn(trial)).await;
+            Box::pin(self.drift.compare_after_turn(&mut self.attempt, trial)).await;
         }
         Box::pin(keep_lost_paths(&mut self.attempt)).await;
-        self.attempt.output.end_trial();
+        self.attempt.runner.output.end_trial();
         self.attempt.plan = present;
         result
     }
@@ -185,7 +185,7 @@ impl Guard {
                     .await
             }
             Step::Restore => {
-                attempt.output.begin_step(TurnStep::Files);
+                attempt.runner.output.begin_step(TurnStep::Files);
                 Box::pin(attempt.stop_added_units()).await?;
                 let before = attempt.record.files.clone();
                 attempt.restore().await?;
@@ -205,8 +205,8 @@ impl Guard {
         let state = prepared.state.clone();
 
         let holding = attempt.record.holding.take();
-        attempt.recovery.proven = None;
-        attempt.save_good_files().await?;
+        attempt.good.proven = None;
+        attempt.good.save(&attempt.plan).await?;
         let change = attempt.stage_update(prepared, trial.terms.update).await?;
         attempt.forget_ending_announcements(&change.obsolete_units);
 
@@ -326,7 +326,7 @@ impl Guard {
     async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {
         let staged = work.staged();
         if staged.change.has_new_content() {
-            self.attempt.output.begin_step(TurnStep::Files);
+            self.attempt.runner.output.begin_step(TurnStep::Files);
         }
         self.attempt.replace(&mut staged.change).await?;
         self.attempt.print_lines();

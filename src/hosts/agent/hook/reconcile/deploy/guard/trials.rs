@@ -6,7 +6,7 @@ use oxetcd_rollout::host::Outcome;
 use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
 
 use super::{Guard, Passed};
-use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::status;
 
@@ -22,7 +22,7 @@ impl Guard {
             TrialKind::Restart => self.restart(trial).await,
         }
 
-        let follower = self.attempt.recovery.postponed_by.take();
+        let follower = self.attempt.postponed_by.take();
         self.update_progress(|progress| progress.postponed_by = follower);
     }
 
@@ -38,7 +38,7 @@ impl Guard {
         // point. Do not reset the time on a retry, because a retry might log only that systemd
         // refused another start.
         if !self.attempt.record.is_command_pending {
-            self.cause.since = status::now();
+            self.failures.since = status::now();
         }
         self.update_progress(|progress| progress.attempt = Some(index));
 
@@ -108,7 +108,9 @@ impl Guard {
             if self.attempt.plan.stops && fault.kind != FaultKind::MissingKeys {
                 self.code = Some(error.code());
             }
-            self.turn.failure = Some(self.report_error(error).await);
+            let prepared = self.prepared.as_ref();
+            let reporting = self.failures.report_error(&self.attempt, prepared, error);
+            self.turn.failure = Some(reporting.await);
         }
 
         self.fail(error);

@@ -19,7 +19,7 @@ use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
 
 use super::Guard;
 use crate::health::count_restarts;
-use crate::hook::reconcile::deploy::apply::ApplyError;
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::rewind::read_past;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::{Prepared, SourceCheck, look_up_host, prepare};

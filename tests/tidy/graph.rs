@@ -56,7 +56,7 @@ const BOUNDARIES: &[&str] = &[
     "src/hosts/agent/hook/reconcile/edits.rs",
     "src/hosts/agent/hook/reconcile/run.rs",
     "src/hosts/agent/hook/reconcile/site/announcer.rs",
-    "src/hosts/agent/hook/reconcile/storage/owned/mod.rs",
+    "src/hosts/agent/hook/reconcile/owned/mod.rs",
     "src/hosts/site/hook.rs",
     "src/hosts/site/plan/planner.rs",
 ];
@@ -78,6 +78,23 @@ fn the_module_graph_has_no_circle() {
     }
     complaints.extend(circles(&files));
     report(&complaints);
+}
+
+/// Nearly every part of a state hook reads its plan, so the plan may use no folder that reads it too.
+#[test]
+fn the_plan_of_a_state_hook_is_in_no_circle_of_rooms() {
+    let agent = "src/hosts/agent/";
+    let files = Modules::read(agent, &sources(agent)).arrows();
+    let inside = rooms(&files, "src/hosts/agent/hook/reconcile/");
+
+    let plan = "src/hosts/agent/hook/reconcile/plan";
+    let reached = reach(&inside, plan);
+    assert!(!reached.is_empty(), "{plan} was not found");
+    assert!(
+        !reached.contains(plan),
+        "one of these uses the plan: {:?}",
+        inside[plan]
+    );
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! These modules control a hook:
 //!
 //! - `run` has the main loop.
+//! - `executor` carries out the tasks of the hook's state machine.
+//! - `owned` records which paths the hook has created, and decides which to prune.
 //! - `plan` has the hook's settings.
 //! - `schedule` decides when the hook acts.
 //! - `edits` has the digests that reveal edited settings.
@@ -12,7 +14,7 @@
 //! - `setup` installs a service's packages, and applies its users and kernel parameters.
 //! - `retirement` stops and prunes what a removed hook has created.
 //! - `compat` converts the state of releases in which a site's announcer is one of the hook's files.
-//! - `commands` supports one-off commands such as `etcdctl hook write`.
+//! - `once` and `preview` support one-off commands such as `etcdctl hook write`.
 //!
 //! A change passes through these modules:
 //!
@@ -26,21 +28,25 @@
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. A guarded hook
 //! also saves its progress between steps.
 
-mod commands;
 mod compat;
 mod deploy;
 mod durability;
 mod edits;
 mod effective;
+mod executor;
 pub(super) mod keys;
 mod link;
 mod loading;
+mod once;
 mod output;
+pub(super) mod owned;
 mod owned_units;
 mod owners;
 mod plan;
 mod plan_warnings;
+mod preview;
 pub(super) mod rendering;
+mod resolver;
 mod retirement;
 mod revert;
 mod run;
@@ -52,17 +58,18 @@ mod signature;
 mod site;
 pub(super) mod storage;
 mod undo;
+mod unit_files;
 mod units;
 mod versions;
 mod writable;
 
-pub use commands::once::{OnceError, write_once};
-pub use commands::preview::{KeyChange, Previewer};
 pub(super) use deploy::ApplyError;
 pub(super) use keys::feed::{Feeds, Relisting};
 pub(super) use keys::prefix_watch::PrefixWatch;
 pub use keys::state::{read_part, read_state};
+pub use once::{OnceError, write_once};
 pub use plan::StatePlan;
+pub use preview::{KeyChange, Previewer};
 pub use rendering::installed::{check_templates, guess_type_mistakes};
 pub use rendering::secrecy::SecretTemplates;
 pub(super) use retirement::Retirement;

@@ -24,11 +24,11 @@ use oxetcd_template::engine::{OrderVerdicts, Variables};
 use oxetcd_template::host::HostVariable;
 use oxetcd_template::watched::subject::Subject;
 
-use super::loading::UnitFiles;
 use super::output::directory::resolve;
 use super::output::{self, Signature, WriteError};
-use super::rendering::resolver::Resolver;
+use super::resolver::Resolver;
 use super::secrecy_cache::SecrecyCache;
+use super::unit_files::UnitFiles;
 use super::units::UnitTurn;
 use crate::hook::command::CommandSpec;
 use crate::hook::hold::ACCEPT;

@@ -1,5 +1,5 @@
 //! Runs one state hook. When the watched keys change, the `schedule` module decides when to render
-//! the templates. The `guard` module then installs the rendered files and runs the hook's command.
+//! the templates. The `executor` module then installs the rendered files and runs the hook's command.
 
 use std::cell::{Cell, OnceCell};
 use std::path::PathBuf;
@@ -20,11 +20,12 @@ use oxetcd_hookfile::render::ClaimError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::sandbox;
 
-use super::commands::once::lock_gate;
-use super::deploy::Attempt;
-use super::deploy::guard::Guard;
+use super::deploy::Applier;
+use super::executor::Executor;
 use super::keys::feed::{Feed, FeedState, Feeds, Relisting};
+use super::once::lock_gate;
 use super::output::Signature;
+use super::owned;
 use super::plan::StatePlan;
 use super::rendering::empty_source::wait_for_sources;
 use super::rendering::latest::HookRenderer;
@@ -36,7 +37,6 @@ use super::storage::backup;
 use super::storage::claim::{claim, wait_for_release};
 use super::storage::inheritance::{inherit_passed_commands, inherit_pending_command};
 use super::storage::origin::Origin;
-use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
 use super::{compat, undo, writable};
@@ -70,11 +70,11 @@ struct Run {
     /// The rendering task, which returns `None` if the hook is stopping.
     work: JoinSet<Option<Prepared>>,
     /// The task that writes the files and runs the hook's command. It returns the hook's exit code.
-    guard: JoinSet<u8>,
-    /// The channel that passes the latest rendered files to the `guard` task, which applies them.
+    executor: JoinSet<u8>,
+    /// The channel that passes the latest rendered files to the `executor` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
     /// The ID of the cluster's latest request to reread the hook file and the keys. For example,
-    /// `etcdctl rollout wait` causes such a request. The `guard` task sets this value.
+    /// `etcdctl rollout wait` causes such a request. The `executor` task sets this value.
     probe: watch::Sender<u64>,
     /// The warnings of the last rendering.
     warnings: Vec<String>,
@@ -154,7 +154,7 @@ pub(in crate::hook) async fn run(
         record,
         signature: Signature::new(),
         work: JoinSet::new(),
-        guard: JoinSet::new(),
+        executor: JoinSet::new(),
         targets: watch::Sender::new(None),
         probe: watch::Sender::new(0),
         warnings: Vec::new(),
@@ -183,13 +183,13 @@ pub(in crate::hook) async fn run(
     let balancer = Balancer::start(&run.plan, &run.record, feeds, &client, &run.notify);
     let plan = Arc::clone(&run.plan);
     let record = run.record.clone();
-    let mut attempt = Attempt::new(plan, client, file, record, run.stage.clone(), print);
-    attempt.balancer = balancer;
+    let mut applier = Applier::new(plan, client, file, record, run.stage.clone(), print);
+    applier.balancer = balancer;
 
     let notify = Rc::clone(&run.notify);
     let claims = Rc::clone(&run.claims);
-    let guard = Guard::new(
-        attempt,
+    let executor = Executor::new(
+        applier,
         notify,
         claims,
         registration,
@@ -198,8 +198,9 @@ pub(in crate::hook) async fn run(
         is_rolling_back,
     );
 
-    let own_writes = guard.own_writes.subscribe();
-    run.guard.spawn_local(guard.run(run.feed.state.clone()));
+    let own_writes = executor.own_writes.subscribe();
+    run.executor
+        .spawn_local(executor.run(run.feed.state.clone()));
     Ok(run.run_until_stopped(own_writes).await)
 }
 
@@ -282,7 +283,7 @@ impl Run {
                         return code;
                     }
                 }
-                Some(code) = self.guard.join_next() => return code.unwrap_or(1),
+                Some(code) = self.executor.join_next() => return code.unwrap_or(1),
                 Ok(()) = feed.changed(), if !is_stopping => {
                     let state = feed.borrow_and_update().clone();
                     self.handle_feed(state);
@@ -436,7 +437,7 @@ impl Run {
                 }
 
                 self.show_warnings(&prepared);
-                // Schedule a retry here if rendering failed. The `self.guard` task, which receives
+                // Schedule a retry here if rendering failed. The `self.executor` task, which receives
                 // the result and writes the files, does not retry rendering.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());

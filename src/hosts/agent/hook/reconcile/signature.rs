@@ -5,8 +5,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::output::{self, Signature};
+use super::owned::OwnedPaths;
 use super::plan::{FilePlan, StatePlan};
-use super::storage::owned::OwnedPaths;
 
 impl StatePlan {
     /// Returns metadata that changes whenever one of the hook's paths is edited, replaced or

@@ -37,7 +37,7 @@ pub(super) use self::rules::Presence;
 use self::rules::{HookFacts, HostHooks};
 use self::task::RemovalTask;
 use super::notify::Notify;
-use super::reconcile::storage::owned;
+use super::reconcile::owned;
 use super::reconcile::storage::record::RenderRecord;
 use super::set::HookSet;
 use super::shutdown::Stage;

@@ -28,7 +28,7 @@ use super::site::Following;
 use crate::hook::event::state::StateError;
 use crate::hook::notify::Notify;
 use crate::hook::plan::{HookPlan, PlanError};
-use crate::hook::reconcile::storage::owned::is_restoring_undo;
+use crate::hook::reconcile::owned::is_restoring_undo;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::{
     ApplyError, Retirement, Undo, fetch_last_change, find_undo, find_undo_in_site,

@@ -19,7 +19,7 @@ use super::contact::ContactWatch;
 use super::observer::Observer;
 use super::process::TurnProcess;
 use super::verify::Verification;
-use super::{ApplyError, Attempt};
+use super::{Applier, ApplyError};
 use crate::announce::withhold::{Selection, is_supported_by};
 use crate::health::HealthTracker;
 use crate::hook::command::Outcome;
@@ -75,9 +75,9 @@ pub(crate) struct TrialTerms {
 /// services.
 pub(crate) struct Activation {
     pub(crate) turn: TurnMachine,
-    pub(super) terms: TrialTerms,
+    pub(crate) terms: TrialTerms,
     observer: Observer,
-    pub(super) contact: ContactWatch,
+    pub(crate) contact: ContactWatch,
     health: HealthTracker,
     /// Whether the hold has begun. It begins again after a failure during a cluster outage.
     has_begun_hold: bool,
@@ -164,17 +164,17 @@ impl Activation {
         true
     }
 
-    async fn decide(&mut self, attempt: &Attempt) -> TurnAction {
+    async fn decide(&mut self, applier: &Applier) -> TurnAction {
         let is_after_command = self.is_after_command();
         if is_after_command {
             self.service_lock = None;
-            self.look_for_newer_files(&attempt.plan, &attempt.record);
+            self.look_for_newer_files(&applier.plan, &applier.record);
         }
 
         let mut observed = self.observer.observe(is_after_command).await;
         observed.has_newer_files = self.has_newer_files;
-        if let Some(balancer) = &attempt.balancer {
-            observed.empty_backends = balancer.list_empty(attempt.plan.hook.backends());
+        if let Some(balancer) = &applier.balancer {
+            observed.empty_backends = balancer.list_empty(applier.plan.hook.backends());
         }
         if self.turn.has_run_command() {
             observed.arrival = self.observer.observe_arrivals(self.turn.phase()).await;
@@ -207,7 +207,7 @@ impl Activation {
     }
 }
 
-impl Attempt {
+impl Applier {
     /// Begins a turn by withdrawing the services' announcements. Returns once the hook's output
     /// files are allowed to be replaced.
     ///

@@ -23,13 +23,13 @@ use crate::hook::elsewhere;
 use crate::hook::environment::hook_variables;
 use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::{NewFile, WriteError, is_atomic, sync_each};
+use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::owned_units::{list_owned_units, unload_pruned};
 use crate::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
 use crate::hook::reconcile::site::inputs::BalancerInputs;
 use crate::hook::reconcile::storage::backup;
-use crate::hook::reconcile::storage::owned::OwnedPaths;
 use crate::hook::reconcile::storage::record::{RecordFile, RenderRecord};
 use crate::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all};
 use crate::hook::shutdown::Stage;
@@ -37,7 +37,7 @@ use crate::hook::tail::OutputTail;
 
 /// The owner of a hook's state file, which changes the host and records each change there. It lives
 /// as long as the hook.
-pub(crate) struct Attempt {
+pub(crate) struct Applier {
     pub(crate) plan: Arc<StatePlan>,
     pub(crate) client: Arc<Client>,
     file: Arc<RecordFile>,
@@ -121,7 +121,7 @@ impl Change {
     }
 }
 
-impl Attempt {
+impl Applier {
     pub(crate) fn new(
         plan: Arc<StatePlan>,
         client: Arc<Client>,

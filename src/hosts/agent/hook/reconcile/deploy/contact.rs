@@ -15,13 +15,13 @@ use oxetcd_rollout::host::contact::{ContactCheck, ContactPath, ContactVerdict};
 use oxetcd_rollout::host::deployer::{Deployer, Trial, TrialKind};
 use oxetcd_rollout::host::turn::TurnMachine;
 
-use super::{ApplyError, Attempt};
+use super::{Applier, ApplyError};
 
 /// The pause between two surveys.
 const SURVEY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The question that a turn has to answer about the host's contact with the cluster.
-pub(super) enum ContactWatch {
+pub(crate) enum ContactWatch {
     Off,
     /// A change must keep open the paths that worked before it.
     Change {
@@ -36,16 +36,16 @@ pub(super) enum ContactWatch {
 }
 
 impl ContactWatch {
-    pub(super) fn new(trial: &Trial, attempt: &Attempt) -> Self {
+    pub(crate) fn new(trial: &Trial, applier: &Applier) -> Self {
         if let Some(path) = trial.terms.lost_contact {
             return Self::Rollback(path);
         }
-        let baseline = &attempt.record.site.contact;
+        let baseline = &applier.record.site.contact;
         if trial.kind != TrialKind::Change || baseline.is_empty() {
             return Self::Off;
         }
 
-        let check = ContactCheck::new(baseline, attempt.plan.verify_timeout());
+        let check = ContactCheck::new(baseline, applier.plan.verify_timeout());
         Self::Change {
             check: watch::Sender::new(check),
             surveys: JoinSet::new(),
@@ -53,7 +53,7 @@ impl ContactWatch {
     }
 
     /// Follows `turn`, and fails once contact is lost. Call this before each decision of the turn.
-    pub(super) async fn poll(
+    pub(crate) async fn poll(
         &mut self,
         turn: &TurnMachine,
         client: &Arc<Client>,
@@ -79,42 +79,42 @@ impl ContactWatch {
 
     /// Waits for the verdict at the end of the turn of a change. It makes a new survey, because a
     /// unit may load its rules some time after its start.
-    pub(super) async fn confirm(&mut self, attempt: &mut Attempt) -> Result<(), ApplyError> {
+    pub(crate) async fn confirm(&mut self, applier: &mut Applier) -> Result<(), ApplyError> {
         let Self::Change { check, surveys } = self else {
             return Ok(());
         };
         surveys.abort_all();
 
-        let client = Arc::clone(&attempt.client);
+        let client = Arc::clone(&applier.client);
         loop {
-            attempt.follow_during(survey(&client, check)).await;
+            applier.follow_during(survey(&client, check)).await;
             match check.borrow().judge(Instant::now()) {
                 ContactVerdict::Intact => {
-                    attempt.record.site.contact.clear();
+                    applier.record.site.contact.clear();
                     return Ok(());
                 }
                 ContactVerdict::Lost(path) => return Err(ApplyError::Contact(path)),
-                ContactVerdict::Pending => attempt.runner.output.begin_step(TurnStep::Contact),
+                ContactVerdict::Pending => applier.runner.output.begin_step(TurnStep::Contact),
             }
 
-            if attempt.is_stopping() {
+            if applier.is_stopping() {
                 return Err(ApplyError::Interrupted);
             }
-            attempt.follow_during(sleep(SURVEY_PAUSE)).await;
+            applier.follow_during(sleep(SURVEY_PAUSE)).await;
         }
     }
 }
 
 /// Records the paths that work before a change of a site's service. There are none if the local
 /// daemon is down, or older than 0.7.0.
-pub(super) async fn note_baseline(attempt: &mut Attempt) {
-    if attempt.plan.hook.site.is_none() {
+pub(crate) async fn note_baseline(applier: &mut Applier) {
+    if applier.plan.hook.site.is_none() {
         return;
     }
 
     // Keep the recorded paths, because an earlier try may have closed them.
-    let survey = survey_contact(&attempt.client).await.unwrap_or_default();
-    let baseline = &mut attempt.record.site.contact;
+    let survey = survey_contact(&applier.client).await.unwrap_or_default();
+    let baseline = &mut applier.record.site.contact;
     for path in ContactPath::list_open(&survey) {
         if !baseline.contains(&path) {
             baseline.push(path);
@@ -124,24 +124,24 @@ pub(super) async fn note_baseline(attempt: &mut Attempt) {
 
 /// Reduces the baseline to the paths that are lost, unless the change is unfinished. Later changes must
 /// reopen those paths, because no rollback reverses a command such as `prepare`.
-pub(super) async fn keep_lost_paths(attempt: &mut Attempt) {
-    let baseline = &mut attempt.record.site.contact;
-    if baseline.is_empty() || attempt.record.is_command_pending {
+pub(crate) async fn keep_lost_paths(applier: &mut Applier) {
+    let baseline = &mut applier.record.site.contact;
+    if baseline.is_empty() || applier.record.is_command_pending {
         return;
     }
 
-    if let Ok(survey) = survey_contact(&attempt.client).await {
+    if let Ok(survey) = survey_contact(&applier.client).await {
         baseline.retain(|path| path.is_missing(&survey));
     }
 }
 
 /// Tells `deployer` whether the host has contact, after a rollback or an interrupted change.
-pub(super) async fn survey_between_trials(deployer: &mut Deployer, attempt: &mut Attempt) {
+pub(crate) async fn survey_between_trials(deployer: &mut Deployer, applier: &mut Applier) {
     sleep(SURVEY_PAUSE).await;
-    let survey = survey_contact(&attempt.client).await.ok();
+    let survey = survey_contact(&applier.client).await.ok();
     let has_ended_wait = deployer.surveyed(survey.as_ref(), Instant::now());
     if has_ended_wait && let Some(survey) = survey {
-        let baseline = &mut attempt.record.site.contact;
+        let baseline = &mut applier.record.site.contact;
         baseline.retain(|path| path.is_missing(&survey));
     }
 }

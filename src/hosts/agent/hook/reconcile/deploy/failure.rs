@@ -3,10 +3,10 @@
 use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, bound_output};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 
-use super::{ApplyError, Attempt};
+use super::{Applier, ApplyError};
 use crate::hook::status;
 
-impl Attempt {
+impl Applier {
     /// Returns `error` with the output of the last command, for the host's report.
     pub(crate) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
         let text = error.take_output(&self.runner.output);
@@ -16,7 +16,7 @@ impl Attempt {
     }
 
     /// Returns a failure that quotes `text` as its output, as far as `show-output` allows.
-    pub(super) fn describe_failure(
+    pub(crate) fn describe_failure(
         &self,
         cause: FailureCause,
         reason: String,

@@ -9,7 +9,7 @@ use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
 
-use super::{ApplyError, Attempt, Change, in_thread};
+use super::{Applier, ApplyError, Change, in_thread};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::reconcile::output::{NewFile, write_new};
@@ -30,7 +30,7 @@ const LOCK_EVERY: Duration = Duration::from_millis(50);
 /// they are checked.
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
-impl Attempt {
+impl Applier {
     /// Validates each file in `new` with its template's `check` command, if the template has one.
     pub(crate) async fn check_each(&self, new: &[NewFile]) -> Result<(), ApplyError> {
         for file in new {
@@ -95,7 +95,7 @@ impl Attempt {
     /// to run.
     ///
     /// The old files are restored if the check fails. They are also restored if `change` is dropped
-    /// without a call to [`Attempt::replace`].
+    /// without a call to [`Applier::replace`].
     pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
         match &change.installed {
             Some(installed) if installed.is_intact() => return Ok(()),

@@ -1,13 +1,12 @@
 //! Installs rendered files, runs the hook's command, and rolls back after a failure.
 //!
-//! - `guard` carries out the decisions of the hook's state machine,
-//!   `oxetcd_rollout::host::deployer`.
 //! - `trial` compares files, and restores those that `good_files` keeps.
 //! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.
 //! - `runner` runs commands, and `error` has the reasons for a failure.
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.
+//! - `units` decides whether the host leaves its balancers for a turn, and which steps run.
 //! - `process` manages the child processes for `activate`.
 //! - `observer` monitors the affected services.
 //! - `arrivals` monitors the named services that were not announced before.
@@ -19,23 +18,23 @@ pub(crate) mod activate;
 mod apply;
 mod arrivals;
 pub(crate) mod cause;
-mod contact;
+pub(crate) mod contact;
 mod deferred;
 mod error;
 mod failure;
 pub(crate) mod file_checks;
 mod good_files;
-pub(crate) mod guard;
 mod lease;
 pub(crate) mod observer;
 pub(crate) mod process;
 mod runner;
 pub(crate) mod stage;
 pub(crate) mod trial;
+mod units;
 mod verify;
 pub(crate) mod withheld;
 
-pub(crate) use apply::{Attempt, Change};
+pub(crate) use apply::{Applier, Change};
 pub(crate) use error::{ApplyError, in_thread};
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_rollout::host::turn::TICK;
 
 use super::verify::Verification;
-use super::{ApplyError, Attempt};
+use super::{Applier, ApplyError};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::reconcile::loading;
 use crate::hook::shutdown::Stage;
@@ -43,27 +43,27 @@ impl TurnProcess {
     }
 
     /// Starts the hook's command, which ends once the new files are loaded.
-    pub(crate) fn start_command(attempt: &Attempt) -> Self {
-        Self::spawn(&attempt.plan.spec, |spec, stage| {
+    pub(crate) fn start_command(applier: &Applier) -> Self {
+        Self::spawn(&applier.plan.spec, |spec, stage| {
             loading::run_command(
-                Arc::clone(&attempt.plan),
+                Arc::clone(&applier.plan),
                 spec,
-                attempt.runner.begin_input(),
+                applier.runner.begin_input(),
                 stage,
             )
         })
     }
 
     /// Runs the hook's command as a reload outside a turn, and enforces its timeout.
-    pub(crate) async fn reload(attempt: &Attempt) -> Result<(), ApplyError> {
-        let limit = attempt.plan.spec.timeout;
-        let mut process = Self::start_command(attempt);
+    pub(crate) async fn reload(applier: &Applier) -> Result<(), ApplyError> {
+        let limit = applier.plan.spec.timeout;
+        let mut process = Self::start_command(applier);
 
         loop {
             if let Some(limit) = limit {
                 process.enforce(limit);
             }
-            let stage = *attempt.stage.borrow();
+            let stage = *applier.stage.borrow();
             match process.wait(stage).await {
                 Some(outcome) if outcome.is_success() => return Ok(()),
                 Some(outcome) => return Err(ApplyError::Command("the reload".to_owned(), outcome)),
@@ -72,9 +72,9 @@ impl TurnProcess {
         }
     }
 
-    pub(crate) fn start_verify(attempt: &Attempt, spec: &CommandSpec) -> Self {
+    pub(crate) fn start_verify(applier: &Applier, spec: &CommandSpec) -> Self {
         Self::spawn(spec, |spec, stage| {
-            Verification::new(attempt, &attempt.plan).run(spec, stage)
+            Verification::new(applier, &applier.plan).run(spec, stage)
         })
     }
 

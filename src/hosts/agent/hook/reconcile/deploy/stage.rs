@@ -9,12 +9,12 @@ use oxetcd_hookfile::wanted::{Content, Rendered, to_digests};
 use crate::hook::reconcile::output::{
     self, Difference, NewFile, Operation, Staging, WriteError, directory,
 };
+use crate::hook::reconcile::owned::{OwnedPaths, Removals};
 use crate::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::hook::reconcile::site::modes::apply_default_modes;
 use crate::hook::reconcile::storage::backup;
 use crate::hook::reconcile::storage::claim::check_tree_path;
 use crate::hook::reconcile::storage::drift::{is_left_alone, may_commit_edit};
-use crate::hook::reconcile::storage::owned::{OwnedPaths, Removals};
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::unchecked::{locate_old, restore_old_files};
 use crate::hook::reconcile::writable::is_read_only;

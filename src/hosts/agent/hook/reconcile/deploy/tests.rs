@@ -23,12 +23,12 @@ use super::stage::{prepare_commit, stage};
 use crate::hook::plan::HookPlan;
 use crate::hook::reconcile::output::fault::INJECTOR;
 use crate::hook::reconcile::output::fault_point;
+use crate::hook::reconcile::owned::{
+    OwnedPaths, Removals, describe_present, is_restoring_undo, list_left, list_present,
+};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::backup::{clear_directories, locate_removed};
 use crate::hook::reconcile::storage::good::FileSet;
-use crate::hook::reconcile::storage::owned::{
-    OwnedPaths, Removals, describe_present, is_restoring_undo, list_left, list_present,
-};
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all, restore_old_files};
 use crate::hook::reconcile::undo::Undo;

@@ -8,21 +8,21 @@ use oxetcd_rollout::host::deployer::{Comparison, Update};
 
 use super::good_files::GoodFiles;
 use super::stage::save_old_files;
-use super::{ApplyError, Attempt, Change, in_thread};
+use super::{Applier, ApplyError, Change, in_thread};
 use crate::hook::environment::hook_variables;
 use crate::hook::reconcile::output::{is_in_place, open_file};
+use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::in_place::classify_update;
 use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone, may_commit_edit};
 use crate::hook::reconcile::storage::good::FileSet;
-use crate::hook::reconcile::storage::owned::OwnedPaths;
 use crate::hook::reconcile::storage::unchecked::{
     has_unchecked_files, install_all, restore_old_files,
 };
 
-impl Attempt {
+impl Applier {
     /// Compares the files on disk with the rendered files. An unreadable file counts as different,
     /// so that the hook tries to replace it and reports the error.
     pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
@@ -386,7 +386,7 @@ impl Attempt {
     pub(crate) async fn commit_rollback(&mut self) {
         if let Some(proven) = self.good.proven.take() {
             self.good.unsaved = Some(proven);
-            // Ignore an error, because `Guard::run` retries the save.
+            // Ignore an error, because `Executor::run` retries the save.
             let _ = self.good.save(&self.plan).await;
         }
         self.forget_other_switches();

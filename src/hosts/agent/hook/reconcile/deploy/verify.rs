@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use oxetcd_hookfile::schema::probe::Probe;
 use oxetcd_system::host::stderr;
 
-use super::Attempt;
+use super::Applier;
 use crate::health::{HealthFault, HealthTracker, to_health_command};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::reconcile::plan::StatePlan;
@@ -26,16 +26,16 @@ pub(super) struct Verification {
 }
 
 impl Verification {
-    pub(super) fn new(attempt: &Attempt, plan: &StatePlan) -> Self {
+    pub(super) fn new(applier: &Applier, plan: &StatePlan) -> Self {
         // A `health` command leaves the sandbox, so that it can do what root can do by hand, such as `podman exec`.
-        let mut input = attempt.runner.begin_input();
+        let mut input = applier.runner.begin_input();
         if plan.has_health_command() {
             input.unit = unconfined::choose_unit(&plan.name, &plan.state);
         }
 
         Self {
             probe: plan.probe.clone(),
-            address: attempt.record.site.address.clone(),
+            address: applier.record.site.address.clone(),
             input,
         }
     }

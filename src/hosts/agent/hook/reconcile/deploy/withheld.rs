@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::rollout::TurnTerms;
 
-use super::Attempt;
+use super::Applier;
 use crate::announce::withhold::{self, Selection};
 use crate::hook::shutdown::Stage;
 use crate::services::list_announced;
@@ -18,9 +18,9 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Attempt {
+impl Applier {
     /// Returns whether the services stay unannounced until `verify` has passed.
-    pub(super) fn withholds(&self) -> bool {
+    pub(crate) fn withholds(&self) -> bool {
         self.plan.withholds() || self.record.site.has_failed_undo
     }
 
@@ -31,7 +31,7 @@ impl Attempt {
 
     /// Withdraws the instance if the turn that has just failed is an undo that gets no rollback. A
     /// failed check or reload leaves the undone release running, and that release may look healthy.
-    pub(super) async fn withdraw_after_failed_undo(&mut self, granted: &TurnTerms) {
+    pub(crate) async fn withdraw_after_failed_undo(&mut self, granted: &TurnTerms) {
         if !granted.forbids_rollback || self.is_stopping() {
             return;
         }

@@ -3,14 +3,13 @@
 //! The exit status alone does not prove that. systemd restarts a service from its cached unit, and
 //! `systemctl reload` only sends a signal to nginx or HAProxy, which may keep its old configuration.
 //!
-//! - `units` makes systemd read the unit files that a hook has written.
 //! - `reload` waits for the result of a balancer's reload.
 //! - `master` inspects a balancer's processes.
 
 mod master;
 mod reload;
-mod units;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,10 +21,10 @@ use oxetcd_hookfile::units::list_named_units;
 use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
-pub(super) use self::units::UnitFiles;
 use super::owned_units::has_systemd;
 use super::plan::StatePlan;
 use super::setup::{self, Runner};
+use super::unit_files::find_stale;
 use super::units::{UnitTurn, activate};
 use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::shutdown::Stage;
@@ -148,7 +147,7 @@ async fn load(
     }
 
     let confirming = async {
-        units::confirm(&unread).await?;
+        confirm_units(&unread).await?;
         for reload in &reloads {
             reload.confirm(&words, &tail.secrets()).await?;
         }
@@ -212,4 +211,17 @@ fn split_words(spec: &CommandSpec) -> Vec<String> {
         .filter(|word| !word.is_empty())
         .map(String::from)
         .collect()
+}
+
+/// Checks that systemd has read the present files of `units`.
+async fn confirm_units(units: &BTreeSet<String>) -> Result<(), NotLoaded> {
+    match find_stale(units).await {
+        None => Ok(()),
+        Some(unit) => Err(NotLoaded {
+            reason: format!(
+                "systemd has not read the changed {unit}; begin the command with `systemctl daemon-reload`"
+            ),
+            messages: Vec::new(),
+        }),
+    }
 }

@@ -86,7 +86,7 @@ impl HookRenderer {
             self.update(HookStatus::unblock);
         }
 
-        // Leave `awaits_rendering` set after an error. Otherwise the hook would look up to date until the guard reports it.
+        // Leave `awaits_rendering` set after an error. Otherwise the hook would look up to date until the executor reports it.
         if prepared.files.is_ok() {
             self.update(|status| status.awaits_rendering = false);
         }

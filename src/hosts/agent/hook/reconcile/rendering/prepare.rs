@@ -20,11 +20,11 @@ use oxetcd_template::sandbox::{self, Job, Rendering};
 use oxetcd_template::watched::tree::Tree;
 
 use crate::hook::reconcile::output::Signature;
+use crate::hook::reconcile::owned::Removals;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::site::inputs::BalancerInputs;
 use crate::hook::reconcile::site::instances::to_backends;
 use crate::hook::reconcile::storage::origin::find_hold;
-use crate::hook::reconcile::storage::owned::Removals;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::status::Hold;
 

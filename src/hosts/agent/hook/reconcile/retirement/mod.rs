@@ -28,13 +28,13 @@ use oxetcd_system::host::atomic_file::remove_if_exists;
 use self::reload::Reload;
 use self::units::are_stopped;
 use super::deploy::process::TurnProcess;
-use super::deploy::{ApplyError, Attempt, Change};
+use super::deploy::{Applier, ApplyError, Change};
 use super::output::Signature;
+use super::owned;
 use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
 use super::plan::StatePlan;
 use super::rendering::prepare::{Prepared, SourceCheck};
 use super::site::replaceable::ReplaceableFiles;
-use super::storage::owned;
 use super::storage::record::RecordFile;
 use super::storage::unchecked::restore_old_files;
 use super::units::to_unit_call;
@@ -45,7 +45,7 @@ use crate::systemd::UnitState;
 
 /// The retirement of one hook. It holds the lock of the hook's state file.
 pub(in crate::hook) struct Retirement {
-    attempt: Attempt,
+    applier: Applier,
     /// The hook's settings, but without files.
     plan: StatePlan,
     /// The empty set of files that the hook now wants.
@@ -97,9 +97,9 @@ impl Retirement {
         let has_acted =
             record.site.acted_at > 0 || record.has_never_passed() && record.is_command_pending;
         let client = Arc::clone(client);
-        let attempt = Attempt::new(Arc::new(plan.clone()), client, file, record, stage, print);
+        let applier = Applier::new(Arc::new(plan.clone()), client, file, record, stage, print);
         Ok(Self {
-            attempt,
+            applier,
             reload: Reload::choose(&plan.hook, dests),
             has_unit_files: dests.iter().flatten().any(|part| part == "systemd"),
             has_undone_restart: has_acted && plan.withholds(),
@@ -115,8 +115,8 @@ impl Retirement {
         let noted = ReplaceableFiles::update(&self.plan.state, |files| {
             files.end_prepare();
             // After the rollback of a first version, the record has the host's own files.
-            if !self.attempt.record.has_never_passed() {
-                files.retired.extend(self.attempt.record.files.clone());
+            if !self.applier.record.has_never_passed() {
+                files.retired.extend(self.applier.record.files.clone());
             }
         });
         noted.map_err(ApplyError::Write)
@@ -125,8 +125,8 @@ impl Retirement {
     /// Gives up the hook's paths, if there is no work that would do so.
     pub(in crate::hook) fn leave_paths(&self) -> Result<(), ApplyError> {
         let left = owned::OwnedPaths::update(&self.plan, |paths| {
-            paths.begin(&self.plan, &self.attempt.record, &[], &self.target.removals);
-            paths.finish(&self.attempt.record);
+            paths.begin(&self.plan, &self.applier.record, &[], &self.target.removals);
+            paths.finish(&self.applier.record);
         });
         left.map(drop).map_err(ApplyError::Write)
     }
@@ -136,7 +136,7 @@ impl Retirement {
         restore_old_files(&self.plan).map_err(ApplyError::Write)?;
 
         let pruned = owned::list_prunable(&self.plan, &self.target);
-        let mut units = Vec::from_iter(self.attempt.find_obsolete_announcer(None));
+        let mut units = Vec::from_iter(self.applier.find_obsolete_announcer(None));
         let changes_no_file =
             pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty();
         if changes_no_file && units.is_empty() {
@@ -161,12 +161,12 @@ impl Retirement {
 
     /// Withdraws the services of `units`, and waits for their followers.
     pub(in crate::hook) async fn withdraw(&mut self, units: &[String]) -> Result<(), ApplyError> {
-        self.attempt.withdraw_for_good(&list_services(units)).await
+        self.applier.withdraw_for_good(&list_services(units)).await
     }
 
     /// Lets the withdrawn services be announced again.
     pub(in crate::hook) fn release(&mut self) {
-        self.attempt.lease.release();
+        self.applier.lease.release();
     }
 
     /// Stops the withdrawn `units`, prunes, and reloads. `stopped` also has the units that an
@@ -178,13 +178,13 @@ impl Retirement {
     ) -> Result<(), ApplyError> {
         if !units.is_empty() {
             // If the hook is added again from here on, its command must start the service.
-            self.attempt.record.is_command_pending = true;
+            self.applier.record.is_command_pending = true;
             // Mark the announcer as not started, because the command does not start a disabled unit.
-            if let Some(announcer) = &mut self.attempt.record.site.announcer {
+            if let Some(announcer) = &mut self.applier.record.site.announcer {
                 announcer.digest.clear();
             }
-            self.attempt.save().await?;
-            self.attempt.begin_unit_removal(units).await?;
+            self.applier.save().await?;
+            self.applier.begin_unit_removal(units).await?;
         }
 
         // The check protects the reload. Without a reload, it would only miss the removed files.
@@ -203,7 +203,7 @@ impl Retirement {
             self.missed_reload = None;
             None
         };
-        let has_passed = !self.attempt.record.has_never_passed();
+        let has_passed = !self.applier.record.has_never_passed();
         let mut plan = self.plan.clone();
         if reload.is_none() || !has_passed || self.is_undone_in_site() {
             Arc::make_mut(&mut plan.hook).files.check = None;
@@ -216,15 +216,15 @@ impl Retirement {
 
         let mut changed = BTreeSet::from_iter(owned::list_prunable(&self.plan, &self.target));
         changed.extend(owned::list_restorable(&self.plan, &self.target));
-        self.attempt.delete_announcer().await?;
+        self.applier.delete_announcer().await?;
         let mut change = self.replace_files(plan).await?;
         change.wait_until_durable().await?;
-        for line in std::mem::take(&mut self.attempt.written) {
-            self.attempt.log(&line);
+        for line in std::mem::take(&mut self.applier.written) {
+            self.applier.log(&line);
         }
 
         if self.has_unit_files && has_systemd() {
-            self.attempt
+            self.applier
                 .runner
                 .call_systemctl(&["daemon-reload"])
                 .await?;
@@ -234,7 +234,7 @@ impl Retirement {
             Some(spec) => self.run_reload(spec).await,
             None if restarted.is_empty() => Ok(()),
             None => {
-                let result = self.attempt.restore_units(restarted, changed, false).await;
+                let result = self.applier.restore_units(restarted, changed, false).await;
                 self.has_restarted |= result.is_ok();
                 result
             }
@@ -245,12 +245,12 @@ impl Retirement {
             Ok(()) => {}
         }
 
-        self.attempt.finish_unit_removal(stopped).await;
-        Box::pin(self.attempt.revive_announcers()).await?;
+        self.applier.finish_unit_removal(stopped).await;
+        Box::pin(self.applier.revive_announcers()).await?;
         if self.has_restarted {
             Box::pin(self.wait_for_startup()).await?;
         }
-        Box::pin(self.attempt.finish(change)).await
+        Box::pin(self.applier.finish(change)).await
     }
 
     /// Deletes the hook's state, so that a later hook of this name starts as a first version.
@@ -262,7 +262,7 @@ impl Retirement {
 
     /// Describes a failure for the host's report.
     pub(in crate::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        let mut failure = self.attempt.explain(error, index);
+        let mut failure = self.applier.explain(error, index);
         if let Some(advice) = self.advise(error) {
             failure.reason = advice;
         }
@@ -271,11 +271,11 @@ impl Retirement {
 
     /// Prunes and restores as `plan` says.
     async fn replace_files(&mut self, plan: StatePlan) -> Result<Change, ApplyError> {
-        self.attempt.plan = Arc::new(plan);
+        self.applier.plan = Arc::new(plan);
 
-        let mut change = Box::pin(self.attempt.write_and_check(self.target.clone())).await?;
+        let mut change = Box::pin(self.applier.write_and_check(self.target.clone())).await?;
         change.obsolete_units.clear();
-        Box::pin(self.attempt.replace(&mut change)).await?;
+        Box::pin(self.applier.replace(&mut change)).await?;
         Ok(change)
     }
 
@@ -344,13 +344,13 @@ impl Retirement {
 
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
     async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
-        Arc::make_mut(&mut self.attempt.plan).spec = spec;
-        let result = TurnProcess::reload(&self.attempt).await;
+        Arc::make_mut(&mut self.applier.plan).spec = spec;
+        let result = TurnProcess::reload(&self.applier).await;
 
         // Two services that share a unit may leave together, and the one with the unit's file stops it.
         let has_failed = result.as_ref().is_err_and(|error| !error.is_shutdown());
         if has_failed && are_stopped(self.plan.hook.site_units()).await? {
-            self.attempt
+            self.applier
                 .log("the reload has failed, but its unit has stopped and needs none");
             self.missed_reload = None;
             return Ok(());

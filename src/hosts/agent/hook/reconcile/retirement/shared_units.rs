@@ -8,7 +8,7 @@ use std::path::Path;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::units::is_shared_type;
 
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd};
 use crate::hook::reconcile::storage::record::list_passed_hooks;
 use crate::systemd::{BusError, UnitState};
@@ -26,7 +26,7 @@ enum Obstacle {
     Stop(#[from] ApplyError),
 }
 
-impl Attempt {
+impl Applier {
     /// Disables `units`, and stops those that cannot be shared. Call this before their files are removed.
     pub(in crate::hook::reconcile) async fn begin_unit_removal(
         &self,

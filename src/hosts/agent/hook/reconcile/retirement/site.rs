@@ -9,9 +9,9 @@ use oxetcd_hookfile::schema::site::{find_main_unit, is_announcer_path};
 use super::Retirement;
 use super::units::is_down;
 use crate::hook::command::Outcome;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::owned;
 use crate::hook::reconcile::owned_units::has_systemd;
-use crate::hook::reconcile::storage::owned;
 use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};
 use crate::hook::shutdown::Stage;
 use crate::systemd::{UnitState, run_systemctl};
@@ -21,7 +21,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-impl Attempt {
+impl Applier {
     /// Records the state in which a new service finds its unit.
     pub(crate) async fn note_unit_baseline(&mut self) -> Result<(), ApplyError> {
         let is_untouched = self.record.has_never_passed() && !self.record.is_command_pending;
@@ -118,19 +118,19 @@ impl Retirement {
 
     /// Returns the service's unit if it is known to run.
     pub(in crate::hook) async fn find_running_unit(&self) -> Option<String> {
-        if self.attempt.is_unit_down().await.ok()? {
+        if self.applier.is_unit_down().await.ok()? {
             return None;
         }
-        self.attempt.site_unit().map(String::from)
+        self.applier.site_unit().map(String::from)
     }
 
     pub(in crate::hook) fn was_unit_off(&self) -> bool {
-        self.attempt.record.site.was_unit_off
+        self.applier.record.site.was_unit_off
     }
 
     /// Returns what the operator can do about a failure that retries alone may not end.
     pub(in crate::hook) fn advise(&self, error: &ApplyError) -> Option<String> {
-        let unit = self.attempt.site_unit()?;
+        let unit = self.applier.site_unit()?;
         if matches!(error, ApplyError::HookCheck(_)) {
             Some(format!(
                 "`check` fails without the service's files, and {unit} keeps running; first apply the service with a `check` that passes without them"
@@ -146,7 +146,7 @@ impl Retirement {
 
     /// Lists the units of an undone service that are not among the `stopped` ones.
     fn list_outlasting(&self, stopped: &[String]) -> Vec<&str> {
-        let units = self.attempt.site_units().iter();
+        let units = self.applier.site_units().iter();
         units
             .filter(|unit| self.is_undone_in_site() && !stopped.contains(unit))
             .map(String::as_str)
@@ -155,16 +155,16 @@ impl Retirement {
 
     /// Returns whether `unit` ran before the service's first change.
     fn has_found_running(&self, unit: &str) -> bool {
-        if self.attempt.plan.hook.site_unit() == Some(unit) {
+        if self.applier.plan.hook.site_unit() == Some(unit) {
             return self.was_running();
         }
-        let reversal = self.attempt.record.site.reversals.get(unit);
+        let reversal = self.applier.record.site.reversals.get(unit);
         matches!(reversal, Some(UnitReversal::Restart | UnitReversal::Reload))
     }
 
     pub(super) fn was_running(&self) -> bool {
         matches!(
-            self.attempt.record.site.unit_before,
+            self.applier.record.site.unit_before,
             Some(UnitBaseline::Running | UnitBaseline::Healthy)
         )
     }
@@ -180,14 +180,14 @@ impl Retirement {
         }
         let mut changed = owned::list_prunable(&self.plan, &self.target);
         changed.extend(owned::list_restorable(&self.plan, &self.target));
-        let has_work = !changed.is_empty() || self.attempt.record.site.announcer.is_some();
+        let has_work = !changed.is_empty() || self.applier.record.site.announcer.is_some();
         has_work && changed.iter().all(|path| is_announcer_path(path))
     }
 
     /// Waits for the restarted unit, and fails if it is worse off than before the undone change.
     pub(super) async fn wait_for_startup(&mut self) -> Result<(), ApplyError> {
-        self.attempt.refresh_context();
-        let was_healthy = self.attempt.record.site.unit_before == Some(UnitBaseline::Healthy);
+        self.applier.refresh_context();
+        let was_healthy = self.applier.record.site.unit_before == Some(UnitBaseline::Healthy);
         let mut limit = self.plan.verify_timeout();
         if !was_healthy {
             limit = limit.min(STARTUP_TIMEOUT);
@@ -195,19 +195,19 @@ impl Retirement {
 
         let started_at = Instant::now();
         while started_at.elapsed() < limit {
-            if self.attempt.probe_service().await == Some(true) {
+            if self.applier.probe_service().await == Some(true) {
                 return Ok(());
             }
-            if *self.attempt.stage.borrow() > Stage::Running {
+            if *self.applier.stage.borrow() > Stage::Running {
                 return Err(ApplyError::Interrupted);
             }
             sleep(PROBE_INTERVAL).await;
         }
 
-        if was_healthy || self.was_running() && self.attempt.is_unit_down().await? {
+        if was_healthy || self.was_running() && self.applier.is_unit_down().await? {
             return Err(ApplyError::Verify(limit, Outcome::TimedOut(limit)));
         }
-        self.attempt.log("warning: the restarted unit fails the health check, which it had not passed before the undone change either");
+        self.applier.log("warning: the restarted unit fails the health check, which it had not passed before the undone change either");
         Ok(())
     }
 }

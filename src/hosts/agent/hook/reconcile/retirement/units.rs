@@ -2,7 +2,7 @@
 
 use oxetcd_client::report::report_retirement;
 
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
 use crate::systemd::{BusError, UnitState};
 
@@ -28,7 +28,7 @@ pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
     Ok(!units.is_empty())
 }
 
-impl Attempt {
+impl Applier {
     /// Stops and disables `units`, which may already be stopped or removed.
     pub(in crate::hook::reconcile) async fn stop_units(
         &self,

@@ -8,7 +8,7 @@ use oxetcd_fleet::report::{Item, NOT_RUNNING};
 use oxetcd_fleet::rollout::matches_service_name;
 
 use crate::announce::withhold::{Selection, is_supported_by};
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::shutdown::Stage;
 use crate::services::{may_be_announced, read_complete_report, to_unit};
 
@@ -17,7 +17,7 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Attempt {
+impl Applier {
     /// Withdraws the services `names`. They stay withdrawn until this attempt is dropped.
     pub(super) async fn withdraw_for_good(&mut self, names: &[String]) -> Result<(), ApplyError> {
         // Without a daemon, rely on the announcer, which waits for its followers when it stops.

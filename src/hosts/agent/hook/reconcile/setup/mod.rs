@@ -7,7 +7,7 @@
 //! - `system_files` applies the files in `sysusers.d`, `tmpfiles.d` and `sysctl.d`.
 //! - `sysctl` selects the kernel parameters to set and to restore.
 //!
-//! The guard runs the packages and the users in the step of `prepare`. [`finish`] does the rest,
+//! The executor runs the packages and the users in the step of `prepare`. [`finish`] does the rest,
 //! except for the daemons that [`start_held_units`] starts after the service's units.
 
 pub(super) mod defaults;

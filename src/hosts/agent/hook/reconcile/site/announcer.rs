@@ -14,7 +14,7 @@ use oxetcd_hookfile::site::find_announcer;
 use oxetcd_system::host::atomic_file;
 
 use crate::hook::reconcile::compat;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::reconcile::output::{NewFile, WriteError};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
 use crate::hook::reconcile::plan::StatePlan;
@@ -57,7 +57,7 @@ impl StatePlan {
     }
 }
 
-impl Attempt {
+impl Applier {
     /// Starts the announcer of the version that a turn has installed, or stops it if that version has none.
     pub(crate) async fn load_announcer(&mut self, is_rollback: bool) -> Result<(), ApplyError> {
         Box::pin(self.revive_announcers()).await?;

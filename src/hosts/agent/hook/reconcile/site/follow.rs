@@ -16,7 +16,7 @@ use super::balancer::{Balancer, Installed};
 use super::inputs::BalancerInputs;
 use super::instances::Instances;
 use crate::hook::reconcile::deploy::process::TurnProcess;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::reconcile::output::write_new;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
@@ -25,7 +25,7 @@ use crate::hook::reconcile::storage::site::BackendLists;
 use crate::hook::reconcile::storage::unchecked::{UncheckedFiles, restore_old_files};
 use crate::hook::shutdown::Stage;
 
-impl Attempt {
+impl Applier {
     /// Follows the instances if that is due. Returns whether the recorded lists have changed.
     ///
     /// Neither the hook's check nor its command may be running, and no new content may be staged.

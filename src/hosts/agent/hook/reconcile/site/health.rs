@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_hookfile::schema::health::HealthSetting;
 use oxetcd_hookfile::schema::probe::StatusRule;
 
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo::fetch_last_of_hook;
@@ -42,7 +42,7 @@ impl StatePlan {
     }
 }
 
-impl Attempt {
+impl Applier {
     /// Makes a plain `health` path follow redirects in this turn, if the keys at `index` are a new change.
     ///
     /// Any other turn returns to files that may have passed with only a redirect, and must pass again.

@@ -17,7 +17,7 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Update;
 
 use crate::hook::reconcile::deploy::stage::save_old_files;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
@@ -59,20 +59,20 @@ pub(crate) fn classify_update(
 
 /// Writes the drifted paths again, saves what they replace, and returns those paths.
 pub(crate) async fn restore_paths(
-    attempt: &Attempt,
+    applier: &Applier,
     prepared: Prepared,
 ) -> Result<BTreeSet<PathBuf>, ApplyError> {
-    let change = attempt.write_and_check(prepared).await?;
+    let change = applier.write_and_check(prepared).await?;
 
     // Leave the edit of a hand-written announcer to its turn.
     let mut new = change.new;
     new.retain(|file| {
-        let is_unchanged = attempt.record.files.get(&file.dest) == change.digests.get(&file.dest);
+        let is_unchanged = applier.record.files.get(&file.dest) == change.digests.get(&file.dest);
         is_unchanged || !is_announcer_path(&file.dest)
     });
     let paths = BTreeSet::from_iter(new.iter().map(|file| file.dest.clone()));
 
-    let plan = Arc::clone(&attempt.plan);
+    let plan = Arc::clone(&applier.plan);
     in_thread(move || {
         save_old_files(&plan, &new, false)?;
         install_all(plan, &new)
@@ -80,7 +80,7 @@ pub(crate) async fn restore_paths(
     .await?;
 
     for path in &paths {
-        attempt.log(&format!(
+        applier.log(&format!(
             "{} was changed or removed by another program; restored it without a restart",
             path.display()
         ));
@@ -90,17 +90,17 @@ pub(crate) async fn restore_paths(
 
 /// Makes systemd and the kernel read the restored `paths`.
 pub(crate) async fn load_system_files(
-    attempt: &Attempt,
+    applier: &Applier,
     paths: &BTreeSet<PathBuf>,
 ) -> Result<(), ApplyError> {
     if has_systemd() && paths.iter().any(|path| needs_daemon_reload(path)) {
-        attempt.runner.call_systemctl(&["daemon-reload"]).await?;
+        applier.runner.call_systemctl(&["daemon-reload"]).await?;
     }
 
     let runner = Runner {
-        plan: &attempt.plan,
-        input: &attempt.runner.begin_input(),
-        stage: &attempt.stage,
+        plan: &applier.plan,
+        input: &applier.runner.begin_input(),
+        stage: &applier.stage,
     };
     let applied = Box::pin(system_files::apply_changed(&runner, paths)).await;
     applied.map_err(|outcome| ApplyError::Command("the repair".to_owned(), outcome))
@@ -108,39 +108,39 @@ pub(crate) async fn load_system_files(
 
 /// Reloads the running units that can reload, if one of the restored `paths` asks for a reload.
 pub(crate) async fn reload_units(
-    attempt: &Attempt,
+    applier: &Applier,
     paths: &BTreeSet<PathBuf>,
 ) -> Result<(), ApplyError> {
-    let hook = &attempt.plan.hook;
+    let hook = &applier.plan.hook;
     let asks = |path: &PathBuf| asks_for_reload(None, hook, path) && !is_announcer_path(path);
     if !paths.iter().any(asks) {
         return Ok(());
     }
 
     // Check first, because the reload also reads files that the service does not manage.
-    let _lock = attempt.lock_service().await?;
-    attempt.check_in_place().await?;
+    let _lock = applier.lock_service().await?;
+    applier.check_in_place().await?;
 
     for unit in list_reloadable(hook).await {
-        let call = to_systemctl(&["reload", "--", &unit], attempt.plan.spec.timeout);
-        attempt.runner.run_call(call).await?;
+        let call = to_systemctl(&["reload", "--", &unit], applier.plan.spec.timeout);
+        applier.runner.run_call(call).await?;
     }
     Ok(())
 }
 
 /// Returns whether the service fails its health check for as long as a start may take. Returns at once
 /// if a unit has ended. An operator who has edited a file may be restarting the service just now.
-pub(crate) async fn stays_down(attempt: &mut Attempt) -> bool {
-    let deadline = Instant::now() + attempt.plan.verify_timeout();
+pub(crate) async fn stays_down(applier: &mut Applier) -> bool {
+    let deadline = Instant::now() + applier.plan.verify_timeout();
 
-    while attempt.probe_service().await == Some(false) {
-        if *attempt.stage.borrow() > Stage::Running {
+    while applier.probe_service().await == Some(false) {
+        if *applier.stage.borrow() > Stage::Running {
             break;
         }
-        if Instant::now() >= deadline || has_ended_unit(&attempt.plan).await {
+        if Instant::now() >= deadline || has_ended_unit(&applier.plan).await {
             return true;
         }
-        Box::pin(attempt.follow_during(sleep(PROBE_PAUSE))).await;
+        Box::pin(applier.follow_during(sleep(PROBE_PAUSE))).await;
     }
     false
 }

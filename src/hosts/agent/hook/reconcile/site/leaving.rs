@@ -10,7 +10,7 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 
 use super::balancer::Balancer;
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::deploy::Attempt;
+use crate::hook::reconcile::deploy::Applier;
 use crate::hook::reconcile::keys::feed::Feeds;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::declared::find_declaring_hook;
@@ -43,18 +43,18 @@ pub(in crate::hook) async fn follow_while_leaving(
     }
 
     let balancer = Balancer::start(&plan, &record, &Feeds::default(), &client, &notify);
-    let mut attempt = Attempt::new(Arc::new(plan), client, file, record, stage.clone(), print);
-    attempt.balancer = balancer;
+    let mut applier = Applier::new(Arc::new(plan), client, file, record, stage.clone(), print);
+    applier.balancer = balancer;
 
-    while *stage.borrow() == Stage::Running && !has_lost_file(&attempt.plan) {
-        attempt.follow_backends().await;
+    while *stage.borrow() == Stage::Running && !has_lost_file(&applier.plan) {
+        applier.follow_backends().await;
         tokio::select! {
-            () = Balancer::wait(attempt.balancer.as_ref()) => {}
+            () = Balancer::wait(applier.balancer.as_ref()) => {}
             _ = stage.wait_for(|stage| *stage > Stage::Running) => break,
         }
     }
 
-    notify.update(&attempt.plan.name, |status| {
+    notify.update(&applier.plan.name, |status| {
         status.follower = None;
         status.following = None;
     });

@@ -11,11 +11,11 @@ use similar::TextDiff;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
 use super::replaceable::ReplaceableFiles;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::reconcile::output::{self, WriteError, is_in_place};
+use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::setup::defaults;
-use crate::hook::reconcile::storage::owned::OwnedPaths;
 
 /// The size of the largest file that is compared line by line.
 const COMPARED_BYTES_MAX: u64 = 1 << 20;
@@ -26,7 +26,7 @@ const DIFF_BYTES_MAX: usize = 8 << 10;
 /// The time after which a diff need not be minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Attempt {
+impl Applier {
     /// Fails with [`ApplyError::Foreign`] if writing `paths` needs `overwrite`.
     pub(crate) async fn refuse_overwrite(
         &self,

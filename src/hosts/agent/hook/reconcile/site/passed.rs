@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::balancer::Installed;
 use super::inputs::BalancerInputs;
-use crate::hook::reconcile::deploy::{Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Applier, in_thread};
 use crate::hook::reconcile::storage::site::SiteRecord;
 
-impl Attempt {
+impl Applier {
     /// Updates the record for the keys at `index`. Call this before the rest of the record changes.
     pub(crate) async fn pass_in_site(
         &mut self,

@@ -9,13 +9,13 @@ use tokio::time::timeout;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::systemd::{find_unit_fault, has_unmet_need};
 
-use crate::hook::reconcile::deploy::{ApplyError, Attempt, Change, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, Change, in_thread};
 use crate::hook::reconcile::undo::fetch_last_of_hook;
 
 /// The time after which a lookup is abandoned, and the unit counts as valid.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Attempt {
+impl Applier {
     /// Checks the units of a site's service with the new `files` in place. Restores the old files if one cannot start.
     pub(crate) async fn check_units(
         &self,

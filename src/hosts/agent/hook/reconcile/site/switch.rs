@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::retirement::units::is_down;
 use crate::hook::reconcile::storage::record::RenderRecord;
@@ -12,7 +12,7 @@ use crate::hook::reconcile::storage::site::UnitReversal;
 use crate::hook::reconcile::undo;
 use crate::systemd::{reload_daemon, run_systemctl};
 
-impl Attempt {
+impl Applier {
     /// Records how to reverse the addition of units to the service. Call this before `prepare`,
     /// because installing a package may start its unit.
     pub(crate) async fn note_switch(&mut self) -> Result<(), ApplyError> {

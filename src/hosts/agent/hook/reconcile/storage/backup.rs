@@ -11,10 +11,10 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use oxetcd_system::host::atomic_file;
 
-use super::owned::OwnedPaths;
 use super::record::RenderRecord;
 use super::unchecked::restore_old_files;
 use crate::hook::reconcile::output::{self, NEW};
+use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::plan::StatePlan;
 
 /// The file name prefix of the backups that releases up to 0.2.0 kept beside the rendered files.

@@ -14,9 +14,9 @@ use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_hookfile::render::ClaimError;
 
 use super::declared::{Declared, find_declaring_hook, is_declared_by_other, replace_declared};
-use super::owned::OwnedPaths;
 use crate::hook::lock_file;
 use crate::hook::reconcile::output::directory::resolve;
+use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::shutdown::Stage;
 

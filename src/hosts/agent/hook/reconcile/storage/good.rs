@@ -23,9 +23,9 @@ use super::backup;
 use super::claim::check_tree_path;
 use super::drift::has_edit_of_turn;
 use super::lineage::{Contents, Lineage};
-use super::owned::OwnedPaths;
 use super::record::RenderRecord;
 use crate::hook::reconcile::output::{self, NEW, WriteError, directory};
+use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::saved_file;
 

@@ -5,7 +5,6 @@
 //! - `registration` records which rollout the hook has joined.
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
 //! - `lineage` chooses the version that a rollback restores.
-//! - `owned` records which paths the hook has created, and decides which to prune.
 //! - `claim` prevents two hooks from writing the same file, and `declared` knows whose file it is.
 //! - `inheritance` carries over the state of a renamed hook.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
@@ -20,7 +19,6 @@ pub(crate) mod good;
 pub(crate) mod inheritance;
 pub(crate) mod lineage;
 pub(crate) mod origin;
-pub(crate) mod owned;
 pub(crate) mod record;
 pub(crate) mod refusal;
 pub(crate) mod registration;

@@ -1,15 +1,13 @@
 //! Brings the units in `reload` or `restart`, of a hook or a site's service, to their new files.
 //!
 //! - `plan` chooses the calls of `systemctl`. It does no I/O.
-//! - `turn` decides, before a turn, whether the host leaves its balancers and which steps run.
 //!
 //! A site's stored hook also has a `command` that enables and restarts the units. It runs only on a host
 //! of release 0.5.0, or without systemd.
 
-mod plan;
+pub(super) mod plan;
 #[cfg(test)]
 mod tests;
-mod turn;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -195,7 +193,7 @@ fn is_reload_futile(unit: &str, hook: &Hook) -> bool {
     unit == "dnsmasq.service" && hook.list_dests().map(PathBuf::from).any(is_configuration)
 }
 
-fn describe_stopped(unit: &str) -> String {
+pub(super) fn describe_stopped(unit: &str) -> String {
     format!(
         "{unit} is stopped, and the hook does not start it; to run it, use systemctl start {}",
         quote(unit)
@@ -229,7 +227,7 @@ fn add_own_limits<'u>(
 }
 
 /// Returns the listed units in their order, and then the other units that the change concerns.
-async fn find_units(change: &UnitChange) -> Option<Vec<UnitState>> {
+pub(super) async fn find_units(change: &UnitChange) -> Option<Vec<UnitState>> {
     let mut units: Vec<UnitState> = Vec::new();
     for name in &change.listed {
         let mut unit = UnitState::read_patiently(name).await.ok()?;

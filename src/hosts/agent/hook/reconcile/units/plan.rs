@@ -22,7 +22,7 @@ pub(crate) struct UnitTurn {
     pub(crate) only_reloads: bool,
     pub(crate) runs_before_start: bool,
     /// The droppable parts that must pass the health check with their changed files, if they stay wanted.
-    pub(super) changed_parts: Vec<String>,
+    pub(crate) changed_parts: Vec<String>,
 }
 
 impl UnitTurn {
@@ -42,26 +42,26 @@ impl UnitTurn {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UnitChange {
     /// The units of `restart` or `reload`, in their order.
-    pub(super) listed: Vec<String>,
+    pub(crate) listed: Vec<String>,
     /// All paths of the service.
-    pub(super) shipped: BTreeSet<PathBuf>,
+    pub(crate) shipped: BTreeSet<PathBuf>,
     /// The paths that have changed since the units last loaded their files.
-    pub(super) changed: BTreeSet<PathBuf>,
+    pub(crate) changed: BTreeSet<PathBuf>,
     /// Whether a reload is enough for a unit whose own files are unchanged.
-    pub(super) reloads: bool,
+    pub(crate) reloads: bool,
     /// Whether the listed units must also start at boot.
-    pub(super) enables: bool,
+    pub(crate) enables: bool,
     /// Whether a hand-written hook names the units. A unit that is turned off then stays so, and the
     /// activation checks that the others survive, because no health check follows.
-    pub(super) is_hand_written: bool,
+    pub(crate) is_hand_written: bool,
     /// The units that ran before the change, and that a failed attempt may have stopped.
-    pub(super) ran_before: BTreeSet<String>,
+    pub(crate) ran_before: BTreeSet<String>,
     /// The parts that a listed unit wanted before the change, and that it may no longer want afterwards.
-    pub(super) droppable: BTreeSet<String>,
+    pub(crate) droppable: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verb {
+pub(crate) enum Verb {
     Enable,
     Stop,
     /// Starts a unit, or waits for the restart that systemd has passed on to it.
@@ -72,13 +72,13 @@ pub(super) enum Verb {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Call {
-    pub(super) verb: Verb,
-    pub(super) units: Vec<String>,
+pub(crate) struct Call {
+    pub(crate) verb: Verb,
+    pub(crate) units: Vec<String>,
 }
 
 impl Verb {
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Enable => "enable",
             Self::Stop => "stop",
@@ -91,7 +91,7 @@ impl Verb {
 
 impl UnitChange {
     /// Lists the units that are related to `units`, among which [`Self::concerns`] selects.
-    pub(super) fn list_neighbors(&self, units: &[UnitState]) -> BTreeSet<String> {
+    pub(crate) fn list_neighbors(&self, units: &[UnitState]) -> BTreeSet<String> {
         let mut names = BTreeSet::from_iter(self.ran_before.union(&self.droppable));
         for unit in units {
             names.extend(&unit.parts);
@@ -113,7 +113,7 @@ impl UnitChange {
     }
 
     /// Returns whether the change may restart `unit`, which is a neighbor of the `known` units.
-    pub(super) fn concerns(&self, unit: &UnitState, known: &[UnitState]) -> bool {
+    pub(crate) fn concerns(&self, unit: &UnitState, known: &[UnitState]) -> bool {
         let is_affected_by =
             |other: &UnitState| unit.follows.contains(&other.name) || other.listens_for(&unit.name);
         let has_run = self.ran_before.contains(&unit.name);
@@ -122,7 +122,7 @@ impl UnitChange {
     }
 
     /// Returns the calls for `units`, which begin with the listed ones.
-    pub(super) fn plan(&self, units: &[UnitState]) -> Vec<Call> {
+    pub(crate) fn plan(&self, units: &[UnitState]) -> Vec<Call> {
         let mut units = units.to_vec();
         units.retain(|unit| !self.leaves_stopped(unit));
 
@@ -159,7 +159,7 @@ impl UnitChange {
     }
 
     /// Lists the active units that the planned calls stop or restart.
-    pub(super) fn list_interrupted<'u>(&self, units: &'u [UnitState]) -> Vec<&'u UnitState> {
+    pub(crate) fn list_interrupted<'u>(&self, units: &'u [UnitState]) -> Vec<&'u UnitState> {
         let calls = self.plan(units);
         let is_interrupted = |unit: &&UnitState| {
             let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
@@ -174,7 +174,7 @@ impl UnitChange {
     }
 
     /// Lists the unlisted parts that a listed unit wants, if the change may edit its dependencies.
-    pub(super) fn list_droppable(&self, units: &[UnitState]) -> BTreeSet<String> {
+    pub(crate) fn list_droppable(&self, units: &[UnitState]) -> BTreeSet<String> {
         let mut parts = BTreeSet::new();
         for owner in units.iter().filter(|unit| unit.is_listed) {
             let mut directories = self
@@ -196,12 +196,12 @@ impl UnitChange {
     }
 
     /// Returns whether `unit` must stay stopped, because this change is not what has stopped it.
-    pub(super) fn leaves_stopped(&self, unit: &UnitState) -> bool {
+    pub(crate) fn leaves_stopped(&self, unit: &UnitState) -> bool {
         self.is_hand_written && unit.is_turned_off() && !self.ran_before.contains(&unit.name)
     }
 
     /// Returns whether a changed file has settings of `unit`.
-    pub(super) fn changes(&self, unit: &UnitState) -> bool {
+    pub(crate) fn changes(&self, unit: &UnitState) -> bool {
         let source_drop_ins = PathBuf::from(format!("{}.d", unit.source.display()));
         self.changed.iter().any(|path| {
             *path == unit.source

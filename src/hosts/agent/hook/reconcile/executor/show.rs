@@ -6,14 +6,14 @@ use oxetcd_fleet::rollout::progress::HookProgress;
 use oxetcd_fleet::rollout::{ListedBlocker, Obstacle, Request, Response, Verdict};
 use oxetcd_rollout::host::Status;
 
-use super::Guard;
+use super::Executor;
 use crate::hook::reconcile::site::modes::list_kept_modes;
 use crate::hook::status::{self, Failing};
 
 const MINIMUM_IGNORED: &str =
     "the cluster ignores `min-healthy`; upgrade all members, and run etcdctl cluster-version raise";
 
-impl Guard {
+impl Executor {
     /// Publishes the hook's status, and logs the status if it has changed.
     ///
     /// Set `is_asking` if the hook is about to send a request or to wait. A pending change in a
@@ -23,7 +23,7 @@ impl Guard {
         let wait_before = self.read_wait();
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
-            _ => Some(self.attempt.record.index).filter(|index| *index > 0 && !self.is_held),
+            _ => Some(self.applier.record.index).filter(|index| *index > 0 && !self.is_held),
         };
 
         self.update(|status| {
@@ -34,7 +34,7 @@ impl Guard {
 
             let failing = status.failing.take();
             match &now {
-                Status::UpToDate if self.attempt.good.unsaved.is_some() => status.failing = failing,
+                Status::UpToDate if self.applier.good.unsaved.is_some() => status.failing = failing,
                 Status::UpToDate => {}
                 Status::Waiting(halt @ Obstacle::Halted { .. }) => {
                     status.halted = Some(self.explain_wait(halt))
@@ -74,8 +74,8 @@ impl Guard {
         });
 
         self.show_progress();
-        self.order.show(&self.attempt, &self.deployer, &self.notify);
-        if self.deployer.machine().status() == Status::UpToDate && self.attempt.balancer.is_none() {
+        self.order.show(&self.applier, &self.deployer, &self.notify);
+        if self.deployer.machine().status() == Status::UpToDate && self.applier.balancer.is_none() {
             self.confirm_applied();
         }
 
@@ -113,7 +113,7 @@ impl Guard {
     /// Returns why the hook is waiting for its turn, as currently shown in the hook's status.
     fn read_wait(&self) -> Option<String> {
         self.notify
-            .update(&self.attempt.plan.name, |status| status.queued.clone())
+            .update(&self.applier.plan.name, |status| status.queued.clone())
     }
 
     fn print_status(&self, status: &Status) {
@@ -121,7 +121,7 @@ impl Guard {
             return self.print(&format!("waiting for its turn: {}", blocker.describe()));
         }
 
-        let name = &self.attempt.plan.name;
+        let name = &self.applier.plan.name;
         let advice = match &self.registration {
             Some(registration) => format_resume(&registration.group),
             None => format!("etcdctl hook retry {name}"),
@@ -154,7 +154,7 @@ impl Guard {
     /// Publishes the hook's progress in applying its keys, including any failure. Call this only
     /// between attempts to apply them, because it reports that no attempt is running.
     pub(super) fn show_progress(&self) {
-        let facts = self.attempt.to_recorded_facts();
+        let facts = self.applier.to_recorded_facts();
         self.update_progress(|progress| {
             if progress.applied == 0 {
                 progress.applied = self.find_saved_index().unwrap_or(0);
@@ -164,12 +164,12 @@ impl Guard {
     }
 
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {
-        let is_service = self.attempt.plan.is_service();
+        let is_service = self.applier.plan.is_service();
         self.update(|status| {
             // Send the modes in the report that ends a change, so that `apply` can warn of them.
             // Until the hook has passed, they may be those of its previous version.
-            if self.attempt.record.hook == self.attempt.plan.hook.source {
-                status.notices.kept_modes = list_kept_modes(&self.attempt.plan);
+            if self.applier.record.hook == self.applier.plan.hook.source {
+                status.notices.kept_modes = list_kept_modes(&self.applier.plan);
             }
 
             if let Some(progress) = &mut status.progress {
@@ -189,7 +189,7 @@ impl Guard {
 
     /// Adds when a site's hook last altered the host, in the cluster of the rendered keys.
     fn show_effect(&self, progress: &mut HookProgress) {
-        let record = &self.attempt.record;
+        let record = &self.applier.record;
         if let Some(cluster) = self.find_rendered_cluster() {
             progress.restrict_to(cluster);
             progress.cluster = Some(cluster.to_owned());
@@ -208,8 +208,8 @@ impl Guard {
     pub(super) fn has_keys_of_former_cluster(&self) -> bool {
         let clusters = self
             .find_rendered_cluster()
-            .zip(self.attempt.client.cluster_id());
-        self.attempt.plan.is_service()
+            .zip(self.applier.client.cluster_id());
+        self.applier.plan.is_service()
             && clusters.is_some_and(|(rendered, present)| rendered != present)
     }
 
@@ -220,8 +220,8 @@ impl Guard {
     /// Returns the index of the keys that the hook last applied, according to its state file.
     /// Returns `None` unless that index is known to be valid in the current cluster.
     pub(super) fn find_saved_index(&self) -> Option<u64> {
-        let record = &self.attempt.record;
-        let is_same_cluster = record.cluster == self.attempt.client.cluster_id();
+        let record = &self.applier.record;
+        let is_same_cluster = record.cluster == self.applier.client.cluster_id();
         // After a restore from backup, the saved index can be ahead of the current keys.
         let is_past = record.index <= self.prepared.as_ref()?.index;
         (is_same_cluster && is_past).then_some(record.index)

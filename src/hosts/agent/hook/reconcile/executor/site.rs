@@ -1,4 +1,4 @@
-//! Fits the steps that only a site's hook has between the guard's tasks and the steps of a trial.
+//! Fits the steps that only a site's hook has between the executor's tasks and the steps of a trial.
 
 use tokio::sync::watch;
 
@@ -7,13 +7,13 @@ use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Step;
 
-use super::Guard;
+use super::Executor;
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
 use crate::hook::reconcile::storage::refusal::Refusal;
 
-impl Guard {
+impl Executor {
     /// Follows a balancer's backends between two tasks.
     pub(super) async fn follow_backends(&mut self) {
         if self.find_following().is_none() {
@@ -21,11 +21,11 @@ impl Guard {
         }
 
         let was_intact = self.find_intact().is_some();
-        if !self.attempt.follow_backends().await {
+        if !self.applier.follow_backends().await {
             return;
         }
         if was_intact && let Some(passed) = &mut self.passed {
-            passed.signature = self.attempt.plan.signature_of_files();
+            passed.signature = self.applier.plan.signature_of_files();
         }
         self.observe().await;
     }
@@ -35,7 +35,7 @@ impl Guard {
         if self.find_following().is_none() {
             return task.await;
         }
-        Box::pin(self.attempt.follow_during(task)).await
+        Box::pin(self.applier.follow_during(task)).await
     }
 
     /// Returns the balancer, if it may follow between tasks.
@@ -44,38 +44,38 @@ impl Guard {
         if self.is_held || self.claims.get().is_none() || self.deployer.is_rolling_back() {
             return None;
         }
-        self.attempt.balancer.as_ref()
+        self.applier.balancer.as_ref()
     }
 
     /// Does what must precede `step` in a site, or in a rollback that leaves one.
     pub(super) async fn precede_in_site(&mut self, step: Step) -> Result<(), ApplyError> {
         if step == Step::Restore {
             // Put the present instances into the last good files, without loading the failed ones.
-            self.attempt.note_installed(Installed::Unusable);
-            self.attempt.follow_backends().await;
+            self.applier.note_installed(Installed::Unusable);
+            self.applier.follow_backends().await;
         } else if step == Step::Withdraw {
-            self.attempt.forget_ending_announcements(&[]);
+            self.applier.forget_ending_announcements(&[]);
         } else if matches!(step, Step::Commit | Step::CommitRollback) {
             self.sync_turn().await?;
-        } else if matches!(step, Step::Prepare | Step::Stage) && self.attempt.plan.is_service() {
+        } else if matches!(step, Step::Prepare | Step::Stage) && self.applier.plan.is_service() {
             if self.find_following().is_some() {
-                self.attempt.follow_backends().await;
+                self.applier.follow_backends().await;
             }
-            if self.attempt.plan.hook.site_unit().is_some() {
-                self.attempt.locate_host()?;
+            if self.applier.plan.hook.site_unit().is_some() {
+                self.applier.locate_host()?;
             }
             self.refresh_edit().await?;
             self.refuse_overwrite(self.list_rendered(), step == Step::Prepare)
                 .await?;
-            Box::pin(self.attempt.note_unit_baseline()).await?;
-            Box::pin(self.attempt.note_switch()).await?;
+            Box::pin(self.applier.note_unit_baseline()).await?;
+            Box::pin(self.applier.note_switch()).await?;
         }
         Ok(())
     }
 
     /// Syncs what the units and the start commands of a site's service have written in this turn.
     pub(super) async fn sync_turn(&mut self) -> Result<(), ApplyError> {
-        if self.attempt.plan.hook.site.is_none() {
+        if self.applier.plan.hook.site.is_none() {
             return Ok(());
         }
         self.sync_effects().await
@@ -83,14 +83,14 @@ impl Guard {
 
     /// Renders a balancer's edit with the recorded instances.
     pub(super) async fn refresh_edit(&mut self) -> Result<(), ApplyError> {
-        if let Some(reason) = self.attempt.find_backend_wait() {
+        if let Some(reason) = self.applier.find_backend_wait() {
             return Err(ApplyError::Postponed(reason));
         }
         let Some(prepared) = &mut self.prepared else {
             return Ok(());
         };
 
-        self.attempt.refresh_backends(prepared).await;
+        self.applier.refresh_backends(prepared).await;
         match &prepared.files {
             // A failure of the host must not halt the rollout.
             Err(error) if matches!(**error, PrepareError::Lost(_)) => {
@@ -104,21 +104,21 @@ impl Guard {
     /// its turn, because the other hosts take that as a sign that it has found none.
     pub(super) async fn survey_paths(&mut self, feed: &watch::Receiver<FeedState>) {
         let index = self.prepared.as_ref().map(|prepared| prepared.index);
-        let is_due = self.attempt.plan.is_service()
+        let is_due = self.applier.plan.is_service()
             && self.surveyed != index
             && self.turn.deferred.is_none()
             && self.deployer.machine().can_reject();
         if !is_due {
             return;
         }
-        let facts = self.gather_facts(&feed.borrow(), *self.attempt.stage.borrow());
+        let facts = self.gather_facts(&feed.borrow(), *self.applier.stage.borrow());
         if facts.is_stale || facts.has_outage || facts.lacks_claims || facts.stop.is_some() {
             return;
         }
         self.surveyed = index;
 
         // A balancer's templates may still lack instances, so only its turn can judge them.
-        let plan = &self.attempt.plan;
+        let plan = &self.applier.plan;
         let mut files = self.list_rendered();
         if !plan.hook.backends().is_empty() {
             files.retain(|file| plan.hook.find_template(&file.dest).is_none());
@@ -140,10 +140,10 @@ impl Guard {
         files: Vec<Rendered>,
         precedes_prepare: bool,
     ) -> Result<(), ApplyError> {
-        let result = self.attempt.refuse_overwrite(files, precedes_prepare).await;
+        let result = self.applier.refuse_overwrite(files, precedes_prepare).await;
 
         if let Err(ApplyError::Foreign { path, diff, .. }) = &result {
-            let saved = Refusal::save(&self.attempt.plan.state, path, diff);
+            let saved = Refusal::save(&self.applier.plan.state, path, diff);
             self.publish_refusal(Some(diff.clone()), saved);
         }
         result
@@ -151,7 +151,7 @@ impl Guard {
 
     /// Forgets the last refusal if the hook has now passed with its path.
     pub(super) fn forget_refusal(&self) {
-        let plan = &self.attempt.plan;
+        let plan = &self.applier.plan;
         if plan.is_service()
             && let Some(refusal) = Refusal::load(&plan.state)
             && plan.find_item(&refusal.path).is_some()

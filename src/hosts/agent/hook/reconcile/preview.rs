@@ -17,10 +17,10 @@ use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
 use crate::hook::reconcile::keys::state::{KeyReadError, read_parts};
+use crate::hook::reconcile::owned::list_prunable;
 use crate::hook::reconcile::plan::{BALANCER_WARNING, StatePlan};
 use crate::hook::reconcile::rendering::prepare::{look_up_host, prepare};
 use crate::hook::reconcile::rendering::secrecy::{SecretTemplates, hide_secrets};
-use crate::hook::reconcile::storage::owned::list_prunable;
 
 /// The number of unchanged lines that a diff shows before and after each change.
 const CONTEXT: usize = 3;

@@ -25,8 +25,8 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::watched::tree::Tree;
 
 use self::neighbors::Neighbors;
-use super::declared::find_declaring_hook;
-use super::record::RenderRecord;
+use super::storage::declared::find_declaring_hook;
+use super::storage::record::RenderRecord;
 use crate::hook::reconcile::compat;
 use crate::hook::reconcile::output::directory::{self, resolve};
 use crate::hook::reconcile::output::{NewFile, WriteError, fault_point, remove_temporaries};
@@ -562,7 +562,7 @@ mod tests {
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {
-        let fixture = include_str!("../../../../../../../tests/data/hook-state/app.paths");
+        let fixture = include_str!("../../../../../../tests/data/hook-state/app.paths");
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("app.paths");
 

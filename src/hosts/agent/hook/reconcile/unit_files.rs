@@ -8,7 +8,6 @@ use tokio::sync::Mutex;
 
 use oxetcd_hookfile::units::{self, UnitFile};
 
-use super::NotLoaded;
 use crate::hook::reconcile::output::{Signature, signature};
 use crate::systemd::{UnitState, reload_daemon};
 
@@ -47,20 +46,7 @@ impl UnitFiles {
     }
 }
 
-/// Checks that systemd has read the present files of `units`.
-pub(super) async fn confirm(units: &BTreeSet<String>) -> Result<(), NotLoaded> {
-    match find_stale(units).await {
-        None => Ok(()),
-        Some(unit) => Err(NotLoaded {
-            reason: format!(
-                "systemd has not read the changed {unit}; begin the command with `systemctl daemon-reload`"
-            ),
-            messages: Vec::new(),
-        }),
-    }
-}
-
-async fn find_stale(units: &BTreeSet<String>) -> Option<&str> {
+pub(super) async fn find_stale(units: &BTreeSet<String>) -> Option<&str> {
     for unit in units {
         // While any `systemctl enable` is under way, newer releases of systemd call every unit
         // stale. That says nothing about this unit's files.

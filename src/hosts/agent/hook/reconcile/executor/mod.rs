@@ -1,11 +1,11 @@
-//! Implements the *guard*: the only task that changes a state hook's files or runs its command. The
-//! hook's state machine ([`Deployer`]) chooses the tasks, and the guard executes them one at a
+//! Implements the *executor*: the only task that changes a state hook's files or runs its command. The
+//! hook's state machine ([`Deployer`]) chooses the tasks, and the executor executes them one at a
 //! time.
 
-mod cause;
 mod drift;
 mod edited_verify;
 mod facts;
+mod failures;
 mod idle;
 mod order;
 mod packages;
@@ -28,12 +28,12 @@ use oxetcd_fleet::rollout::View;
 use oxetcd_rollout::host::deployer::{Comparison, Deployer, Task, Update};
 use oxetcd_rollout::host::{Progress, Status};
 
-use self::cause::FailureReporter;
 use self::drift::DriftMonitor;
+use self::failures::FailureReporter;
 use self::order::OrderGate;
 use self::turn::TurnContext;
-use super::contact::survey_between_trials;
-use super::{ApplyError, Attempt};
+use super::deploy::contact::survey_between_trials;
+use super::deploy::{Applier, ApplyError};
 use crate::hook::notify::Notify;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::output::Signature;
@@ -48,9 +48,9 @@ use crate::hook::status::{self, HookStatus};
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
-pub(crate) struct Guard {
+pub(crate) struct Executor {
     deployer: Deployer,
-    attempt: Attempt,
+    applier: Applier,
     /// Tells the hook service whether a rollback must finish before the hook is replaced.
     is_rolling_back: Rc<Cell<bool>>,
     notify: Rc<Notify>,
@@ -94,9 +94,9 @@ struct Passed {
     signature: Signature,
 }
 
-impl Guard {
+impl Executor {
     pub(crate) fn new(
-        mut attempt: Attempt,
+        mut applier: Applier,
         notify: Rc<Notify>,
         claims: Rc<OnceCell<Vec<FileLock>>>,
         registration: Option<Registration>,
@@ -104,16 +104,16 @@ impl Guard {
         probe: watch::Sender<u64>,
         is_rolling_back: Rc<Cell<bool>>,
     ) -> Self {
-        let deployer = attempt.start_deployer();
-        attempt.record.evidence.clone_from(deployer.evidence());
+        let deployer = applier.start_deployer();
+        applier.record.evidence.clone_from(deployer.evidence());
 
-        let Attempt { plan, runner, .. } = &attempt;
+        let Applier { plan, runner, .. } = &applier;
         notify.report_steps(&plan.name, &runner.output, plan.hook.turn.show_output);
 
-        let mut guard = Self {
+        let mut executor = Self {
             deployer,
             is_rolling_back,
-            turn: TurnContext::new(&attempt.plan),
+            turn: TurnContext::new(&applier.plan),
             failures: FailureReporter::new(Rc::clone(&notify)),
             order: OrderGate::default(),
             drift: DriftMonitor {
@@ -123,7 +123,7 @@ impl Guard {
             },
             targets,
             probe,
-            attempt,
+            applier,
             notify,
             claims,
             registration,
@@ -136,17 +136,17 @@ impl Guard {
             code: None,
         };
 
-        guard.failures.restrict_last_failure(&guard.attempt);
-        guard.describe_hook();
-        guard
+        executor.failures.restrict_last_failure(&executor.applier);
+        executor.describe_hook();
+        executor
     }
 
     /// Applies each new set of rendered files, until shutdown or until a failure stops the hook.
     /// Returns the exit code.
     pub(crate) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
-        let mut stage = self.attempt.stage.clone();
+        let mut stage = self.applier.stage.clone();
         let mut targets = self.targets.clone();
-        self.attempt.inherit_lease();
+        self.applier.inherit_lease();
 
         loop {
             Box::pin(self.catch_up(&mut targets)).await;
@@ -168,7 +168,7 @@ impl Guard {
                 Task::TestVerify => Box::pin(self.try_edited_verify()).await,
                 Task::SurveyContact => {
                     self.show(false);
-                    Box::pin(survey_between_trials(&mut self.deployer, &mut self.attempt)).await;
+                    Box::pin(survey_between_trials(&mut self.deployer, &mut self.applier)).await;
                 }
                 Task::ProbeService => {
                     let probe = Box::pin(self.probe_liveness()).await;
@@ -177,7 +177,7 @@ impl Guard {
 
                 Task::CompareFiles => self
                     .deployer
-                    .compared(self.attempt.lacks_good_files().await),
+                    .compared(self.applier.lacks_good_files().await),
                 Task::RestoreFiles => Box::pin(self.restore_files()).await,
                 Task::RewriteFiles => Box::pin(self.rewrite_files()).await,
                 Task::RepairInPlace { may_reload } => {
@@ -187,11 +187,11 @@ impl Guard {
                 Task::Wait(until) => {
                     let until = self.prepare_wait(until).await;
                     let backends = Balancer::wait(self.find_following());
-                    let starts = list_stale_starts(&self.attempt.record);
+                    let starts = list_stale_starts(&self.applier.record);
                     tokio::select! {
                         () = self.wait_for_queue_status(until, facts.has_outage) => {}
                         () = backends => {}
-                        ended = wait_for_restart(&starts) => self.drift.note_restart(&mut self.attempt, ended).await,
+                        ended = wait_for_restart(&starts) => self.drift.note_restart(&mut self.applier, ended).await,
                         Ok(()) = targets.changed() => targets.mark_changed(),
                         Ok(()) = feed.changed(), if self.prepared.is_none() => {}
                         Ok(()) = stage.changed() => {}
@@ -199,7 +199,7 @@ impl Guard {
                 }
                 Task::Exit => {
                     self.prepare_wait(None).await;
-                    self.attempt.lease.abandon();
+                    self.applier.lease.abandon();
                     return self.code.unwrap_or(0);
                 }
             }
@@ -220,26 +220,26 @@ impl Guard {
             if let Some(latest) = latest {
                 self.accept(latest);
             }
-            if let Err(error) = Box::pin(self.attempt.maintain_announcer()).await {
+            if let Err(error) = Box::pin(self.applier.maintain_announcer()).await {
                 self.print(&format!("warning: cannot update the announcer: {error}"));
             }
             self.observe().await;
-        } else if self.turn.deferred.is_some() && !self.attempt.record.has_never_passed() {
+        } else if self.turn.deferred.is_some() && !self.applier.record.has_never_passed() {
             self.prepared = self.turn.deferred.take();
             self.observe().await;
         }
 
         self.note_drift().await;
-        self.attempt.release_unless_pending();
+        self.applier.release_unless_pending();
         self.failures
-            .report_lost_service(&self.attempt, &self.deployer)
+            .report_lost_service(&self.applier, &self.deployer)
             .await;
     }
 
     /// Saves the last good files and publishes the status. Returns the end of the wait, which is
     /// before `until` if the save or the query about the order must be repeated.
     async fn prepare_wait(&mut self, mut until: Option<Instant>) -> Option<Instant> {
-        if let Err(error) = self.attempt.good.save(&self.attempt.plan).await {
+        if let Err(error) = self.applier.good.save(&self.applier.plan).await {
             self.update(|status| status.fail(error.summary(), status::now()));
             until = until.into_iter().chain([Instant::now() + SAVE_PAUSE]).min();
         }
@@ -252,14 +252,14 @@ impl Guard {
     /// Saves the settings that have passed, if they have changed and `task` does not save them anyway.
     async fn save_evidence(&mut self, task: &Task) {
         let evidence = self.deployer.evidence();
-        if self.attempt.record.evidence == *evidence {
+        if self.applier.record.evidence == *evidence {
             return;
         }
 
-        self.attempt.record.evidence.clone_from(evidence);
-        if !matches!(task, Task::Save(_)) || !self.attempt.plan.is_guarded() {
+        self.applier.record.evidence.clone_from(evidence);
+        if !matches!(task, Task::Save(_)) || !self.applier.plan.is_guarded() {
             // Ignore an error, because the evidence stays in memory and is written with the next save.
-            let _ = self.attempt.save().await;
+            let _ = self.applier.save().await;
         }
     }
 
@@ -270,14 +270,14 @@ impl Guard {
     ///   discarded.
     fn accept(&mut self, latest: Prepared) {
         // The rendering has looked up the host's address, which a site's probe needs.
-        if self.attempt.plan.is_service() {
-            self.attempt.refresh_context();
+        if self.applier.plan.is_service() {
+            self.applier.refresh_context();
         }
 
         self.turn.sources.clone_from(&latest.sources);
         self.is_held = latest.hold.is_some();
         if !self.is_held
-            && let Some(balancer) = &mut self.attempt.balancer
+            && let Some(balancer) = &mut self.applier.balancer
         {
             balancer.accept_cluster(latest.removals.cluster.as_ref());
         }
@@ -301,16 +301,16 @@ impl Guard {
         }
 
         if let Some(prepared) = &mut self.prepared {
-            self.attempt.refresh_backends(prepared).await;
+            self.applier.refresh_backends(prepared).await;
         }
         let Some(prepared) = self.prepared.clone() else {
             return;
         };
-        self.attempt.runner.output.learn_secrets(&prepared.secrets);
+        self.applier.runner.output.learn_secrets(&prepared.secrets);
 
         // A site's files contain the host's name. Identify them by their keys, so that only the
         // first host has to stay healthy for the default time.
-        let version = if self.attempt.plan.is_service() && prepared.files.is_ok() {
+        let version = if self.applier.plan.is_service() && prepared.files.is_ok() {
             &prepared.state
         } else {
             &prepared.digest
@@ -318,14 +318,14 @@ impl Guard {
         let view = View {
             index: prepared.index,
             state: prepared.state.clone(),
-            content: self.attempt.plan.digest_try(version),
+            content: self.applier.plan.digest_try(version),
             gap: prepared.gap,
         };
 
         let has_passed =
             self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
-        let mut comparison = if self.attempt.plan.is_guarded() {
-            self.attempt.compare(&prepared).await
+        let mut comparison = if self.applier.plan.is_guarded() {
+            self.applier.compare(&prepared).await
         } else {
             // Skip comparing the new files with those on disk if the hook has no `verify`, rollback
             // or `rollout`. Such a hook takes no rollout turn, and applying unchanged files is a
@@ -337,10 +337,10 @@ impl Guard {
         if comparison.is_current || has_passed {
             self.failures.passed = Some(view.clone());
         } else if let Ok(files) = &prepared.files {
-            self.turn.only_reloads = Box::pin(self.attempt.would_only_reload(files)).await;
+            self.turn.only_reloads = Box::pin(self.applier.would_only_reload(files)).await;
         }
         if comparison.is_current
-            && let Err(error) = self.attempt.adopt(prepared).await
+            && let Err(error) = self.applier.adopt(prepared).await
         {
             self.print(&format!("warning: {error}"));
         }
@@ -352,7 +352,7 @@ impl Guard {
         }
         self.deployer.observe(view, comparison);
 
-        if std::fs::remove_file(self.attempt.plan.retry_path()).is_ok() {
+        if std::fs::remove_file(self.applier.plan.retry_path()).is_ok() {
             self.deployer.retry();
         }
     }
@@ -361,30 +361,30 @@ impl Guard {
     /// changed on disk since then.
     fn find_intact(&self) -> Option<&Passed> {
         let passed = self.passed.as_ref();
-        passed.filter(|passed| passed.signature == self.attempt.plan.signature_of_files())
+        passed.filter(|passed| passed.signature == self.applier.plan.signature_of_files())
     }
 
     async fn save(&mut self, progress: Progress) {
-        if !self.attempt.plan.is_guarded() {
+        if !self.applier.plan.is_guarded() {
             // A hook without `verify`, rollback or `rollout` does not need `progress` after a
             // crash, so skip the write and report success. Such a hook needs only
             // `is_command_pending`, which is saved separately.
             return self.deployer.saved(Ok::<_, String>(()), Instant::now());
         }
 
-        self.attempt.record.progress = Some(progress);
-        let saved = self.attempt.save().await.map_err(|error| self.fail(&error));
+        self.applier.record.progress = Some(progress);
+        let saved = self.applier.save().await.map_err(|error| self.fail(&error));
         self.deployer.saved(saved, Instant::now());
     }
 
     /// Prints `error`, records the failure in the hook's status, and returns the error's summary.
     fn fail(&self, error: &ApplyError) -> String {
         let mut text = error.to_string();
-        if let Some(setting) = error.find_expired_limit(self.attempt.plan.is_service()) {
+        if let Some(setting) = error.find_expired_limit(self.applier.plan.is_service()) {
             text += &format!("; `{setting}` sets that limit");
         }
 
-        if self.attempt.plan.is_guarded() || self.code.is_some() {
+        if self.applier.plan.is_guarded() || self.code.is_some() {
             self.print(&text);
         } else {
             let seconds = self.deployer.machine().retry_delay().as_secs();
@@ -396,14 +396,14 @@ impl Guard {
 
     async fn note_drift(&mut self) {
         let has_rendering = self.prepared.is_some();
-        self.drift.check(&mut self.attempt, has_rendering).await;
+        self.drift.check(&mut self.applier, has_rendering).await;
     }
 
     fn update(&self, change: impl FnOnce(&mut HookStatus)) {
-        self.notify.update(&self.attempt.plan.name, change);
+        self.notify.update(&self.applier.plan.name, change);
     }
 
     fn print(&self, text: &str) {
-        self.attempt.log(text);
+        self.applier.log(text);
     }
 }

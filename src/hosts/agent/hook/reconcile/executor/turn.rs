@@ -17,7 +17,7 @@ use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::Status;
 use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
 
-use super::Guard;
+use super::Executor;
 use crate::health::count_restarts;
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::rewind::read_past;
@@ -93,7 +93,7 @@ impl TurnContext {
     }
 }
 
-impl Guard {
+impl Executor {
     pub(super) fn describe_hook(&mut self) {
         let is_outdated = self.turn.sources.is_outdated;
         self.deployer
@@ -101,45 +101,45 @@ impl Guard {
     }
 
     fn to_facts(&self) -> HookFacts {
-        let site = self.attempt.plan.hook.site.as_ref();
+        let site = self.applier.plan.hook.site.as_ref();
         HookFacts {
             keys: self
-                .attempt
+                .applier
                 .plan
                 .watched_subjects()
                 .into_iter()
                 .map(|subject| subject.key)
                 .collect(),
-            source_keys: self.attempt.plan.hook.list_source_keys(),
+            source_keys: self.applier.plan.hook.list_source_keys(),
             file: self.turn.sources.digest.clone(),
             confirmed: if self.turn.deferred.is_some() {
                 0
             } else {
                 self.turn.sources.confirmed
             },
-            min_healthy: self.attempt.plan.hook.min_healthy,
+            min_healthy: self.applier.plan.hook.min_healthy,
             pace: site.map(SiteSettings::to_pace),
-            has_command: Some(!self.attempt.plan.spec.words.is_empty()),
-            must_prepare: self.attempt.plan.must_prepare(&self.attempt.record),
+            has_command: Some(!self.applier.plan.spec.words.is_empty()),
+            must_prepare: self.applier.plan.must_prepare(&self.applier.record),
             only_reloads: self.turn.only_reloads,
-            has_never_passed: self.attempt.record.has_never_passed(),
-            affected: self.attempt.plan.list_affected_services(),
+            has_never_passed: self.applier.record.has_never_passed(),
+            affected: self.applier.plan.list_affected_services(),
             ..HookFacts::default()
         }
     }
 
     /// Finds out whether a unit that has just crashed is in a crash loop, which takes up to 20 s.
     pub(super) async fn count_restarts(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
-        if self.attempt.record.is_command_pending {
+        if self.applier.record.is_command_pending {
             return Ok(());
         }
 
         // A further unit may exit on purpose. If it is in a loop, the announcer has already failed.
-        let hook = &self.attempt.plan.hook;
+        let hook = &self.applier.plan.hook;
         let mut units = hook.site_units().to_vec();
         units.retain(|unit| trial.terms.granted.is_degraded || hook.site_unit() == Some(unit));
 
-        let mut stage = self.attempt.stage.clone();
+        let mut stage = self.applier.stage.clone();
         let counting = async {
             tokio::select! {
                 biased;
@@ -157,8 +157,8 @@ impl Guard {
     /// Records which of the services that the hook affects are announced now. After the change, the
     /// hook waits until these services are announced again.
     pub(super) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
-        let plan = &self.attempt.plan;
-        let report = match read_complete_report(&self.attempt.client).await {
+        let plan = &self.applier.plan;
+        let report = match read_complete_report(&self.applier.client).await {
             Ok(report) => report,
             Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
                 return Err(ApplyError::Postponed(format!(
@@ -177,7 +177,7 @@ impl Guard {
 
         let names = plan.list_affected_services();
         let announcers = &report.items.services;
-        let services = &mut self.attempt.record.services;
+        let services = &mut self.applier.record.services;
         services.extend(list_reported(&report));
         services.retain(|service| service.is_affected(names.as_deref(), announcers));
         services.sort();
@@ -187,11 +187,11 @@ impl Guard {
 
     /// Returns whether this host announces a service that the hook affects.
     pub(super) async fn has_announced_service(&self) -> bool {
-        let Ok(report) = read_complete_report(&self.attempt.client).await else {
+        let Ok(report) = read_complete_report(&self.applier.client).await else {
             return false;
         };
 
-        let names = self.attempt.plan.list_affected_services();
+        let names = self.applier.plan.list_affected_services();
         list_reported(&report)
             .iter()
             .any(|service| service.is_affected(names.as_deref(), &report.items.services))
@@ -201,17 +201,17 @@ impl Guard {
     /// has no shared queue.
     pub(super) async fn probe_liveness(&mut self) -> Option<ServiceProbe> {
         if self.deployer.machine().queue_status().is_none() {
-            let records = timeout(REQUEST_TIMEOUT, self.attempt.client.fetch_own_records()).await;
+            let records = timeout(REQUEST_TIMEOUT, self.applier.client.fetch_own_records()).await;
             if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
                 return None;
             }
         }
 
-        let mut passes = self.attempt.probe_service().await;
+        let mut passes = self.applier.probe_service().await;
         let is_site_repair =
-            self.attempt.plan.is_service() && !self.attempt.record.has_never_passed();
+            self.applier.plan.is_service() && !self.applier.record.has_never_passed();
         if is_site_repair && passes == Some(false) {
-            passes = Some(!stays_down(&mut self.attempt).await);
+            passes = Some(!stays_down(&mut self.applier).await);
         }
 
         let is_announced = passes != Some(true) && self.has_announced_service().await;
@@ -243,7 +243,7 @@ impl Guard {
         loop {
             let earliest = Instant::now() + WATCH_PAUSE;
             let watching = self
-                .attempt
+                .applier
                 .client
                 .watch_turn(Some(&registration.group), known);
             let queue_status = timeout(WATCH_TIMEOUT, watching)
@@ -272,7 +272,7 @@ impl Guard {
             // knows what the turn may take down. The host's periodic status report lists them too,
             // but may arrive after the request.
             RolloutStep::Ask { .. } => {
-                let services = list_announced(&self.attempt.client).await;
+                let services = list_announced(&self.applier.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();
                 let is_serving = !facts.services.is_empty();
                 if let Some(pace) = &mut facts.pace
@@ -312,9 +312,9 @@ impl Guard {
     /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
     /// `is_serving` says whether this host announces any service.
     async fn may_join_all_hosts(&self, is_serving: bool) -> bool {
-        let hook = &self.attempt.plan.hook;
+        let hook = &self.applier.plan.hook;
         let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
-        if has_limit || !self.attempt.record.has_never_passed() {
+        if has_limit || !self.applier.record.has_never_passed() {
             return false;
         }
 
@@ -326,7 +326,7 @@ impl Guard {
     /// Warns of names in `services` that match nothing, and then declares all services as affected.
     pub(super) async fn check_service_names(&mut self, facts: &mut HookFacts) {
         let names = &mut self.turn.service_names;
-        let has_changed = names.check(&self.attempt.plan, &self.attempt.client).await;
+        let has_changed = names.check(&self.applier.plan, &self.applier.client).await;
 
         let warnings = &self.turn.service_names.warnings;
         if has_changed {
@@ -359,7 +359,7 @@ impl Guard {
             return;
         };
 
-        let client = &self.attempt.client;
+        let client = &self.applier.client;
         let response = match &self.registration {
             Some(Registration { group, .. }) => {
                 match timeout(limit, client.send_step(group, request)).await {
@@ -404,8 +404,8 @@ impl Guard {
             .machine()
             .queue_status()
             .and_then(|queue_status| queue_status.last_good.clone());
-        let plan = &self.attempt.plan;
-        let client = &self.attempt.client;
+        let plan = &self.applier.plan;
+        let client = &self.applier.client;
         let Some(good) = good else {
             return;
         };

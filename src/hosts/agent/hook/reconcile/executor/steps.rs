@@ -10,7 +10,7 @@ use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
-use super::Guard;
+use super::Executor;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::contact::{ContactWatch, keep_lost_paths, note_baseline};
 use crate::hook::reconcile::deploy::{ApplyError, Change};
@@ -44,16 +44,16 @@ impl Work {
     }
 }
 
-impl Guard {
+impl Executor {
     /// Shows the hook as running, and runs the steps of `trial` until one fails.
     pub(super) async fn run_steps(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
         self.update(|status| status.running_since = Some(status::now()));
-        let present = Arc::clone(&self.attempt.plan);
+        let present = Arc::clone(&self.applier.plan);
         if trial.kind.is_return() {
-            self.attempt.plan = present.for_rollback(&self.attempt.record);
+            self.applier.plan = present.for_rollback(&self.applier.record);
         }
 
-        self.attempt.runner.output.begin_trial(TrialStyle {
+        self.applier.runner.output.begin_trial(TrialStyle {
             is_rollback: trial.kind == TrialKind::Rollback,
             keeps_ended: present.is_service(),
         });
@@ -63,29 +63,29 @@ impl Guard {
         while result.is_ok()
             && let Some(step) = self
                 .deployer
-                .advance(trial, &self.attempt.to_recorded_facts())
+                .advance(trial, &self.applier.to_recorded_facts())
         {
             // Switch only now, because staging computes a digest of the configured limits.
             if step == Step::Withdraw
                 && !trial.kind.is_return()
-                && let Some(plan) = present.with_earlier_limits(&self.attempt.record)
+                && let Some(plan) = present.with_earlier_limits(&self.applier.record)
             {
                 self.print("warning: keeping the earlier `timeout` and `verify-timeout` until a change has met the shorter limits");
-                self.attempt.plan = plan;
+                self.applier.plan = plan;
             }
 
             // The baseline must reach the disk with the record that precedes the new files.
-            self.attempt.record.evidence.baseline = self.deployer.evidence().baseline;
+            self.applier.record.evidence.baseline = self.deployer.evidence().baseline;
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
-            self.attempt.runner.output.end_step();
+            self.applier.runner.output.end_step();
         }
 
         if result.is_ok() {
-            Box::pin(self.drift.compare_after_turn(&mut self.attempt, trial)).await;
+            Box::pin(self.drift.compare_after_turn(&mut self.applier, trial)).await;
         }
-        Box::pin(keep_lost_paths(&mut self.attempt)).await;
-        self.attempt.runner.output.end_trial();
-        self.attempt.plan = present;
+        Box::pin(keep_lost_paths(&mut self.applier)).await;
+        self.applier.runner.output.end_trial();
+        self.applier.plan = present;
         result
     }
 
@@ -97,36 +97,36 @@ impl Guard {
     ) -> Result<(), ApplyError> {
         Box::pin(self.precede_in_site(step)).await?;
 
-        let attempt = &mut self.attempt;
+        let applier = &mut self.applier;
         match step {
             Step::NoteServices => {
                 Box::pin(self.count_restarts(trial)).await?;
-                Box::pin(note_baseline(&mut self.attempt)).await;
+                Box::pin(note_baseline(&mut self.applier)).await;
                 self.note_services(trial.terms.must_withdraw).await?;
 
                 // Excuse this host only if another one can test the change.
                 trial.findings.has_hidden_fault = !trial.terms.granted.replaceable.is_empty()
-                    && Box::pin(self.attempt.is_broken_behind_redirect()).await;
+                    && Box::pin(self.applier.is_broken_behind_redirect()).await;
             }
             Step::ProbeBefore | Step::ProbeInterrupted => {
-                trial.findings.passes = attempt.probe_service().await
+                trial.findings.passes = applier.probe_service().await
             }
             Step::Prepare => {
                 let result = Box::pin(self.run_prepare(trial)).await;
-                result.and(self.attempt.note_prepared_files().await)?;
+                result.and(self.applier.note_prepared_files().await)?;
             }
             Step::Stage => work.staged = Some(self.stage(trial).await?),
             Step::KeepGoodFiles => {
                 let proven = trial.terms.proven.as_deref();
-                attempt
+                applier
                     .keep_good_files(&work.staged().change, proven)
                     .await?;
             }
             Step::Check => {
                 work.staged().change.is_forced = trial.terms.is_forced;
                 // Withdraw a site's instance first, because it may read its files for each request.
-                work.is_check_deferred = attempt.plan.is_service()
-                    && attempt.plan.withholds()
+                work.is_check_deferred = applier.plan.is_service()
+                    && applier.plan.withholds()
                     && !trial.terms.is_resumed;
                 if work.is_check_deferred {
                     // The checks count as passed only with the whole change, because they have yet to run.
@@ -136,7 +136,7 @@ impl Guard {
                 }
             }
             Step::CheckInPlace => {
-                attempt.check_in_place().await?;
+                applier.check_in_place().await?;
                 self.start_held_daemons().await?;
             }
 
@@ -144,20 +144,20 @@ impl Guard {
                 Box::pin(self.end_if_cancelled(trial, work)).await?;
                 Box::pin(self.plan_units(trial, work)).await?;
                 if let (Some(prepared), false) = (&self.prepared, trial.kind.is_return()) {
-                    Box::pin(self.attempt.plan_health_check(prepared.index)).await?;
+                    Box::pin(self.applier.plan_health_check(prepared.index)).await?;
                 }
-                if self.attempt.plan.restarts_units() {
+                if self.applier.plan.restarts_units() {
                     self.deployer.hold_after_restart(trial);
                 }
 
                 // The old announcer may check a port or a path that no longer exists, and so never
                 // pass again. `replace_after_checks` waits for the new one.
                 let runs_obsolete_announcer = trial.kind == TrialKind::Checks
-                    && self.attempt.plan.has_stale_announcer(&self.attempt.record);
+                    && self.applier.plan.has_stale_announcer(&self.applier.record);
                 let mut terms = self.to_terms(trial);
                 terms.expects_arrivals &= !runs_obsolete_announcer;
 
-                let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
+                let withdrawing = self.applier.withdraw(&terms, trial.terms.is_resumed);
                 work.activation = Some(withdrawing.await?);
             }
             Step::Replace if trial.kind == TrialKind::Checks => {
@@ -174,59 +174,59 @@ impl Guard {
             Step::Activate => self.activate(trial, work).await?,
             Step::Commit => self.commit(trial, work).await?,
 
-            Step::MarkPending => attempt.mark_pending().await,
+            Step::MarkPending => applier.mark_pending().await,
             Step::ProbeRecovery => {
                 trial.findings.has_recovered =
-                    !attempt.lacks_good_files().await && attempt.has_recovered().await;
+                    !applier.lacks_good_files().await && applier.has_recovered().await;
             }
             Step::ChooseFiles => {
-                attempt
+                applier
                     .choose_rollback_files(trial.terms.prefers_proven)
                     .await
             }
             Step::Restore => {
-                attempt.runner.output.begin_step(TurnStep::Files);
-                Box::pin(attempt.stop_added_units()).await?;
-                let before = attempt.record.files.clone();
-                attempt.restore().await?;
+                applier.runner.output.begin_step(TurnStep::Files);
+                Box::pin(applier.stop_added_units()).await?;
+                let before = applier.record.files.clone();
+                applier.restore().await?;
                 Box::pin(self.plan_restored_units(&before)).await?;
             }
-            Step::CommitRollback => attempt.commit_rollback().await,
+            Step::CommitRollback => applier.commit_rollback().await,
         }
         Ok(())
     }
 
     async fn stage(&mut self, trial: &mut Trial) -> Result<Staged, ApplyError> {
         let prepared = self.prepared.clone().expect("a change has rendered files");
-        let attempt = &mut self.attempt;
+        let applier = &mut self.applier;
         // A command that ran before a restart was requested does not count for that restart.
         let restart = trial.terms.restart.as_deref().unwrap_or_default();
-        let digest = attempt.plan.digest_try(&prepared.digest) + restart;
+        let digest = applier.plan.digest_try(&prepared.digest) + restart;
         let state = prepared.state.clone();
 
-        let holding = attempt.record.holding.take();
-        attempt.good.proven = None;
-        attempt.good.save(&attempt.plan).await?;
-        let change = attempt.stage_update(prepared, trial.terms.update).await?;
-        attempt.forget_ending_announcements(&change.obsolete_units);
+        let holding = applier.record.holding.take();
+        applier.good.proven = None;
+        applier.good.save(&applier.plan).await?;
+        let change = applier.stage_update(prepared, trial.terms.update).await?;
+        applier.forget_ending_announcements(&change.obsolete_units);
 
         let found = &mut trial.findings;
-        found.untried = attempt.plan.find_untried_steps(&attempt.record);
+        found.untried = applier.plan.find_untried_steps(&applier.record);
         found.has_changes = change.needs_command();
         if change.has_new_content() && !found.has_changes {
             // Only the files of hand-written announcers change.
             found.untried = found.untried.max(UntriedSteps::Checks);
         }
-        let only_adopts = !found.has_changes && attempt.plan.is_adopting(&attempt.record);
+        let only_adopts = !found.has_changes && applier.plan.is_adopting(&applier.record);
         if only_adopts
-            && (attempt.plan.has_untried_start_commands(&attempt.record)
-                || Box::pin(attempt.is_any_unit_down()).await?)
+            && (applier.plan.has_untried_start_commands(&applier.record)
+                || Box::pin(applier.is_any_unit_down()).await?)
         {
             // A new service must start its units and run its start commands, even if no file changes.
             found.untried = UntriedSteps::Command;
         }
         found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
-        found.has_checked_all = attempt.has_checked_every_file(&change);
+        found.has_checked_all = applier.has_checked_every_file(&change);
         Ok(Staged {
             change,
             state,
@@ -237,18 +237,18 @@ impl Guard {
 
     /// Discards the staged files if they are no longer wanted, and returns the unchanged instance to its balancers.
     async fn end_if_cancelled(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
-        let is_hook_ending = *self.attempt.stage.borrow() != Stage::Running;
+        let is_hook_ending = *self.applier.stage.borrow() != Stage::Running;
         // A hook without files has nothing to cancel, because its command reads the latest keys.
-        let has_newer_files = self.attempt.plan.has_templates() && self.has_newer_rendering();
+        let has_newer_files = self.applier.plan.has_templates() && self.has_newer_rendering();
         let is_unwanted = is_hook_ending || has_newer_files;
         if !is_unwanted || !self.deployer.can_cancel(trial) {
             return Ok(());
         }
 
         work.staged = None;
-        if !self.attempt.record.is_command_pending {
-            self.attempt.return_unchanged().await;
-            self.attempt.record.services.clear();
+        if !self.applier.record.is_command_pending {
+            self.applier.return_unchanged().await;
+            self.applier.record.services.clear();
         }
         Err(ApplyError::Cancelled)
     }
@@ -256,11 +256,11 @@ impl Guard {
     /// Runs the checks that need the new files in place.
     async fn run_checks(&self, work: &mut Work) -> Result<(), ApplyError> {
         let change = &mut work.staged().change;
-        self.attempt.check_together(change).await?;
+        self.applier.check_together(change).await?;
         if let Some(prepared) = &self.prepared
             && let Ok(files) = &prepared.files
         {
-            Box::pin(self.attempt.check_units(change, files)).await?;
+            Box::pin(self.applier.check_units(change, files)).await?;
         }
         Ok(())
     }
@@ -272,9 +272,9 @@ impl Guard {
         if result.is_err() {
             work.staged = None;
             let granted = &trial.terms.granted;
-            self.attempt.withdraw_after_failed_undo(granted).await;
+            self.applier.withdraw_after_failed_undo(granted).await;
             if work.is_check_deferred {
-                self.attempt.return_unchanged().await;
+                self.applier.return_unchanged().await;
             }
         }
         result
@@ -286,23 +286,23 @@ impl Guard {
             return Ok(());
         }
         let Some(Staged { change, .. }) = &work.staged else {
-            return self.attempt.plan_units(None).await;
+            return self.applier.plan_units(None).await;
         };
 
         let mut paths = BTreeSet::from_iter(change.new.iter().map(|file| file.dest.clone()));
         if trial.terms.restart.is_some() || trial.terms.update == Update::Drift {
             // Include the restored paths, because a unit with `reload` must restart for its unit file.
-            let drift = self.attempt.record.drift.iter();
+            let drift = self.applier.record.drift.iter();
             let unread = drift.filter(|(_, change)| !change.running_units.is_empty());
             paths.extend(unread.map(|(dest, _)| dest.clone()));
         }
 
         let is_plain_edit =
             trial.findings.untried != UntriedSteps::Command && trial.terms.restart.is_none();
-        self.attempt.note_changed_paths(paths, is_plain_edit);
+        self.applier.note_changed_paths(paths, is_plain_edit);
 
         let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
-        self.attempt.plan_units(Some(index)).await
+        self.applier.plan_units(Some(index)).await
     }
 
     /// Decides that again if a rollback has gone back further than to the files `before` the change.
@@ -310,7 +310,7 @@ impl Guard {
         &mut self,
         before: &BTreeMap<PathBuf, String>,
     ) -> Result<(), ApplyError> {
-        let record = &self.attempt.record;
+        let record = &self.applier.record;
         let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
         paths.retain(|path| {
             record.files.get(path) != before.get(path) && !record.site.changed_paths.contains(path)
@@ -319,21 +319,21 @@ impl Guard {
             return Ok(());
         }
 
-        self.attempt.note_changed_paths(paths, true);
-        self.attempt.plan_units(None).await
+        self.applier.note_changed_paths(paths, true);
+        self.applier.plan_units(None).await
     }
 
     async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {
         let staged = work.staged();
         if staged.change.has_new_content() {
-            self.attempt.runner.output.begin_step(TurnStep::Files);
+            self.applier.runner.output.begin_step(TurnStep::Files);
         }
-        self.attempt.replace(&mut staged.change).await?;
-        self.attempt.print_lines();
+        self.applier.replace(&mut staged.change).await?;
+        self.applier.print_lines();
 
         // Copy the files for a later rollback now, because other programs may change them while the
         // command runs.
-        staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
+        staged.files = self.applier.capture(&staged.change, &staged.state).await?;
 
         let service_lock = staged.change.service_lock.take();
         let obsolete_units = staged.change.obsolete_units.clone();
@@ -352,7 +352,7 @@ impl Guard {
         work: &mut Work,
     ) -> Result<(), ApplyError> {
         // A balancer may have followed its backends since the files were staged.
-        if self.attempt.balancer.is_some() {
+        if self.applier.balancer.is_some() {
             work.staged = None;
             self.refresh_edit().await?;
             work.staged = Some(self.stage(trial).await?);
@@ -364,25 +364,25 @@ impl Guard {
         }
 
         self.replace(work).await?;
-        if !self.attempt.plan.has_stale_announcer(&self.attempt.record) {
+        if !self.applier.plan.has_stale_announcer(&self.applier.record) {
             return Ok(());
         }
 
         // Keep the turn until the instance is announced again.
-        self.attempt.load_announcer(false).await?;
+        self.applier.load_announcer(false).await?;
         let terms = TrialTerms {
             hold: Duration::ZERO,
             ..self.to_terms(trial)
         };
-        work.activation = Some(self.attempt.withdraw(&terms, true).await?);
+        work.activation = Some(self.applier.withdraw(&terms, true).await?);
         let result = self.activate(trial, work).await;
         if result.is_err() {
             // No rollback follows a turn without a command, so return to the previous announcer here.
-            self.attempt.mark_announcer_stale().await;
-            let plan = Arc::clone(&self.attempt.plan);
-            if let Some(previous) = plan.find_previous(&self.attempt.record)
+            self.applier.mark_announcer_stale().await;
+            let plan = Arc::clone(&self.applier.plan);
+            if let Some(previous) = plan.find_previous(&self.applier.record)
                 && let Some(announcer) = find_announcer(&previous.hook)
-                && let Err(error) = Box::pin(self.attempt.start_announcer(announcer)).await
+                && let Err(error) = Box::pin(self.applier.start_announcer(announcer)).await
             {
                 self.print(&format!("warning: {error}"));
             }
@@ -392,30 +392,30 @@ impl Guard {
 
     async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
         let activation = work.activation.as_mut().expect("the turn has begun");
-        if !trial.terms.is_resumed && self.attempt.record.is_command_pending {
+        if !trial.terms.is_resumed && self.applier.record.is_command_pending {
             let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
-            Box::pin(self.attempt.reverse_switches(index)).await?;
+            Box::pin(self.applier.reverse_switches(index)).await?;
         }
 
-        activation.contact = ContactWatch::new(trial, &self.attempt);
-        let mut result = self.attempt.activate(activation).await;
+        activation.contact = ContactWatch::new(trial, &self.applier);
+        let mut result = self.applier.activate(activation).await;
 
         let has_failed_checks = matches!(
             result,
             Err(ApplyError::Verify(..) | ApplyError::Relapse(..) | ApplyError::Return(_))
         );
-        if has_failed_checks && self.attempt.refresh_address().await {
+        if has_failed_checks && self.applier.refresh_address().await {
             self.print("the host's address has changed; repeating the checks");
             let terms = activation.terms.clone();
             if trial.kind == TrialKind::Checks {
-                Box::pin(self.attempt.maintain_announcer()).await?;
+                Box::pin(self.applier.maintain_announcer()).await?;
             } else {
-                self.attempt.load_announcer(terms.is_rollback).await?;
+                self.applier.load_announcer(terms.is_rollback).await?;
             }
 
-            *activation = self.attempt.withdraw(&terms, true).await?;
-            activation.contact = ContactWatch::new(trial, &self.attempt);
-            result = self.attempt.activate(activation).await;
+            *activation = self.applier.withdraw(&terms, true).await?;
+            activation.contact = ContactWatch::new(trial, &self.applier);
+            result = self.applier.activate(activation).await;
         }
 
         if let Err(ApplyError::Contact(path)) = &result {
@@ -425,22 +425,22 @@ impl Guard {
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;
         if result.is_err() {
-            Box::pin(self.attempt.forget_surviving_units()).await;
+            Box::pin(self.applier.forget_surviving_units()).await;
         }
 
         let has_failed = !matches!(result, Ok(()) | Err(ApplyError::Superseded));
         if has_failed && trial.kind == TrialKind::Change {
             let granted = &trial.terms.granted;
-            self.attempt.withdraw_after_failed_undo(granted).await;
+            self.applier.withdraw_after_failed_undo(granted).await;
         }
 
         if matches!(result, Err(ApplyError::Interrupted))
             && trial.can_resume(&activation.turn)
             && self.sync_turn().await.is_ok()
         {
-            self.attempt.record.holding = Some(work.staged().digest.clone());
+            self.applier.record.holding = Some(work.staged().digest.clone());
             // Ignore a failed save. At worst, the command runs again when the hook restarts.
-            let _ = self.attempt.save().await;
+            let _ = self.applier.save().await;
         }
         result
     }
@@ -452,21 +452,21 @@ impl Guard {
             );
         }
 
-        if let Some(command) = self.attempt.plan.digest_prepare() {
-            self.attempt.record.preparation.note_pass(command);
+        if let Some(command) = self.applier.plan.digest_prepare() {
+            self.applier.record.preparation.note_pass(command);
         }
         self.settle_owed_starts().await;
 
         let mut staged = work.staged.take().expect("the files are staged first");
-        if self.attempt.balancer.is_some() {
+        if self.applier.balancer.is_some() {
             // The files may list other instances than when they were installed.
-            staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
+            staged.files = self.applier.capture(&staged.change, &staged.state).await?;
         }
 
-        match self.attempt.pass(staged.change, staged.files).await {
+        match self.applier.pass(staged.change, staged.files).await {
             // If the hook's state cannot be saved, log a warning instead of failing the change. The
             // service is healthy, and the save is retried later.
-            Err(error) if self.attempt.plan.is_guarded() => {
+            Err(error) if self.applier.plan.is_guarded() => {
                 self.print(&format!("warning: {error}"));
                 Ok(())
             }

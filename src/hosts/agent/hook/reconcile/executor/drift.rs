@@ -10,7 +10,7 @@ use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_rollout::host::deployer::{Trial, TrialKind};
 
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::deploy::Attempt;
+use crate::hook::reconcile::deploy::Applier;
 use crate::hook::reconcile::site::starts::{UnitStart, read_starts};
 use crate::hook::reconcile::storage::attributes::correct_attributes;
 use crate::hook::reconcile::storage::drift::{DriftDetector, list_drift};
@@ -31,8 +31,8 @@ impl DriftMonitor {
     ///
     /// Call this before any action that may write a file, so that an edit is recorded before it is
     /// overwritten. Call it again afterwards, to record that the file was restored.
-    pub(super) async fn check(&mut self, attempt: &mut Attempt, has_rendering: bool) {
-        self.record(attempt).await;
+    pub(super) async fn check(&mut self, applier: &mut Applier, has_rendering: bool) {
+        self.record(applier).await;
 
         // Do not restore modes and owners while the hook has no rendered files to apply. The hook
         // may be paused because its keys are missing, and a paused hook must leave manual changes
@@ -41,28 +41,28 @@ impl DriftMonitor {
             return;
         }
 
-        if let Err(error) = attempt.on_disk(correct_attributes).await {
-            attempt.log(&format!("warning: {error}"));
+        if let Err(error) = applier.on_disk(correct_attributes).await {
+            applier.log(&format!("warning: {error}"));
         }
     }
 
     /// Compares the files of a site's service with the rendered ones, once `trial` has passed.
-    pub(super) async fn compare_after_turn(&mut self, attempt: &mut Attempt, trial: &Trial) {
-        let plan = Arc::clone(&attempt.plan);
+    pub(super) async fn compare_after_turn(&mut self, applier: &mut Applier, trial: &Trial) {
+        let plan = Arc::clone(&applier.plan);
         if !plan.is_service() || trial.kind == TrialKind::Checks {
             return;
         }
 
         // Forget what the previous turn has left, because this one has written those paths again.
-        let record = &mut attempt.record;
+        let record = &mut applier.record;
         record
             .drift
             .retain(|_, change| change.is_from_turn != Some(true));
         self.detector.end_turn(record);
-        self.record(attempt).await;
+        self.record(applier).await;
 
         let has_restarted = plan.restarts_units() || trial.terms.restart.is_some();
-        let mut changes = attempt.record.drift.clone();
+        let mut changes = applier.record.drift.clone();
         for (dest, change) in &mut changes {
             change.has_foreign_restart = false;
             if has_restarted {
@@ -72,37 +72,37 @@ impl DriftMonitor {
             let differs = !change.is_restored && change.deviation != Deviation::Attributes;
             if differs && !change.is_only_reported(&plan) {
                 change.is_from_turn = Some(true);
-                attempt.log(&format!(
+                applier.log(&format!(
                     "warning: {} differs from the rendered version at the end of its turn",
                     dest.display()
                 ));
             }
         }
-        self.publish(attempt, changes).await;
+        self.publish(applier, changes).await;
     }
 
     /// Records that the unit of the start `ended` has restarted, and so has read the restored files.
-    pub(super) async fn note_restart(&mut self, attempt: &mut Attempt, ended: &UnitStart) {
-        let mut changes = attempt.record.drift.clone();
+    pub(super) async fn note_restart(&mut self, applier: &mut Applier, ended: &UnitStart) {
+        let mut changes = applier.record.drift.clone();
         for change in changes.values_mut() {
             if change.running_units.get(&ended.unit) == Some(&ended.time) {
                 change.running_units.remove(&ended.unit);
                 change.has_foreign_restart = true;
             }
         }
-        self.publish(attempt, changes).await;
+        self.publish(applier, changes).await;
     }
 
-    async fn record(&mut self, attempt: &mut Attempt) {
-        let plan = Arc::clone(&attempt.plan);
+    async fn record(&mut self, applier: &mut Applier) {
+        let plan = Arc::clone(&applier.plan);
         let is_due =
-            self.claims.get().is_some() && self.detector.is_outdated(&plan, &attempt.record);
+            self.claims.get().is_some() && self.detector.is_outdated(&plan, &applier.record);
         if !is_due || has_unchecked_files(&plan) {
             return;
         }
 
         let mut detector = std::mem::take(&mut self.detector);
-        let record = attempt.record.clone();
+        let record = applier.record.clone();
         let inspecting = tokio::task::spawn_blocking(move || {
             let changes = detector.inspect(&plan, &record, status::now());
             (detector, changes)
@@ -115,39 +115,39 @@ impl DriftMonitor {
         // Log only the external edits that `drift: report` preserves. Any other edit is logged when
         // the hook overwrites it.
         for (dest, change) in &changes {
-            let stays = change.is_only_reported(&attempt.plan);
-            if stays && attempt.record.drift.get(dest) != Some(change) {
-                attempt.log(&format!(
+            let stays = change.is_only_reported(&applier.plan);
+            if stays && applier.record.drift.get(dest) != Some(change) {
+                applier.log(&format!(
                     "warning: {} was changed by another program; leaving it because of `drift: report` (remove it to have it written again)",
                     dest.display()
                 ));
             }
         }
 
-        note_running_units(attempt, &mut changes).await;
-        self.publish(attempt, changes).await;
+        note_running_units(applier, &mut changes).await;
+        self.publish(applier, changes).await;
     }
 
-    async fn publish(&mut self, attempt: &mut Attempt, changes: BTreeMap<PathBuf, ForeignChange>) {
-        if changes != attempt.record.drift {
-            attempt.record.drift = changes;
-            if let Err(error) = attempt.save().await {
-                attempt.log(&format!("warning: {error}"));
+    async fn publish(&mut self, applier: &mut Applier, changes: BTreeMap<PathBuf, ForeignChange>) {
+        if changes != applier.record.drift {
+            applier.record.drift = changes;
+            if let Err(error) = applier.save().await {
+                applier.log(&format!("warning: {error}"));
             }
         }
 
-        let notices = list_drift(&attempt.plan, &attempt.record);
+        let notices = list_drift(&applier.plan, &applier.record);
         self.notify
-            .update(&attempt.plan.name, |status| status.notices.drift = notices);
+            .update(&applier.plan.name, |status| status.notices.drift = notices);
     }
 }
 
 /// Adds the service's units to each of the `changes` that has just been restored.
-async fn note_running_units(attempt: &Attempt, changes: &mut BTreeMap<PathBuf, ForeignChange>) {
-    let known = &attempt.record.drift;
+async fn note_running_units(applier: &Applier, changes: &mut BTreeMap<PathBuf, ForeignChange>) {
+    let known = &applier.record.drift;
     for (dest, change) in changes {
         if change.is_restored && known.get(dest) != Some(change) {
-            change.running_units = Box::pin(read_starts(&attempt.plan.hook)).await;
+            change.running_units = Box::pin(read_starts(&applier.plan.hook)).await;
         }
     }
 }

@@ -14,10 +14,10 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Trial;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
-use super::Guard;
+use super::Executor;
 use crate::hook::command::{self, CommandSpec};
 use crate::hook::event::state::{Lock, StateError};
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::durability::sync_local;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::setup::system_files::to_sysusers_command;
@@ -32,20 +32,20 @@ const LOCK_EVERY: Duration = Duration::from_millis(100);
 /// The number of changes of a hook's key that are searched for an undo.
 const SEARCHED_CHANGES_MAX: usize = 64;
 
-impl Guard {
+impl Executor {
     /// Installs the packages, creates the users and runs `prepare`, as far as each is due. Succeeds if
     /// the change may continue.
     pub(super) async fn run_prepare(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
-        let plan = Arc::clone(&self.attempt.plan);
+        let plan = Arc::clone(&self.applier.plan);
         let Some(rendering) = &self.prepared else {
             return Ok(());
         };
         // Do nothing irreversible for a change that is certain to fail.
         let files = rendering.files.clone().map_err(ApplyError::Prepare)?;
 
-        if !self.attempt.record.site.contact.is_empty() {
+        if !self.applier.record.site.contact.is_empty() {
             // Save the open paths before a command can close one. A full disk must not stop that command.
-            let _ = self.attempt.save().await;
+            let _ = self.applier.save().await;
         }
 
         let mut has_run = Box::pin(self.install_packages()).await?;
@@ -61,7 +61,7 @@ impl Guard {
         }
 
         // The commands can take minutes, in which the hook or the fleet may have changed.
-        if self.attempt.is_stopping() {
+        if self.applier.is_stopping() {
             return Err(ApplyError::Interrupted);
         }
         self.renew_turn(trial).await
@@ -69,16 +69,16 @@ impl Guard {
 
     /// Returns whether a command has run.
     async fn create_users(&mut self, files: &[Rendered]) -> Result<bool, ApplyError> {
-        let command = to_sysusers_command(&self.attempt.plan, &self.attempt.record, files);
+        let command = to_sysusers_command(&self.applier.plan, &self.applier.record, files);
         let Some(command) = command.map_err(ApplyError::Write)? else {
             return Ok(false);
         };
 
         let _lock = self.lock_preparation().await?;
-        let stage = self.attempt.stage.clone();
+        let stage = self.applier.stage.clone();
         self.execute_early(
             "systemd-sysusers",
-            self.attempt.plan.to_spec(&command.words),
+            self.applier.plan.to_spec(&command.words),
             stage,
         )
         .await?;
@@ -87,28 +87,28 @@ impl Guard {
 
     /// Returns whether the command has run.
     async fn run_prepare_if_due(&mut self) -> Result<bool, ApplyError> {
-        let plan = Arc::clone(&self.attempt.plan);
+        let plan = Arc::clone(&self.applier.plan);
         let (Some(words), Some(command)) = (&plan.hook.prepare, plan.digest_prepare()) else {
             return Ok(false);
         };
-        if self.attempt.record.preparation.has_passed(&command) {
+        if self.applier.record.preparation.has_passed(&command) {
             return Ok(false);
         }
 
-        let need = self.attempt.record.preparation.find_need(&command);
-        let is_due = self.attempt.is_prepare_due(need).await?;
+        let need = self.applier.record.preparation.find_need(&command);
+        let is_due = self.applier.is_prepare_due(need).await?;
         if is_due {
             let _lock = self.lock_preparation().await?;
-            if self.attempt.record.preparation.note_start() {
+            if self.applier.record.preparation.note_start() {
                 // Go on without the note, because the command may be what frees the disk.
-                let _ = self.attempt.save().await;
+                let _ = self.applier.save().await;
             }
 
-            let stage = self.attempt.stage.clone();
+            let stage = self.applier.stage.clone();
             self.execute_early("prepare", plan.to_spec(words), stage)
                 .await?;
-            self.attempt.record.preparation.note_run(&command);
-            self.attempt.save().await?;
+            self.applier.record.preparation.note_run(&command);
+            self.applier.save().await?;
         } else if need == PrepareNeed::UnlessEarlier {
             self.print(
                 "warning: skipping prepare after an undo, although this host has run only a later one; to run it, change its text",
@@ -120,8 +120,8 @@ impl Guard {
     }
 
     pub(super) async fn lock_preparation(&mut self) -> Result<Option<Lock>, ApplyError> {
-        let plan = Arc::clone(&self.attempt.plan);
-        let stage = self.attempt.stage.clone();
+        let plan = Arc::clone(&self.applier.plan);
+        let stage = self.applier.stage.clone();
         self.follow_during(lock_prepare(&plan.state, &stage)).await
     }
 
@@ -132,28 +132,28 @@ impl Guard {
         spec: CommandSpec,
         stage: watch::Receiver<Stage>,
     ) -> Result<(), ApplyError> {
-        let plan = Arc::clone(&self.attempt.plan);
-        let mut input = self.attempt.runner.begin_input();
+        let plan = Arc::clone(&self.applier.plan);
+        let mut input = self.applier.runner.begin_input();
         input.unit = unconfined::choose_unit(&plan.name, &plan.state);
 
         // Give the commands of following another buffer, so that they leave the output alone.
         self.print(&format!("running {name}"));
-        let output = self.attempt.runner.output.clone();
+        let output = self.applier.runner.output.clone();
         output.begin_step(TurnStep::of_command(name).unwrap_or_default());
-        self.attempt.runner.output = output.fork();
+        self.applier.runner.output = output.fork();
         let running = Box::pin(command::run(Arc::new(spec), input, stage));
         let outcome = self.follow_during(running).await;
-        self.attempt.runner.output = output;
+        self.applier.runner.output = output;
 
         // Sync after a failure too, because the next try may skip the work that seems to be done.
         let synced = self.sync_effects().await;
         if outcome.is_success() {
             synced
-        } else if self.attempt.is_stopping() {
+        } else if self.applier.is_stopping() {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
         } else if plan.is_service()
-            && let Some(path) = find_read_only(&plan, &self.attempt.record)
+            && let Some(path) = find_read_only(&plan, &self.applier.record)
         {
             // Report the fault of the disk, which probably has failed the command too.
             self.print(&format!("{name} {outcome}"));
@@ -168,8 +168,8 @@ impl Guard {
 
     /// Waits until the writes of all commands so far are on disk.
     pub(super) async fn sync_effects(&mut self) -> Result<(), ApplyError> {
-        let syncing = sync_local(Arc::clone(&self.attempt.plan), self.attempt.print);
-        let mut stage = self.attempt.stage.clone();
+        let syncing = sync_local(Arc::clone(&self.applier.plan), self.applier.print);
+        let mut stage = self.applier.stage.clone();
         let waiting = async {
             tokio::select! {
                 synced = syncing => synced.map_err(ApplyError::Write),
@@ -189,7 +189,7 @@ impl Guard {
             return Ok(());
         };
 
-        let sending = self.attempt.client.send_step(&registration.group, &request);
+        let sending = self.applier.client.send_step(&registration.group, &request);
         let reason = match timeout(REQUEST_TIMEOUT, sending).await {
             Ok(Ok(response)) => match trial.terms.renew(response) {
                 Ok(()) => return Ok(()),
@@ -202,7 +202,7 @@ impl Guard {
     }
 }
 
-impl Attempt {
+impl Applier {
     /// Returns whether `prepare` must run, which may depend on the history of the hook's key.
     async fn is_prepare_due(&self, need: PrepareNeed) -> Result<bool, ApplyError> {
         let (Some(source), true) = (&self.plan.hook.source, need.depends_on_edits()) else {

@@ -11,17 +11,17 @@ use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
 use oxetcd_hookfile::wanted::Rendered;
 
-use super::plan::{UnitChange, UnitTurn};
-use super::{activate, describe_stopped, find_units};
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo;
+use crate::hook::reconcile::units::plan::{UnitChange, UnitTurn};
+use crate::hook::reconcile::units::{activate, describe_stopped, find_units};
 use crate::systemd::{Activity, UnitState};
 
-impl Attempt {
+impl Applier {
     /// Returns whether the unit planner takes the place of the hook's command.
     fn plans_units(&self) -> bool {
         self.plan.is_service() || self.plan.hook.turn.unit_action.is_some()

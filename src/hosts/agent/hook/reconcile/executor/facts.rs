@@ -3,8 +3,8 @@
 use oxetcd_rollout::host::contact::ContactCheck;
 use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings, Stop};
 
-use super::Guard;
-use crate::hook::reconcile::deploy::Attempt;
+use super::Executor;
+use crate::hook::reconcile::deploy::Applier;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::setup;
 use crate::hook::reconcile::storage::drift::has_loss_of_turn;
@@ -12,7 +12,7 @@ use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitBaseline;
 use crate::hook::shutdown::Stage;
 
-impl Attempt {
+impl Applier {
     pub(super) fn start_deployer(&self) -> Deployer {
         let Self { plan, record, .. } = self;
         // Only a turn keeps `before-start` from running on several hosts at once.
@@ -66,9 +66,9 @@ impl Attempt {
     }
 }
 
-impl Guard {
+impl Executor {
     pub(super) fn gather_facts(&self, feed: &FeedState, stage: Stage) -> HostFacts {
-        let Attempt { plan, record, .. } = &self.attempt;
+        let Applier { plan, record, .. } = &self.applier;
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         let stop = match stage {
             _ if self.code.is_some() => Some(Stop::Interrupt),
@@ -94,7 +94,7 @@ impl Guard {
             has_finished_transition: plan.has_finished_transition(record)
                 && RenderRecord::peek(&plan.state).hook == record.hook,
             stop,
-            ..self.attempt.to_recorded_facts()
+            ..self.applier.to_recorded_facts()
         }
     }
 }

@@ -4,36 +4,36 @@ use std::time::Instant;
 
 use oxetcd_rollout::host::deployer::RepairResult;
 
-use super::Guard;
+use super::Executor;
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::site::in_place;
 use crate::hook::reconcile::storage::drift::save_edits;
 
-impl Guard {
+impl Executor {
     pub(super) async fn restore_files(&mut self) {
-        let attempt = &self.attempt;
-        if attempt.plan.is_service()
-            && let Err(error) = attempt.on_disk(save_edits).await
+        let applier = &self.applier;
+        if applier.plan.is_service()
+            && let Err(error) = applier.on_disk(save_edits).await
         {
             self.print(&format!("warning: {error}"));
         }
 
-        let result = self.attempt.restore().await;
+        let result = self.applier.restore().await;
         self.end_repair(result.map(|()| true));
     }
 
     pub(super) async fn rewrite_files(&mut self) {
         let result = match self.prepared.clone() {
-            Some(prepared) => self.attempt.rewrite(prepared).await,
+            Some(prepared) => self.applier.rewrite(prepared).await,
             None => Ok(false),
         };
         self.end_repair(result);
     }
 
     pub(super) async fn repair_in_place(&mut self, may_reload: bool) {
-        self.attempt.refresh_context();
+        self.applier.refresh_context();
         let result = match Box::pin(self.restore_and_reload(may_reload)).await {
-            Ok(()) if in_place::stays_down(&mut self.attempt).await => RepairResult::Down,
+            Ok(()) if in_place::stays_down(&mut self.applier).await => RepairResult::Down,
             Ok(()) => RepairResult::Repaired,
             Err(error) => RepairResult::Failed(self.fail(&error)),
         };
@@ -44,12 +44,12 @@ impl Guard {
 
     async fn restore_and_reload(&mut self, may_reload: bool) -> Result<(), ApplyError> {
         let prepared = self.prepared.clone().expect("drift has rendered files");
-        let paths = in_place::restore_paths(&self.attempt, prepared).await?;
+        let paths = in_place::restore_paths(&self.applier, prepared).await?;
         self.note_drift().await;
 
-        let mut loaded = in_place::load_system_files(&self.attempt, &paths).await;
+        let mut loaded = in_place::load_system_files(&self.applier, &paths).await;
         if may_reload {
-            loaded = loaded.and(in_place::reload_units(&self.attempt, &paths).await);
+            loaded = loaded.and(in_place::reload_units(&self.applier, &paths).await);
         }
 
         // Only warn, because the files are restored, and `status` asks for a restart anyway.

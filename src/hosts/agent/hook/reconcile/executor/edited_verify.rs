@@ -6,14 +6,14 @@ use std::time::Instant;
 use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
 use oxetcd_rollout::host::deployer::VerifyResult;
 
-use super::Guard;
+use super::Executor;
 use crate::hook::command::Outcome;
 use crate::hook::reconcile::deploy::process::TurnProcess;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::shutdown::Stage;
 use crate::hook::status;
 
-impl Guard {
+impl Executor {
     /// Tests an edited `verify` by running it once, and reports the result. Does not run the hook's
     /// main command.
     pub(super) async fn try_edited_verify(&mut self) {
@@ -37,9 +37,9 @@ impl Guard {
         let reason = format!("edited verify: {}", outcome.summary());
         let cause = FailureCause::new(CauseKind::Other, TurnStep::Health);
         let prepared = self.prepared.as_ref();
-        let output = self.attempt.runner.output.take();
+        let output = self.applier.runner.output.take();
         self.failures
-            .report(&self.attempt, prepared, cause, reason.clone(), output)
+            .report(&self.applier, prepared, cause, reason.clone(), output)
             .await;
         self.update(|status| status.fail(reason.clone(), status::now()));
 
@@ -54,9 +54,9 @@ impl Guard {
     /// Runs `verify` once. Returns `None` if the run is cancelled, which happens when the hook
     /// stops or its rendered files change.
     async fn run_verify(&mut self) -> Option<Outcome> {
-        self.attempt.refresh_context();
-        let verify = self.attempt.plan.verify.as_ref()?;
-        let mut process = TurnProcess::start_verify(&self.attempt, verify);
+        self.applier.refresh_context();
+        let verify = self.applier.plan.verify.as_ref()?;
+        let mut process = TurnProcess::start_verify(&self.applier, verify);
 
         loop {
             if let Some(outcome) = process.wait(Stage::Running).await {
@@ -66,7 +66,7 @@ impl Guard {
                 process.enforce(limit);
             }
 
-            let is_stopping = self.attempt.is_stopping();
+            let is_stopping = self.applier.is_stopping();
             if is_stopping || self.has_newer_rendering() {
                 process.terminate().await;
                 return None;

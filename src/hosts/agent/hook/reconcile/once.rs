@@ -24,7 +24,7 @@ use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
 use crate::hook::event::state::StateError;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::keys::state::read_parts;
 use crate::hook::reconcile::output::{NEW, to_temporary};
 use crate::hook::reconcile::plan::StatePlan;
@@ -167,77 +167,77 @@ async fn try_write(
     }
 
     let stage = shutdown.stage.clone();
-    let mut attempt = Attempt::new(Arc::clone(plan), client.clone(), file, record, stage, print);
-    attempt.runner.context.clear();
+    let mut applier = Applier::new(Arc::clone(plan), client.clone(), file, record, stage, print);
+    applier.runner.context.clear();
 
-    if plan.must_prepare(&attempt.record) {
-        if attempt.record.has_never_passed() || plan.lacks_owner {
+    if plan.must_prepare(&applier.record) {
+        if applier.record.has_never_passed() || plan.lacks_owner {
             return Err(OnceError::blocked(
                 "only etcd-hooks.service runs the hook's `prepare`, and it is not running",
             ));
         }
-        return restore_lost_files(&mut attempt).await;
+        return restore_lost_files(&mut applier).await;
     }
 
     // Only `etcd-hooks.service` can take turns or roll back. If the hook needs either and has run
     // before, apply no changes here, and only restore missing files.
     let needs_service = plan.at_once.is_some() || plan.rolls_back;
-    if needs_service && !is_first_run(&attempt) {
-        return restore_lost_files(&mut attempt).await;
+    if needs_service && !is_first_run(&applier) {
+        return restore_lost_files(&mut applier).await;
     }
 
-    let prepared = render(&attempt).await?;
+    let prepared = render(&applier).await?;
     if plan.at_once.is_some() {
-        check_rollout(&attempt, &prepared).await?;
+        check_rollout(&applier, &prepared).await?;
     }
-    install(&mut attempt, prepared).await
+    install(&mut applier, prepared).await
 }
 
 /// Returns whether this is the hook's first run on this host: its state file records no earlier
 /// change, and all its output files are missing.
-fn is_first_run(attempt: &Attempt) -> bool {
-    let record = &attempt.record;
+fn is_first_run(applier: &Applier) -> bool {
+    let record = &applier.record;
     let has_acted = !record.has_never_passed()
         || record.had_other_key
         || !matches!(record.progress, None | Some(Progress::Settled));
-    !has_acted && attempt.plan.lacks_all_files()
+    !has_acted && applier.plan.lacks_all_files()
 }
 
 /// Restores the last good files if they are missing. For example, files in `/run` are lost at each
 /// reboot.
-async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
+async fn restore_lost_files(applier: &mut Applier) -> Result<(), OnceError> {
     let needs_service = OnceError::blocked(
         "only etcd-hooks.service changes the files of a hook with `rollout` or `on-failure: rollback`, and it is not running",
     );
-    if attempt.record.has_never_passed() || has_usable_files(&attempt.plan) {
+    if applier.record.has_never_passed() || has_usable_files(&applier.plan) {
         return Err(needs_service);
     }
 
-    if attempt.plan.rolls_back && attempt.lacks_good_files().await {
-        attempt.record.is_command_pending = true;
-        attempt.save().await?;
-        return Ok(attempt.restore().await?);
+    if applier.plan.rolls_back && applier.lacks_good_files().await {
+        applier.record.is_command_pending = true;
+        applier.save().await?;
+        return Ok(applier.restore().await?);
     }
 
     // There is no saved copy of the missing output files, so render them from the current keys.
-    let prepared = render(attempt).await?;
-    let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
+    let prepared = render(applier).await?;
+    let is_settled = matches!(applier.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
         files
             .iter()
-            .all(|file| attempt.record.files.get(&file.dest) == Some(&file.content.to_digest()))
+            .all(|file| applier.record.files.get(&file.dest) == Some(&file.content.to_digest()))
     });
     // Only recreate what the hook last wrote, and leave real changes to `etcd-hooks.service`. So
     // refuse if the rendered files differ, or if an earlier change has failed or is unfinished.
     if !is_settled || !is_unchanged {
         return Err(needs_service);
     }
-    install(attempt, prepared).await
+    install(applier, prepared).await
 }
 
 /// Reads the current keys from the cluster, and renders the hook's templates.
-async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
-    let Attempt { plan, client, .. } = attempt;
+async fn render(applier: &Applier) -> Result<Prepared, OnceError> {
+    let Applier { plan, client, .. } = applier;
     let subjects = plan.watched_subjects();
 
     let mut warnings = Warnings::default();
@@ -246,7 +246,7 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
         parts.map_err(|error| OnceError::Blocked(format!("cannot read the keys: {error}")))?;
     for (part, subject) in parts.iter().zip(&subjects) {
         if let Some(warning) = part.coverage.describe(subject) {
-            attempt.log(&format!("warning: {warning}"));
+            applier.log(&format!("warning: {warning}"));
         }
     }
 
@@ -261,7 +261,7 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
         .await
         .map_err(OnceError::blocked)?;
     let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
-    while wait_for_sources(plan, &prepared, attempt.print).await {
+    while wait_for_sources(plan, &prepared, applier.print).await {
         prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
     }
     hide_secrets(plan, &tree, client, &mut prepared).await;
@@ -280,7 +280,7 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
 
 /// Checks that the hook's first run on this host may write the files in `prepared` without a
 /// rollout turn. Fails if, for example, the rollout is halted or paused.
-async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
+async fn check_rollout(applier: &Applier, prepared: &Prepared) -> Result<(), OnceError> {
     // Refuse if the user lacks permission to read some of the hook's keys. The cluster hides the
     // rollout from that user, so the rollout's state cannot be checked.
     if prepared.is_partial || matches!(prepared.gap, Some(Gap::Below | Gap::Stale)) {
@@ -289,9 +289,9 @@ async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), Onc
         ));
     }
 
-    let overview = attempt.client.fetch_rollouts().await;
+    let overview = applier.client.fetch_rollouts().await;
     let overview = overview.map_err(OnceError::blocked)?;
-    let group = to_group(&attempt.plan.name, &attempt.plan.subject);
+    let group = to_group(&applier.plan.name, &applier.plan.subject);
     let rollout = overview
         .rollouts
         .iter()
@@ -331,19 +331,19 @@ fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
 
 /// Validates the newly rendered files with the hook's checks, and installs them. If any file
 /// changes, marks the hook's command as pending, without running it.
-async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceError> {
+async fn install(applier: &mut Applier, prepared: Prepared) -> Result<(), OnceError> {
     for warning in &prepared.warnings {
-        attempt.log(&format!("warning: {warning}"));
+        applier.log(&format!("warning: {warning}"));
     }
 
-    attempt.refresh_context();
-    let mut change = attempt.write_and_check(prepared).await?;
-    attempt.replace(&mut change).await?;
+    applier.refresh_context();
+    let mut change = applier.write_and_check(prepared).await?;
+    applier.replace(&mut change).await?;
     change.wait_until_durable().await?;
-    attempt.save().await?;
+    applier.save().await?;
 
-    for line in &attempt.written {
-        attempt.log(line);
+    for line in &applier.written {
+        applier.log(line);
     }
     Ok(())
 }

@@ -5,15 +5,15 @@ use std::time::Instant;
 use oxetcd_rollout::host::Outcome;
 use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
 
-use super::{Guard, Passed};
+use super::{Executor, Passed};
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::status;
 
-impl Guard {
+impl Executor {
     pub(super) async fn run_trial(&mut self, trial: &mut Trial) {
         self.passed = None;
-        self.attempt.refresh_context();
+        self.applier.refresh_context();
 
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => self.apply(trial).await,
@@ -22,7 +22,7 @@ impl Guard {
             TrialKind::Restart => self.restart(trial).await,
         }
 
-        let follower = self.attempt.postponed_by.take();
+        let follower = self.applier.postponed_by.take();
         self.update_progress(|progress| progress.postponed_by = follower);
     }
 
@@ -37,17 +37,17 @@ impl Guard {
         // Record the start time, so that a failure report can quote the systemd journal from that
         // point. Do not reset the time on a retry, because a retry might log only that systemd
         // refused another start.
-        if !self.attempt.record.is_command_pending {
+        if !self.applier.record.is_command_pending {
             self.failures.since = status::now();
         }
         self.update_progress(|progress| progress.attempt = Some(index));
 
-        let announcer = self.attempt.record.site.announcer.clone();
+        let announcer = self.applier.record.site.announcer.clone();
         self.own_writes.send_replace(None);
         let result = self.run_steps(trial).await;
         let has_written =
-            result.is_ok() && trial.has_acted || self.attempt.record.is_command_pending;
-        let written = has_written.then(|| self.attempt.plan.signature_of_files());
+            result.is_ok() && trial.has_acted || self.applier.record.is_command_pending;
+        let written = has_written.then(|| self.applier.plan.signature_of_files());
         self.own_writes
             .send_replace(Some(written.unwrap_or_default()));
 
@@ -56,11 +56,11 @@ impl Guard {
                 self.keep_passed(Some(digest));
                 self.forget_refusal();
                 // The first announcer of an adopted service alters nothing that ran before.
-                if announcer.is_some() && announcer != self.attempt.record.site.announcer {
+                if announcer.is_some() && announcer != self.applier.record.site.announcer {
                     self.update_progress(|progress| progress.reannounced_at = Some(index));
                 }
                 self.turn.has_only_checked =
-                    self.attempt.plan.is_service() && trial.kind == TrialKind::Checks;
+                    self.applier.plan.is_service() && trial.kind == TrialKind::Checks;
                 self.update(|status| {
                     if trial.has_acted || status.failing.is_some() {
                         status.succeed(status::now());
@@ -81,7 +81,7 @@ impl Guard {
         if let Some(outcome) = self.finish(trial, result) {
             self.update_progress(|progress| end_attempt(progress, index, &outcome));
         }
-        if self.attempt.plan.is_guarded() {
+        if self.applier.plan.is_guarded() {
             self.observe().await;
         }
     }
@@ -100,22 +100,22 @@ impl Guard {
             return fault;
         }
 
-        if self.attempt.plan.is_service() && self.is_of_broken_disk(error) {
+        if self.applier.plan.is_service() && self.is_of_broken_disk(error) {
             fault.kind = FaultKind::Disk;
         }
 
         if fault.kind != FaultKind::Postponed {
-            if self.attempt.plan.stops && fault.kind != FaultKind::MissingKeys {
+            if self.applier.plan.stops && fault.kind != FaultKind::MissingKeys {
                 self.code = Some(error.code());
             }
             let prepared = self.prepared.as_ref();
-            let reporting = self.failures.report_error(&self.attempt, prepared, error);
+            let reporting = self.failures.report_error(&self.applier, prepared, error);
             self.turn.failure = Some(reporting.await);
         }
 
         self.fail(error);
-        if !self.attempt.record.is_command_pending {
-            self.attempt.record.services.clear();
+        if !self.applier.record.is_command_pending {
+            self.applier.record.services.clear();
         }
         fault
     }
@@ -127,7 +127,7 @@ impl Guard {
         };
 
         let has_become_read_only = error.has_errno(nix::Error::EROFS)
-            && find_read_only(&self.attempt.plan, &self.attempt.record).is_some();
+            && find_read_only(&self.applier.plan, &self.applier.record).is_some();
         has_become_read_only || error.has_errno(nix::Error::EIO)
     }
 
@@ -158,7 +158,7 @@ impl Guard {
 
     async fn recreate(&mut self, trial: &mut Trial) {
         let result = self.run_steps(trial).await;
-        let result = result.and(self.attempt.save().await);
+        let result = result.and(self.applier.save().await);
         if let Err(error) = &result {
             self.fail(error);
         }
@@ -177,7 +177,7 @@ impl Guard {
 
     fn finish(&mut self, trial: &Trial, result: Result<(), Fault>) -> Option<Outcome> {
         self.update(|status| status.running_since = None);
-        let facts = self.attempt.to_recorded_facts();
+        let facts = self.applier.to_recorded_facts();
         let outcome = self.deployer.finish(trial, result, &facts, Instant::now());
 
         self.is_rolling_back.set(self.deployer.is_rolling_back());
@@ -185,8 +185,8 @@ impl Guard {
     }
 
     fn keep_passed(&mut self, digest: Option<String>) {
-        if self.attempt.plan.is_guarded() {
-            let signature = self.attempt.plan.signature_of_files();
+        if self.applier.plan.is_guarded() {
+            let signature = self.applier.plan.signature_of_files();
             self.passed = Some(Passed { digest, signature });
         }
     }

@@ -14,11 +14,11 @@ use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
 use oxetcd_hookfile::wanted::Content;
 use oxetcd_rollout::host::deployer::Deployer;
 
-use super::Guard;
+use super::Executor;
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::deploy::Attempt;
+use crate::hook::reconcile::deploy::Applier;
+use crate::hook::reconcile::owned::list_prunable;
 use crate::hook::reconcile::rendering::prepare::Prepared;
-use crate::hook::reconcile::storage::owned::list_prunable;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::shutdown::Stage;
 use crate::hook::status::{Condition, HookStatus};
@@ -52,10 +52,10 @@ pub(super) struct OrderGate {
     owes_removals: bool,
 }
 
-impl Guard {
+impl Executor {
     /// Asks for a new clearance if one is due, and passes it to the deployer.
     pub(super) async fn keep_order(&mut self) {
-        let is_stopping = *self.attempt.stage.borrow() != Stage::Running;
+        let is_stopping = *self.applier.stage.borrow() != Stage::Running;
         // A rollback needs no cluster, and the last good values of a halted rollout need no order.
         if is_stopping || self.deployer.is_rolling_back() || self.turn.deferred.is_some() {
             self.order.asked_at = None;
@@ -77,9 +77,9 @@ impl Guard {
         let has_expired = self.order.is_for_turn && !may_hold_turn;
         if self.order.subject != subject || has_expired || is_poll_due {
             let query = self.to_query(prepared);
-            let mut clearance = self.order.ask(&self.attempt, &self.deployer, &query).await;
+            let mut clearance = self.order.ask(&self.applier, &self.deployer, &query).await;
             if clearance.wait.is_none()
-                && let Some(reason) = self.attempt.find_backend_wait()
+                && let Some(reason) = self.applier.find_backend_wait()
             {
                 clearance.wait = Some(OrderWait {
                     index: query.index,
@@ -87,7 +87,7 @@ impl Guard {
                     ..OrderWait::default()
                 });
             }
-            self.order.note_clearance(&self.attempt, &query, clearance);
+            self.order.note_clearance(&self.applier, &query, clearance);
             self.order.subject = subject;
             self.order.is_for_turn = may_hold_turn;
         }
@@ -117,13 +117,13 @@ impl Guard {
     }
 
     fn to_query(&self, prepared: &Prepared) -> OrderQuery {
-        let plan = &self.attempt.plan;
+        let plan = &self.applier.plan;
         let reported = self
             .notify
             .update(&plan.name, |status| status.progress.clone());
         let mut progress = reported.unwrap_or_default();
         self.deployer
-            .show_progress(&mut progress, &self.attempt.to_recorded_facts());
+            .show_progress(&mut progress, &self.applier.to_recorded_facts());
 
         let mut files = prepared.files.iter().flatten();
         let mut query = OrderQuery {
@@ -132,7 +132,7 @@ impl Guard {
             order: progress.order,
             applied: self.find_saved_index().unwrap_or(0),
             index: prepared.index,
-            has_never_passed: self.attempt.record.has_never_passed(),
+            has_never_passed: self.applier.record.has_never_passed(),
             is_edited: progress.is_edited,
             has_new_paths: files.any(|file| {
                 !matches!(file.content, Content::Absent) && file.dest.symlink_metadata().is_err()
@@ -167,13 +167,13 @@ impl Guard {
 
     /// Returns whether the hook needs a turn, and can confirm a backend's restart before that turn.
     fn can_await_backends(&self) -> bool {
-        let record = &self.attempt.record;
+        let record = &self.applier.record;
         let Some(balancer) = self.find_following() else {
             return false;
         };
 
         // With `after`, a new balancer waits too, unless a backend needs its first turn.
-        let follows = if self.attempt.plan.hook.after.is_empty() {
+        let follows = if self.applier.plan.hook.after.is_empty() {
             balancer.can_follow() && !record.has_never_passed() && !record.is_command_pending
         } else {
             balancer.is_confirming()
@@ -194,13 +194,13 @@ impl OrderGate {
     }
 
     /// Adds the wait to the hook's status, and logs a new reason.
-    pub(super) fn show(&self, attempt: &Attempt, deployer: &Deployer, notify: &Notify) {
+    pub(super) fn show(&self, applier: &Applier, deployer: &Deployer, notify: &Notify) {
         let wait = self.find_wait(deployer);
-        let plan = &attempt.plan;
+        let plan = &applier.plan;
         let mut order = plan.to_order();
         order.wait = wait.cloned();
         order.owes_removals = self.owes_removals;
-        if !plan.is_untried(&attempt.record) && !order.owes_removals {
+        if !plan.is_untried(&applier.record) && !order.owes_removals {
             order.was_after.clear();
             order.backends = plan.list_instance_prefixes(false);
         }
@@ -236,7 +236,7 @@ impl OrderGate {
         if let Some(wait) = wait
             && before.is_none_or(|before| before.reason != wait.reason)
         {
-            attempt.log(&format!("waiting: {}", wait.reason));
+            applier.log(&format!("waiting: {}", wait.reason));
         }
     }
 
@@ -256,11 +256,11 @@ impl OrderGate {
         }
     }
 
-    fn note_clearance(&mut self, attempt: &Attempt, query: &OrderQuery, clearance: Clearance) {
+    fn note_clearance(&mut self, applier: &Applier, query: &OrderQuery, clearance: Clearance) {
         if let Some(warning) = &clearance.warning
             && clearance.warning != self.clearance.warning
         {
-            attempt.log(&format!("warning: {warning}"));
+            applier.log(&format!("warning: {warning}"));
         }
 
         let now = Instant::now();
@@ -276,7 +276,7 @@ impl OrderGate {
 
     async fn ask(
         &mut self,
-        attempt: &Attempt,
+        applier: &Applier,
         deployer: &Deployer,
         query: &OrderQuery,
     ) -> Clearance {
@@ -294,7 +294,7 @@ impl OrderGate {
         } else {
             UNORDERED_TIMEOUT
         };
-        let fetching = Box::pin(attempt.client.fetch_clearance(query));
+        let fetching = Box::pin(applier.client.fetch_clearance(query));
         let cause = match timeout(limit, fetching).await {
             Ok(Ok(clearance)) => return clearance,
             Ok(Err(error)) if error.fault() != Fault::Unavailable => {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::{Gap, QueueStatus, to_idle_interval};
 
-use super::Guard;
+use super::Executor;
 use crate::hook::sleep_until;
 use crate::services::list_reported;
 
@@ -32,7 +32,7 @@ enum Wakeup {
     Failed,
 }
 
-impl Guard {
+impl Executor {
     /// Waits until the deadline `until`, or until this host's status in the rollout queue changes.
     /// Passes any new status to the state machine. This is cancel-safe.
     pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>, has_outage: bool) {
@@ -70,7 +70,7 @@ impl Guard {
         // An idle hook relies on a long poll, which could hang if the member that serves it fails.
         // Require a connection through the local daemon, because the daemon ends the poll in that
         // case.
-        let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
+        let has_daemon = !self.applier.client.local_daemon().endpoints().is_empty();
 
         // Do not go idle if the hook could miss key changes for lack of read permission. Such a
         // hook must keep reporting its state periodically, because each report makes the member
@@ -104,7 +104,7 @@ impl Guard {
         };
         let earliest = Instant::now() + FAILURE_PAUSE;
         let watching = self
-            .attempt
+            .applier
             .client
             .watch_idle_turn(&registration.group, &known);
 
@@ -136,7 +136,7 @@ impl Guard {
     /// Returns the keys of the services that the local daemon reports, or `None` if the daemon does
     /// not respond.
     pub(super) async fn list_own_services(&self) -> Option<Vec<String>> {
-        let report = read_own_report(&self.attempt.client).await.ok()?;
+        let report = read_own_report(&self.applier.client).await.ok()?;
         let services = list_reported(&report).into_iter();
         Some(services.map(|service| service.key).collect())
     }

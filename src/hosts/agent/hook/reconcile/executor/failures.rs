@@ -13,7 +13,7 @@ use oxetcd_rollout::host::deployer::Deployer;
 
 use super::packages::explain_held_daemons;
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::status;
 use crate::journal::read_last_lines;
@@ -44,15 +44,15 @@ impl FailureReporter {
     /// Reports `error` with the output of the failed step.
     pub(super) async fn report_error(
         &self,
-        attempt: &Attempt,
+        applier: &Applier,
         prepared: Option<&Prepared>,
         error: &ApplyError,
     ) -> StepFailure {
-        let mut text = error.take_output(&attempt.runner.output);
-        if let Some(note) = explain_held_daemons(attempt, error).await {
+        let mut text = error.take_output(&applier.runner.output);
+        if let Some(note) = explain_held_daemons(applier, error).await {
             text = format!("{}\n{note}\n", text.trim_end());
         }
-        self.report(attempt, prepared, error.to_cause(), error.summary(), text)
+        self.report(applier, prepared, error.to_cause(), error.summary(), text)
             .await
     }
 
@@ -60,23 +60,23 @@ impl FailureReporter {
     /// Returns the recorded details. They quote the journal, so call this before a rollback adds to it.
     pub(super) async fn report(
         &self,
-        attempt: &Attempt,
+        applier: &Applier,
         prepared: Option<&Prepared>,
         cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
-        let mut failure = self.capture(attempt, cause, reason, text).await;
+        let mut failure = self.capture(applier, cause, reason, text).await;
         if let Some(prepared) = prepared {
             failure.index = prepared.index;
             failure.output.state.clone_from(&prepared.state);
         }
 
-        self.notify.update(&attempt.plan.name, |status| {
+        self.notify.update(&applier.plan.name, |status| {
             status.failure = Some(failure.clone());
         });
         // A client asks for the cause as soon as the change has failed.
-        if attempt.plan.is_service() {
+        if applier.plan.is_service() {
             self.notify.report_soon();
         }
         failure
@@ -84,7 +84,7 @@ impl FailureReporter {
 
     /// Records a failure in the hook's status if a service went down after this host's successful
     /// turn. The hook learns of the outage from the cluster, and records it only once.
-    pub(super) async fn report_lost_service(&mut self, attempt: &Attempt, deployer: &Deployer) {
+    pub(super) async fn report_lost_service(&mut self, applier: &Applier, deployer: &Deployer) {
         let queue_status = deployer.machine().queue_status();
         let is_lost =
             queue_status.is_some_and(|queue_status| queue_status.has_lost_service == Some(true));
@@ -98,23 +98,23 @@ impl FailureReporter {
 
         let reason = String::from("a service went down after the host had passed");
         let mut failure = self
-            .capture(attempt, FailureCause::default(), reason, String::new())
+            .capture(applier, FailureCause::default(), reason, String::new())
             .await;
         failure.step = String::from(ListedHalt::OBSERVATION);
         failure.index = passed.index;
         failure.output.state.clone_from(&passed.state);
         self.notify
-            .update(&attempt.plan.name, |status| status.failure = Some(failure));
+            .update(&applier.plan.name, |status| status.failure = Some(failure));
     }
 
     /// Restricts who may read the output of the last failure, if a reload has made `show-output`
     /// stricter. A more permissive setting is not applied retroactively.
-    pub(super) fn restrict_last_failure(&self, attempt: &Attempt) {
-        self.notify.update(&attempt.plan.name, |status| {
+    pub(super) fn restrict_last_failure(&self, applier: &Applier) {
+        self.notify.update(&applier.plan.name, |status| {
             let Some(failure) = &mut status.failure else {
                 return;
             };
-            match attempt.plan.hook.turn.show_output {
+            match applier.plan.hook.turn.show_output {
                 ShowOutput::Readers => {}
                 ShowOutput::Root => failure.output.is_for_readers = false,
                 ShowOutput::Nobody => failure.output = StepOutput::default(),
@@ -124,17 +124,17 @@ impl FailureReporter {
 
     async fn capture(
         &self,
-        attempt: &Attempt,
+        applier: &Applier,
         cause: FailureCause,
         reason: String,
         text: String,
     ) -> StepFailure {
         // The service's journal explains a failure only once the service has read the new files.
         let is_of_service = cause.step > TurnStep::Files && cause.step != TurnStep::Contact;
-        let mut failure = attempt.describe_failure(cause, reason, text);
+        let mut failure = applier.describe_failure(cause, reason, text);
 
-        if is_of_service && attempt.plan.hook.turn.show_output != ShowOutput::Nobody {
-            failure.output.journal = Box::pin(self.read_journal(attempt)).await;
+        if is_of_service && applier.plan.hook.turn.show_output != ShowOutput::Nobody {
+            failure.output.journal = Box::pin(self.read_journal(applier)).await;
             bound_output(&mut failure.output);
         }
         failure
@@ -145,8 +145,8 @@ impl FailureReporter {
     /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
     /// announced service, that service's unit is read too. With `reload` or `restart`, the failed units
     /// are read, or else all listed ones.
-    async fn read_journal(&self, attempt: &Attempt) -> String {
-        let hook = &attempt.plan.hook;
+    async fn read_journal(&self, applier: &Applier) -> String {
+        let hook = &applier.plan.hook;
         let mut units = Vec::new();
         for unit in list_named_units(hook) {
             if UnitState::query(unit)
@@ -169,7 +169,7 @@ impl FailureReporter {
             return String::new();
         }
 
-        let report = read_own_report(&attempt.client).await;
+        let report = read_own_report(&applier.client).await;
         units.extend(names.iter().map(String::as_str));
         for announcer in report.iter().flat_map(|report| &report.items.services) {
             let key = announcer.key_or_name();
@@ -184,7 +184,7 @@ impl FailureReporter {
         let units = units
             .iter()
             .map(|unit| unit.trim_end_matches(".service").to_owned());
-        let secrets = attempt.runner.output.secrets();
+        let secrets = applier.runner.output.secrets();
         read_last_lines(&BTreeSet::from_iter(units), self.since, &secrets).await
     }
 }

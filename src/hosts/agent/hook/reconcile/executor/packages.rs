@@ -6,10 +6,10 @@ use tokio::sync::watch;
 
 use oxetcd_fleet::report::TurnStep;
 
-use super::Guard;
+use super::Executor;
 use crate::hook::command::Outcome;
 use crate::hook::plan::TIMEOUT;
-use crate::hook::reconcile::deploy::{ApplyError, Attempt, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::reconcile::setup::inventory::Inventory;
 use crate::hook::reconcile::setup::owed_starts::OwedStarts;
 use crate::hook::reconcile::setup::packages::to_install_command;
@@ -20,24 +20,24 @@ use crate::hook::shutdown::Stage;
 const NEVER_STARTED: &str = "note: the new package's daemon has never run; if `check` needs something that its first start creates, create that in `prepare`";
 const STARTS_LATER: &str = "note: a new package's daemon starts only after `prepare`; if `prepare` needs it, move the package to a service of its own, and name that service in `after`";
 
-impl Guard {
+impl Executor {
     /// Installs the missing packages, and finishes an earlier installation. Returns whether a
     /// command has run.
     pub(super) async fn install_packages(&mut self) -> Result<bool, ApplyError> {
-        let plan = Arc::clone(&self.attempt.plan);
+        let plan = Arc::clone(&self.applier.plan);
         let listed = plan.hook.packages();
         if listed.is_empty() {
             return Ok(false);
         }
         let inventory = read_inventory().await?;
         let missing = inventory.list_missing(listed);
-        if missing.is_empty() && !plan.has_untried_packages(&self.attempt.record) {
+        if missing.is_empty() && !plan.has_untried_packages(&self.applier.record) {
             return Ok(false);
         }
 
         // Record the packages first, so that the repair and the restart are still due after a crash.
-        self.attempt.record.site.new_packages.extend(missing);
-        self.attempt.save().await?;
+        self.applier.record.site.new_packages.extend(missing);
+        self.applier.save().await?;
 
         let _lock = self.lock_preparation().await?;
         let words = to_install_command(&plan, &read_inventory().await?);
@@ -62,7 +62,7 @@ impl Guard {
 
     /// Returns whether the next turn may have to install a package.
     pub(super) async fn lacks_packages(&self) -> bool {
-        let listed = self.attempt.plan.hook.packages();
+        let listed = self.applier.plan.hook.packages();
         if listed.is_empty() {
             return false;
         }
@@ -76,11 +76,11 @@ impl Guard {
     ///
     /// Unless the service sets `timeout`, only the time without progress is limited.
     async fn run_installer(&mut self, words: &[String]) -> Result<(), ApplyError> {
-        let plan = Arc::clone(&self.attempt.plan);
+        let plan = Arc::clone(&self.applier.plan);
         let mut spec = plan.to_spec(words);
         spec.timeout = plan.hook.timeout;
 
-        let mut service_stage = self.attempt.stage.clone();
+        let mut service_stage = self.applier.stage.clone();
         let (sender, stage) = watch::channel(Stage::Running);
         let ending = async {
             tokio::select! {
@@ -103,22 +103,22 @@ impl Guard {
             "note: the installation has made no progress for {} s\n",
             TIMEOUT.as_secs()
         );
-        self.attempt.runner.output.push(note.as_bytes());
+        self.applier.runner.output.push(note.as_bytes());
         Err(ApplyError::PrepareCommand(name, Outcome::TimedOut(TIMEOUT)))
     }
 
     /// Starts the held daemons of the listed packages in a turn that runs no command.
     pub(super) async fn start_held_daemons(&self) -> Result<(), ApplyError> {
-        let attempt = &self.attempt;
-        let input = attempt.runner.begin_input();
-        let started = Box::pin(start_owed_units(&attempt.plan, &[], &input, &attempt.stage)).await;
+        let applier = &self.applier;
+        let input = applier.runner.begin_input();
+        let started = Box::pin(start_owed_units(&applier.plan, &[], &input, &applier.stage)).await;
         started
             .map_err(|outcome| ApplyError::Command("the start of the daemons".to_owned(), outcome))
     }
 
     /// Forgets the starts that the passing turn has made.
     pub(super) async fn settle_owed_starts(&self) {
-        let plan = Arc::clone(&self.attempt.plan);
+        let plan = Arc::clone(&self.applier.plan);
         if !plan.hook.packages().is_empty()
             && let Err(error) = in_thread(move || OwedStarts::read(&plan)?.settle()).await
         {
@@ -138,7 +138,7 @@ async fn read_inventory() -> Result<Inventory, ApplyError> {
 
 /// Returns a note if `error` may only mean that a new package's daemon is not running yet.
 pub(super) async fn explain_held_daemons(
-    attempt: &Attempt,
+    applier: &Applier,
     error: &ApplyError,
 ) -> Option<&'static str> {
     let has_failed_check = matches!(error, ApplyError::HookCheck(_));
@@ -151,8 +151,8 @@ pub(super) async fn explain_held_daemons(
     };
 
     // A new RPM's daemon has not run either, although nothing has held it back.
-    let plan = Arc::clone(&attempt.plan);
-    if has_failed_check && plan.has_untried_packages(&attempt.record) {
+    let plan = Arc::clone(&applier.plan);
+    if has_failed_check && plan.has_untried_packages(&applier.record) {
         return Some(note);
     }
     let owed = in_thread(move || OwedStarts::read(&plan)).await.ok()?;

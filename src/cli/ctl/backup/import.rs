@@ -14,6 +14,7 @@ use oxetcd_base::util::user_file;
 use oxetcd_client::error_code::{self, NOT_A_FILE};
 use oxetcd_client::{Client, Error, Get, Put, Request, clean_key};
 use oxetcd_lifecycle::backup::Backup;
+use oxetcd_site::keys_file::list_parents;
 use oxetcd_system::host::stderr;
 
 use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
@@ -108,7 +109,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     if let Some(prefix) = prefix.map(clean_key) {
         let nodes = &mut source.dump.nodes;
         let is_above =
-            |saved: &&Saved| saved.is_lease() && ancestors(&prefix).any(|key| key == saved.key);
+            |saved: &&Saved| saved.is_lease() && list_parents(&prefix).any(|key| key == saved.key);
         for Saved { key, .. } in nodes.iter().filter(is_above) {
             stderr::line(format_args!(
                 "warning: the TTL of {key} is not imported: it is above {prefix}"
@@ -262,7 +263,7 @@ async fn write_all(
         .collect();
     // A key expires with its directory.
     let is_alive = |saved: &&Saved| {
-        let above = ancestors(&saved.key).filter_map(|key| leases.get(key).copied());
+        let above = list_parents(&saved.key).filter_map(|key| leases.get(key).copied());
         above
             .chain(saved.ttl)
             .all(|ttl| dump.left(ttl, started).is_some())
@@ -300,10 +301,6 @@ async fn continues_queues(client: &Client) -> bool {
         .ok();
     let json = response.and_then(|response| serde_json::from_slice::<Value>(&response.body).ok());
     json.is_some_and(|json| json["version"].as_u64() >= Some(2))
-}
-
-fn ancestors(key: &str) -> impl Iterator<Item = &str> {
-    key.match_indices('/').map(|(end, _)| &key[..end])
 }
 
 /// Returns whether the API refused a write for good.

@@ -1,17 +1,17 @@
 //! The progress line during a run, on a terminal only.
 
-use std::io::{IsTerminal, Write};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::client::Shared;
+use crate::terminal::progress::Progress;
 
 /// The time between two updates.
 pub(super) const PERIOD: Duration = Duration::from_millis(500);
 
 /// The progress line.
 pub(super) struct Line {
-    shown: bool,
+    progress: Progress,
     done: u64,
     at: Duration,
 }
@@ -19,7 +19,7 @@ pub(super) struct Line {
 impl Line {
     pub(super) fn new() -> Self {
         Self {
-            shown: std::io::stderr().is_terminal(),
+            progress: Progress::new(),
             done: 0,
             at: Duration::ZERO,
         }
@@ -27,32 +27,20 @@ impl Line {
 
     /// Show the number of requests, and the rate since the last update.
     pub(super) fn show(&mut self, shared: &Shared) {
-        if !self.shown {
-            return;
-        }
         let done = shared.done.load(Ordering::Relaxed);
         let failed = shared.failed.load(Ordering::Relaxed);
         let at = shared.start.elapsed();
         #[expect(clippy::cast_precision_loss, reason = "shown to three digits")]
         let rate = (done - self.done) as f64 / (at - self.at).as_secs_f64().max(1e-9);
         (self.done, self.at) = (done, at);
-        write(&format!(
-            "\r{:6.1} s  {done:>10} done  {rate:>9.0} /s  {failed} failed\x1b[K",
+        self.progress.show(&format!(
+            "{:6.1} s  {done:>10} done  {rate:>9.0} /s  {failed} failed",
             at.as_secs_f64()
         ));
     }
 
     /// Clear the line.
     pub(super) fn clear(&self) {
-        if self.shown {
-            write("\r\x1b[K");
-        }
+        self.progress.clear();
     }
-}
-
-fn write(text: &str) {
-    let mut stderr = std::io::stderr();
-    // Fails only if the terminal is closed.
-    let _ = stderr.write_all(text.as_bytes());
-    let _ = stderr.flush();
 }

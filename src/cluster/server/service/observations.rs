@@ -251,19 +251,9 @@ fn select_announcers<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<ObservedS
 }
 
 /// Returns an announcer's sort key: running announcers come first, and among them the healthiest.
-pub(super) fn rank(item: &Item) -> (bool, u8) {
+pub(super) fn rank(item: &Item) -> (bool, AnnouncerState) {
     let is_ending = matches!(item.state.as_str(), STOPPING | NOT_RUNNING);
-    let order = match to_state(item) {
-        AnnouncerState::Announced => 0,
-        AnnouncerState::Settling => 1,
-        AnnouncerState::Suspect => 2,
-        AnnouncerState::Withdrawn => 3,
-        AnnouncerState::Disconnected => 4,
-        AnnouncerState::Down => 5,
-        AnnouncerState::ShutDown => 6,
-        AnnouncerState::Stopped => 7,
-    };
-    (is_ending, order)
+    (is_ending, to_state(item))
 }
 
 /// Converts an announcer's status to an `ObservedService`.

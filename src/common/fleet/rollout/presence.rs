@@ -13,7 +13,8 @@ pub struct Announcement {
     pub deadline: u64,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// The state of an announcer. The variants are ordered from the healthiest to the least healthy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AnnouncerState {
     #[default]
     Announced,
@@ -23,16 +24,16 @@ pub enum AnnouncerState {
     Settling,
     /// The key is still announced, but the last health check failed.
     Suspect,
-    /// The announcer cannot reach the cluster, or has not yet resent its status after a daemon restart.
-    Disconnected,
     /// The health check passes, but the key is withdrawn for a drain or a rollout turn.
     Withdrawn,
+    /// The announcer cannot reach the cluster, or has not yet resent its status after a daemon restart.
+    Disconnected,
     /// The health check is failing or has not passed yet, or the announcer exited unexpectedly.
     Down,
-    /// The announcer was stopped deliberately: systemd confirms that the stop is not part of a restart or a shutdown.
-    Stopped,
     /// The announcer has stopped because its host is shutting down.
     ShutDown,
+    /// The announcer was stopped deliberately: systemd confirms that the stop is not part of a restart or a shutdown.
+    Stopped,
 }
 
 impl AnnouncerState {

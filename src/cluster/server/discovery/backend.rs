@@ -65,43 +65,19 @@ pub(super) enum BackendError {
     Unanswered,
     /// The store of the embedded member rejected the operation.
     #[error("{0}")]
-    Store(store::Error),
+    Store(#[from] store::Error),
     /// The path of a token is not a valid key.
     #[error("{0}")]
-    Path(PathError),
+    Path(#[from] PathError),
     /// The path of a request is not a valid URI.
     #[error("the path of the request is not valid: {0}")]
     Uri(InvalidUri),
     /// The cluster cannot be reached, or rejected the operation.
     #[error("{0}")]
-    Cluster(oxetcd_client::Error),
+    Cluster(#[from] oxetcd_client::Error),
     /// No random token can be generated.
     #[error("{0}")]
-    Random(StorageError),
-}
-
-impl From<store::Error> for BackendError {
-    fn from(error: store::Error) -> Self {
-        Self::Store(error)
-    }
-}
-
-impl From<PathError> for BackendError {
-    fn from(error: PathError) -> Self {
-        Self::Path(error)
-    }
-}
-
-impl From<oxetcd_client::Error> for BackendError {
-    fn from(error: oxetcd_client::Error) -> Self {
-        Self::Cluster(error)
-    }
-}
-
-impl From<StorageError> for BackendError {
-    fn from(error: StorageError) -> Self {
-        Self::Random(error)
-    }
+    Random(#[from] StorageError),
 }
 
 impl Backend {

@@ -1,7 +1,6 @@
 //! Looks up local users and groups, to run commands as another user and to set file ownership.
 
 use std::ffi::OsString;
-use std::fmt;
 
 use nix::errno::Errno;
 use nix::unistd::{geteuid, getuid};
@@ -18,26 +17,17 @@ pub struct User {
 
 /// A failure to look up a local user or group, or a lack of permission to run a command as another
 /// user.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UserError {
     /// The user database cannot be read.
+    #[error("cannot look up user {0:?}: {1}")]
     Lookup(String, Errno),
+    #[error("user {0:?} not found")]
     NotFound(String),
+    #[error("group {0:?} not found")]
     GroupNotFound(String),
+    #[error("cannot run a command as {0:?}: must be run as root")]
     NotRoot(String),
-}
-
-impl fmt::Display for UserError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lookup(name, error) => write!(f, "cannot look up user {name:?}: {error}"),
-            Self::NotFound(name) => write!(f, "user {name:?} not found"),
-            Self::GroupNotFound(name) => write!(f, "group {name:?} not found"),
-            Self::NotRoot(name) => {
-                write!(f, "cannot run a command as {name:?}: must be run as root")
-            }
-        }
-    }
 }
 
 impl User {

@@ -34,7 +34,7 @@ const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The polling interval for changes of leader or membership.
-const LEADER_INTERVAL: Duration = Duration::from_millis(250);
+const LEADER_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between checks for certificates that expire soon.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);

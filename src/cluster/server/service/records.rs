@@ -31,7 +31,7 @@ use super::{Service, unix_time};
 
 /// The interval between leader checks during a long poll for drain changes. The poll ends early if
 /// this member knows of no leader.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {
     /// Returns the rollouts whose keys the caller may read. Root also gets the drains. The read is linearizable.

@@ -46,6 +46,11 @@ impl<'a> Check<'a> {
         self.probe.is_some()
     }
 
+    pub(super) fn starts_process(&self) -> bool {
+        let probe = self.probe.as_ref();
+        probe.is_none_or(|probe| probe.command.is_some())
+    }
+
     /// Runs the health check. Returns the redirect if a site's check has passed with one.
     pub(super) async fn run(
         &self,

@@ -45,10 +45,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
+use oxetcd_base::util::tick::next_tick;
 use oxetcd_client::Client;
 use oxetcd_client::renewal::rely_on_renewals;
 use oxetcd_client::report::Publisher;
@@ -271,6 +272,7 @@ impl<'a> Service<'a> {
                 }
             });
 
+            let has_passed = result.is_ok();
             if let Some(progress) = hysteresis.record(result.map(drop)) {
                 stderr::line(progress);
             }
@@ -279,13 +281,23 @@ impl<'a> Service<'a> {
                 input.send_modify(|input| input.health = health.clone());
             }
 
+            // Check the healthy services of a host in one wakeup. Commands stay spread out, because
+            // they would compete for the CPU.
+            let pause = hysteresis.pause(intervals);
+            let is_steady = has_passed && *health == Health::Passing;
+            let due = if is_steady && !check.starts_process() {
+                next_tick(pause)
+            } else {
+                Instant::now() + pause
+            };
+
             // A hook releases the service once its `verify` has passed, so a failure is outdated then.
             let has_failed = matches!(health, Health::Failing(_));
             let watches_unit = check.is_generated() && *health == Health::Passing;
             let unit = self.unit.unwrap_or_default();
             tokio::select! {
                 () = Box::pin(tracker.wait_for_end(unit)), if watches_unit => {}
-                () = sleep(hysteresis.pause(intervals)) => {}
+                () = sleep_until(due) => {}
                 () = parts.release.notified(), if has_failed => {}
             }
         }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sd_notify::NotifyState;
 
@@ -24,6 +24,9 @@ const URGENT_REPORT_DELAY: Duration = Duration::from_millis(20);
 
 /// The interval at which the hooks' status is reported if nothing urgent has changed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+/// The maximum number of keep-alives in a watchdog period. Each of them wakes systemd.
+const KEEP_ALIVES_MAX: u32 = 6;
 
 /// The placeholder hook name under which `exec-watch` records its status.
 pub(super) const EXEC_WATCH: &str = "";
@@ -196,6 +199,7 @@ impl Notify {
         let limit = sd_notify::watchdog_enabled();
         let every = limit.map_or(REPORT_EVERY, |limit| REPORT_EVERY.min(limit / 2));
         let mut clock = aligned_interval(every.max(Duration::from_millis(1)));
+        let mut keep_alive_due = Instant::now();
         self.report_soon();
 
         loop {
@@ -206,8 +210,11 @@ impl Notify {
 
             // This loop shares a thread with the hooks' key watches. If a watch blocks the thread,
             // the keep-alives stop, and systemd detects the hang.
-            if limit.is_some() {
+            if let Some(limit) = limit
+                && Instant::now() >= keep_alive_due
+            {
                 send(&[NotifyState::Watchdog]);
+                keep_alive_due = Instant::now() + limit / KEEP_ALIVES_MAX;
             }
             self.report();
         }

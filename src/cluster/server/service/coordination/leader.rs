@@ -36,6 +36,10 @@ const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which the coordinator runs while no decision is pending.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The interval at which an idle member looks for work for its coordinator. The member's other
+/// periods are multiples of it, so it costs no wakeup of its own.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The minimum interval between ticks, so that a burst of reports is handled in one tick.
 const TICK_PAUSE: Duration = Duration::from_millis(25);
 
@@ -103,9 +107,15 @@ impl LeaderCoordinator {
         let mut last_term = None;
 
         loop {
+            let period = if self.is_busy.load(Ordering::Relaxed) {
+                BUSY_TICK_INTERVAL
+            } else {
+                POLL_INTERVAL
+            };
+
             // Wake up early when a host's report changes, because the change may allow the next
             // host to take its turn.
-            let has_new_report = timeout_at(next_tick(BUSY_TICK_INTERVAL), changes.changed())
+            let has_new_report = timeout_at(next_tick(period), changes.changed())
                 .await
                 .is_ok();
             let term = self.find_own_term();

@@ -240,17 +240,24 @@ fn has_reported_before(state: &FleetState, reports: &HookReports, host: &str) ->
         || instances.any(|(_, instance)| instance.is_reported)
 }
 
-/// Records which of a host's hooks are not running, and suspends their requests for a turn.
+/// Records which of a host's hooks are not running, and suspends the requests for turns that no hook would take.
 fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidence<'_>, host: &str) {
     let report = evidence.observed.hosts.get(host);
+    let hook_reports = evidence.observed.hook_reports;
 
     for (group, known) in before.hooks_of(host) {
         let is_stopped = report.is_some_and(|report| report.stopped_hooks.contains(&group.hook));
-        if is_stopped != known.is_stopped
+        // A hook sends no step while the order holds back newer keys, so it cannot withdraw its request.
+        let deferred = hook_reports.find_deferred_index(host, group);
+        let is_deferred = known
+            .wanted()
+            .is_some_and(|wanted| deferred > Some(wanted.index));
+
+        if (is_stopped != known.is_stopped || is_deferred)
             && let Some(participant) = state.participant_mut(host, group)
         {
             participant.is_stopped = is_stopped;
-            if is_stopped {
+            if is_stopped || is_deferred {
                 participant.suspend_request();
             }
         }

@@ -63,6 +63,16 @@ impl HookReports {
             .is_none_or(|report| report.find_site(site).is_some())
     }
 
+    /// Returns the index of the keys with which a hook waits for other hooks, if it does.
+    pub(super) fn find_deferred_index(&self, host: &str, group: &Group) -> Option<u64> {
+        let report = self.hosts.get(host)?;
+        let hook = report.hooks.get(group)?;
+        if report.is_silent || !hook.is_trusted {
+            return None;
+        }
+        Some(hook.progress.order.wait.as_ref()?.index)
+    }
+
     /// Returns whether a site has taken the instance with the normalized `key` from `host`, and no
     /// retirement of it is under way.
     pub(super) fn is_retired(&self, host: &str, key: &str) -> bool {

@@ -18,6 +18,15 @@ impl Queue<'_> {
         Some(self.explain_blocker((host, group), blocker))
     }
 
+    /// Returns whether the turn of `host` waits for another instance, which no turn, drain or reboot has taken out.
+    pub(crate) fn awaits_lost_instance(&self, host: &str, group: &Group) -> bool {
+        let verdict = self.verdicts.get(&(host, Some(group)));
+        matches!(
+            verdict,
+            Some(Some(Blocker::LastInstance { cause: None, .. }))
+        )
+    }
+
     /// Describes what would break, such as a service losing its last instance, if the host's
     /// waiting hooks or its reboot began now. `only` limits the check to one rollout.
     pub(crate) fn find_harm(&self, host: &str, only: Option<&Group>) -> Option<ListedBlocker> {

@@ -32,14 +32,18 @@ impl Machine {
     }
 
     /// Returns whether the next change can wait for another hook. An unfinished change cannot if it
-    /// was interrupted, or if it holds a turn that the other hook would need.
+    /// has interrupted a service, or if it holds a turn that the other hook would need.
     pub fn can_defer(&self) -> bool {
-        match self.progress {
+        match &self.progress {
             Progress::Settled | Progress::Undone { .. } => true,
             Progress::Failed { .. } => {
                 self.options.at_once.is_none() || self.may_retry_first_apply()
             }
-            Progress::Changing(_) => false,
+            Progress::Changing(attempt) => {
+                let target = self.target.as_ref();
+                let is_outdated = target.is_some_and(|target| !target.view.is_like(&attempt.view));
+                self.options.at_once.is_some() && attempt.is_new && is_outdated
+            }
         }
     }
 

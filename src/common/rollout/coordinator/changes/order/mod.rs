@@ -257,7 +257,10 @@ impl<'a> Sequence<'a> {
             let obstacle = turns.find_obstacle(peer.host, Some(group));
             let awaits_this_host = obstacle.is_some_and(|obstacle| obstacle.host() == Some(host));
             let blocker = turns.explain(peer.host, Some(group));
-            let is_stuck = blocker.is_some_and(|blocker| blocker.is_stuck);
+            // A leaving instance counts as lost until its retirement ends, which needs no other hook.
+            let awaits_retirement = self.request.fleet.find(group, host).is_leaving()
+                && turns.awaits_lost_instance(peer.host, group);
+            let is_stuck = blocker.is_some_and(|blocker| blocker.is_stuck) && !awaits_retirement;
             // After a drain, a host counts as out until all its hooks have caught up.
             let awaits_return = is_catching_up && peer.host != host;
 

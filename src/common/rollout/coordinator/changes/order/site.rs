@@ -124,8 +124,12 @@ impl<'a> Sequence<'a> {
         let undone = undo
             .undoes
             .and_then(|id| self.request.history.find_change(id));
-        let has_undone_change =
-            undone.is_none_or(|undone| successor.applied_index() > undone.since);
+        // Count a turn from before the undo, because it may still pass.
+        let newest = match successor.result().attempt {
+            Some(attempt) if attempt <= undo.since && !successor.is_silent() => attempt,
+            Some(_) | None => successor.applied_index(),
+        };
+        let has_undone_change = undone.is_none_or(|undone| newest > undone.since);
 
         // Its turn may need another instance, which only this undo can bring back.
         let blocker = turns.explain(successor.host, Some(successor.group));

@@ -71,7 +71,26 @@ fn a_site_keeps_its_order_and_its_jobs_get_true_verdicts() {
 
 #[test]
 fn keys_that_arrive_during_a_turn_keep_the_order() {
-    for seed in [145, 384] {
+    assert_promises(&[145, 384]);
+}
+
+#[test]
+fn a_host_that_retires_the_predecessor_keeps_the_order() {
+    assert_promises(&[634]);
+}
+
+#[test]
+fn an_undo_waits_for_a_successor_that_is_still_in_its_turn() {
+    assert_promises(&[742]);
+}
+
+#[test]
+fn an_interrupted_first_run_keeps_the_order_for_newer_keys() {
+    assert_promises(&[923]);
+}
+
+fn assert_promises(seeds: &[u64]) {
+    for &seed in seeds {
         let mut world = World::new(seed);
         world.run();
         assert_eq!(world.violation, None, "seed {seed}");

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use oxetcd_fleet::rollout::RolloutStep;
+
+use super::jobs::RunningJob;
 use super::member::to_group;
 use super::store::{SiteFile, Write, is_bad};
 use super::{DB, HOSTS, Millis, SERVICES, WEB, World, list_places};
-use crate::verdict::{ChangeVerdict, JobObservations};
+use crate::verdict::{ChangeVerdict, Goal, Job, JobObservations};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promise {
@@ -21,6 +24,8 @@ pub(super) enum Promise {
     KeepsOrder,
     /// A working instance of a service that stays in the site retires only while one of its remaining hosts works.
     RetiresLast,
+    /// Without a fault, no host waits out its time limit for another host that should go first.
+    NeverStalls,
     /// A good site reaches all hosts once the faults have ended.
     Converges,
 }
@@ -77,10 +82,12 @@ impl World {
         let is_down = is_installed && !self.hosts[host].is_working(service, self.now);
 
         let mut jobs = std::mem::take(&mut self.jobs);
-        for expected in jobs.iter_mut().map(|job| &mut job.expected) {
+        for RunningJob { seen, expected, .. } in &mut jobs {
             let later = self.store.list_after(expected.index).iter();
-            let applies =
-                later.filter(|write| write.change.undoes.is_none_or(|id| id >= expected.index));
+            let applies = later.filter(|write| {
+                let undoes_earlier = write.change.undoes.is_some_and(|id| id < expected.index);
+                !undoes_earlier || !self.concerns(write, seen.job())
+            });
             let mut files = applies.map(|write| write.after).chain([expected.file]);
 
             if files.any(|file| self.has_file(host, service, file)) {
@@ -91,6 +98,17 @@ impl World {
             }
         }
         self.jobs = jobs;
+    }
+
+    /// Returns whether `job` vouches for a key of `write`. An undo vouches only for the keys that it has written.
+    fn concerns(&self, write: &Write, job: &Job) -> bool {
+        match job.change.and_then(|id| self.store.find(id)) {
+            Some(own) if job.goal == Goal::Undo => {
+                let mut keys = own.change.keys.keys();
+                keys.any(|key| write.change.keys.contains_key(key))
+            }
+            Some(_) | None => true,
+        }
     }
 
     pub(super) fn check_verdict(
@@ -184,24 +202,20 @@ impl World {
         let undone = last.change.undoes.and_then(|id| self.store.find(id));
         let is_reversed = undone.is_some_and(|undone| undone.change.undoes.is_none());
         let has_undone_value = self.hosts[host].passed(DB) == Some(before[DB].value);
-
-        // The order yields if the predecessor's turn waits for this host, as it may for an instance that is leaving.
-        let loses_predecessor =
-            before[DB].value_on(host).is_some() && after[DB].value_on(host).is_none();
         let mut others = self.hosts.iter().enumerate();
 
-        let (kind, is_early) = if service == WEB && undone.is_none() && !loses_predecessor {
+        let (kind, is_early) = if service == WEB && undone.is_none() {
             let lacks_change = others.any(|(number, other)| {
                 let wanted = after[DB].value_on(number);
                 wanted.is_some() && other.passed(DB) != wanted
             });
             ("judged: order", lacks_change)
         } else if service == DB && is_reversed && has_undone_value && !is_bad(after[WEB].value) {
-            // The order covers neither a turn that passes after the undo was written, nor a retirement that must wait.
+            // The order covers neither a turn that begins after the undo was written, nor a retirement that must wait.
             let lacks_undo = others.any(|(number, other)| {
-                let was_ahead = other.passed_at_undo == Some(before[WEB].value);
+                let was_ahead = other.installed_at_undo == Some(before[WEB].value);
                 let stays = after[WEB].value_on(number).is_some();
-                was_ahead && stays && other.passed(WEB) == other.passed_at_undo
+                was_ahead && stays && other.passed(WEB) == other.installed_at_undo
             });
             ("judged: order of an undo", lacks_undo)
         } else {
@@ -213,6 +227,18 @@ impl World {
             self.fail(
                 Promise::KeepsOrder,
                 format!("{} begins {value} on h{host}", SERVICES[service]),
+            );
+        }
+    }
+
+    pub(super) fn check_step(&mut self, host: usize, service: usize, step: &RolloutStep) {
+        if let RolloutStep::Ask { is_overdue, .. } = *step
+            && is_overdue
+            && !self.has_had_fault(0)
+        {
+            self.fail(
+                Promise::NeverStalls,
+                format!("{} is overdue on h{host}", SERVICES[service]),
             );
         }
     }

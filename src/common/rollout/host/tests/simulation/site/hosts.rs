@@ -23,8 +23,8 @@ pub(super) struct Host {
     /// The index of the assignments that it has loaded.
     pub(super) loaded: u64,
     pub(super) hooks: [Option<Hook>; SERVICES.len()],
-    /// The value of `WEB` that had passed here when the last undo was written.
-    pub(super) passed_at_undo: Option<u64>,
+    /// The value of `WEB` that was installed here when the last undo was written.
+    pub(super) installed_at_undo: Option<u64>,
     /// The time between two reports of its hooks.
     pub(super) report_interval: Millis,
 }

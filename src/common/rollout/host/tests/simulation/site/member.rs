@@ -68,7 +68,7 @@ impl World {
 
     pub(super) fn write_undo(&mut self, id: u64) -> Option<u64> {
         for host in &mut self.hosts {
-            host.passed_at_undo = host.passed(WEB);
+            host.installed_at_undo = host.hooks[WEB].as_ref().and_then(|hook| hook.files);
         }
 
         let undo = KeyChange {
@@ -116,6 +116,8 @@ impl World {
 
     pub(super) fn send_step(&mut self, host: usize, service: usize, request: Request) -> Response {
         let step = request.step.clone();
+        self.check_step(host, service, &step);
+
         let mut response = self.decide(Some(Change::Step {
             group: to_group(service),
             host: HOSTS[host].to_owned(),

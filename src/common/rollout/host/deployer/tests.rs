@@ -121,6 +121,7 @@ impl Host {
         };
         let survey = ContactSurvey {
             outbound: vec![probe],
+            expects_survivor: true,
             ..ContactSurvey::default()
         };
         self.deployer.surveyed(Some(&survey), self.now);

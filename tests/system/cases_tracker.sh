@@ -91,9 +91,10 @@ tracker_check() {
   tracker_run 'etcdctl site probe --unit web --unit dbus.socket --unit=-.mount --unit system.slice'
   says "$(print_failure 1 tracker_run 'etcdctl site probe --unit "no{such}"')" 'is not active: inactive'
 
-  lines=$(tracker_run 'journalctl -q -u "check-*" | wc -l')
+  # A check may time out while systemd is busy, but nothing may be withdrawn.
+  lines=$(tracker_run 'journalctl -q -t etcdctl -u "check-*" | grep announcing')
   tracker_run 'systemctl daemon-reexec; sleep 4; systemctl daemon-reload; sleep 4'
-  is "$lines" tracker_run 'journalctl -q -u "check-*" | wc -l'
+  is "$lines" tracker_run 'journalctl -q -t etcdctl -u "check-*" | grep announcing'
 
   # Two checks fail within 6.7 s, or within 12.7 s if each waits for its timeout.
   tracker_withdraws 8 "$kill_worker" 'systemctl start worker'

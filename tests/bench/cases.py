@@ -12,7 +12,7 @@ from usage import cpu_time, disk_writes, memory
 
 WATCHERS, FEW_WATCHERS, KEYS, MANY_KEYS = 10_000, (100, 1_000), 100_000, 1_000_000
 STREAMS, STREAM_WRITES = 1_000, 20_000
-# The numbers of keys below a million that are plotted. etcd stops at the last.
+# The numbers of keys below a million that are measured. etcd stops at the last.
 CHECKPOINTS = (1_000, 10_000, KEYS)
 VALUE = b"v" * 128
 # The kills in a round, and how often a cluster that has grown is compared with a new one, by how many writes.
@@ -94,7 +94,7 @@ def watchers(_, cluster):
 
 
 def few_watchers(_, cluster):
-    """The same change with fewer watchers, for the plots."""
+    """The same change with fewer watchers."""
     settled_memory(cluster)
     for count in FEW_WATCHERS:
         with Crowd(cluster.ports[0], count) as crowd:
@@ -208,14 +208,15 @@ def idle(_, cluster):
                              "disk writes, B": disk_writes(cluster) - written}
 
 
-def failover(_, cluster):
+def failover(_, cluster, kills=None):
     """From a kill -9 of the leader to the first write that is acknowledged."""
-    for _ in range(KILLS[cluster.kind]):
+    for _ in range(kills or KILLS[cluster.kind]):
         leader = cluster.leader_first()[0]
         cluster.members[leader].kill()
         start, other = time.monotonic(), (leader + 1) % cluster.count
         url = f"http://{cluster.address(other)}/v2/keys/failover"
-        cluster.until(other, lambda: fetch(url, "PUT", b"value=1"), pause=0.005)
+        # etcd loses a write that it has forwarded to the dead leader, so a long timeout would count against it.
+        cluster.until(other, lambda: fetch(url, "PUT", b"value=1", timeout=0.2), pause=0.005)
         yield "failover", {"until a write succeeds, s": time.monotonic() - start}
         cluster.members[leader].wait()
         cluster.members[leader] = cluster.start(leader)

@@ -149,10 +149,10 @@ class BareServer:
         return ["http://127.0.0.1:%d" % self.port]
 
 
-def fetch(url, method="GET", body=None):
+def fetch(url, method="GET", body=None, timeout=2):
     request = urllib.request.Request(url, body, method=method)
     try:
-        with urllib.request.urlopen(request, timeout=2) as answer:
+        with urllib.request.urlopen(request, timeout=timeout) as answer:
             return answer.status in (200, 201)
     except OSError:
         return False

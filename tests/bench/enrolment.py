@@ -26,7 +26,7 @@ WORKLOADS, CLIENTS = ("get", "put"), 64
 
 
 def parse_arguments():
-    parser = prepare_parser(__doc__, has_page=False)
+    parser = prepare_parser(__doc__)
     add = parser.add_argument
     add("--roles", action="store_true", help="compare a role with ${host} and a plain one")
     add("--workers", type=int, default=200, help="simulated workers that enrol at once")

@@ -33,7 +33,7 @@ APPLIES, PARTS = 5, 20
 
 
 def parse_arguments():
-    parser = prepare_parser(__doc__, has_page=False)
+    parser = prepare_parser(__doc__)
     add = parser.add_argument
     add("--baseline", type=Path, required=True, help="folder with the etcd of 0.2.0")
     add("--apis", nargs="+", default=["v2", "v3"], help="keyspaces; v3 needs examples/grpc-load")

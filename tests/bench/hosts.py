@@ -58,7 +58,7 @@ class Result:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = prepare_parser(__doc__, has_page=False)
+    parser = prepare_parser(__doc__)
     add = parser.add_argument
     add("--baseline", type=Path, required=True, help="folder with an etcd without reports, built alike")
     add("--workers", type=int, nargs="+", default=[20, 200], help="numbers of simulated workers")

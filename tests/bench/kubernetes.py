@@ -14,7 +14,6 @@ import tempfile
 import time
 from pathlib import Path
 
-import page
 from kubernetes_load import ControlPlane
 from options import ROOT, describe_run, parse, prepare_parser
 from tables import SIDES, number, table
@@ -133,15 +132,11 @@ def judge_growth(args, processes):
 
 def main():
     args = parse_arguments()
-    if args.steady and args.write:
-        sys.exit("the page has no table for --steady; run it without --write")
 
     with tempfile.TemporaryDirectory(dir=args.dir) as folder, Processes(Path(folder).absolute()) as processes:
         report, misses = (judge_growth if args.steady else compare)(args, processes)
     report += f"\n\n{describe_run(args)}"
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs/reference", "kubernetes.py", report)
     if misses:
         sys.exit(f"above the limit: {'; '.join(misses)}")
 

@@ -8,12 +8,9 @@ import argparse
 import contextlib
 import multiprocessing
 import signal
-import statistics
 from pathlib import Path
 
 import host
-import page
-import plots
 from deployment import FOLLOWER, LEADER, Deployment
 from results import Results
 from tables import median, median_with_spread, table
@@ -43,7 +40,6 @@ def parse_arguments():
     add("--rounds", type=int, default=3, help="turns of each side for each load")
     add("--duration", type=float, default=2, help="seconds of a turn")
     add("--dir", default=ROOT / "target", help="folder for data directories and the raw results, links.json")
-    add("--write", action="store_true", help="update docs/reference/performance.md and its plots")
     args = parser.parse_args()
     args.ours, args.etcdctl = f"{args.programs}/etcd", f"{args.programs}/etcdctl"
     return args
@@ -115,18 +111,6 @@ def format_report(args, results):
     return f"{format_table(sections)}\n\n{about}"
 
 
-def write_plot(results, name, round_trip, quantity, unit):
-    lines = {
-        side: [
-            (load[2], statistics.median(results.get(work(load, round_trip, "etcd"), quantity, side))) for load in PUTS
-        ]
-        for side in plots.SIDES
-    }
-    title, file = f"PUT at the leader, round trip of {round_trip} ms", f"performance-{name}-connections.svg"
-    plots.plot(ROOT / "docs/reference" / file, title, "clients", unit, lines)
-    return f"![{title}: {unit}]({file})"
-
-
 def main():
     args = parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -137,10 +121,6 @@ def main():
     print(report)
     if args.baseline:
         print(format_table({"Rate, × baseline": format_rates(results, "baseline")}))
-    if args.write:
-        rate = write_plot(results, "throughput", 0, "rate", "requests/s")
-        latency = write_plot(results, "latency", 10, "p50", "median latency, ms")
-        page.replace(ROOT / "docs/reference", "links.py", f"{report}\n\n{rate}\n\n{latency}")
 
 
 if __name__ == "__main__":

@@ -9,15 +9,13 @@ import host
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def prepare_parser(description, *, has_page=True):
+def prepare_parser(description):
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     add = parser.add_argument
     add("--programs", type=Path, default=ROOT / "target/dist", help="folder with the programs and examples of oxetcd")
     add("--build", default="the `dist` profile (fat LTO)", help="how they were built, for the report")
     add("--theirs", default=ROOT / "target/v3-tools/upstream35/usr/bin/etcd", help="etcd 3.5, which tests/v3/run unpacks")
     add("--dir", type=Path, default=ROOT / "target", help="folder for data directories and raw results")
-    if has_page:
-        add("--write", action="store_true", help="update docs/reference/performance.md")
     return parser
 
 

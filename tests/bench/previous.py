@@ -155,7 +155,7 @@ MEASUREMENTS = {"writes": compare_writes, "bare": compare_bare, "announced": com
 
 
 def main():
-    parser = prepare_parser(__doc__, has_page=False)
+    parser = prepare_parser(__doc__)
     parser.add_argument("--baseline", type=Path, required=True, help="folder with the programs of the previous release")
     parser.add_argument("--rounds", type=int, default=3, help="each has 1 announced rollout, 4 bare ones, and 20 turns of writes")
     parser.add_argument("--only", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS), help="measurements")

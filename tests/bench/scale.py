@@ -11,7 +11,6 @@ import os
 import sys
 import time
 
-import page
 from grpc_client import connect, decode, field
 from options import ROOT, describe_run, parse, prepare_parser
 from results import Results
@@ -195,8 +194,6 @@ def main():
     tables = [report_watches(args, Results(f"{args.dir}/scale.json", {})), report_leases(args), report_data(args)]
     report = "\n\n".join([*tables, describe_run(args)])
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs/reference", "scale.py", report)
 
 
 if __name__ == "__main__":

@@ -28,12 +28,11 @@ def format_loads(results):
     return table(["load", "requests/s", "× etcd", *LOAD_COLUMNS.values()], rows)
 
 
-def format_cases(results, only=None):
-    """All cases, or only these."""
+def format_cases(results):
     rows = [[f"{work}: {quantity}", *(median_with_spread(results.get(work, quantity, side)) for side in SIDES)]
             for work, quantities in results.works.items() for quantity in quantities
             if quantity not in ("rate", "failed", *LOAD_COLUMNS)]
-    return table(["case", *SIDES], [row for row in rows if not only or row[0] in only])
+    return table(["case", *SIDES], rows)
 
 
 def format_peers(results):

@@ -12,7 +12,6 @@ import tempfile
 import time
 from pathlib import Path
 
-import page
 from options import ROOT, describe_run, parse, prepare_parser
 from tables import table
 
@@ -75,8 +74,6 @@ def main():
     report = table(["data", "until both serve, s", "peak memory, MB", "running member, MB", "peak ÷ running"], rows)
     report += f"\n\n{describe_run(args)}"
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs/reference", "takeover.py", report)
 
 
 if __name__ == "__main__":

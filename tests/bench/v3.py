@@ -10,7 +10,6 @@ import multiprocessing
 import sys
 import time
 
-import page
 from options import ROOT, describe_run, parse, prepare_parser
 from results import Results
 from side import prepare_cluster
@@ -31,17 +30,19 @@ PAUSE_SECONDS = 0.5
 def parse_arguments():
     parser = prepare_parser(__doc__)
     add = parser.add_argument
-    add("--baseline", help="etcd of an earlier release to compare rates with; printed, never written to the page")
+    add("--baseline", help="etcd of an earlier release to compare rates with")
     add("--rounds", type=int, default=7, help="turns of each side for each load")
     add("--delayed-rounds", type=int, default=5, help="the same for each round trip")
     add("--duration", type=float, default=2, help="seconds of a turn")
     add("--keys", type=int, default=100_000, help="keys in each store")
-    return parse(parser)
+    args = parse(parser)
+    args.client = args.programs / "examples/grpc-load"
+    return args
 
 
 def run_load(args, cluster, workload, *seconds):
     addresses = [f"127.0.0.1:{member.client_port}" for member in cluster.members]
-    command = [f"{args.programs}/examples/grpc-load", workload, str(args.keys), *map(str, seconds), *addresses]
+    command = [args.client, workload, str(args.keys), *map(str, seconds), *addresses]
     output, used = count_cpu(cluster, command)
     done = json.loads(output)
     return {"rate": done["requests"] / done["seconds"], "cpu": used["cpu"] / done["requests"]}
@@ -84,7 +85,7 @@ def measure(args, results):
                 take_turns(args, results, clusters, round(delay.value), args.delayed_rounds)
 
 
-def format_report(args, results):
+def format_table(args, results):
     def row(title, work, quantity):
         sides = [median_with_spread(results.get(work, quantity, side)) for side in SIDES]
         return [title, *sides, median_with_spread(results.ratios(work, quantity, "etcd"))]
@@ -94,10 +95,14 @@ def format_report(args, results):
     rows.append(row(f"{args.keys:,} keys: resident memory of a member, MB", "memory", "MB"))
     rows += [row(f"{name}, round trip of {trip} ms: requests/s", f"{work}, {trip} ms", "rate")
              for work, name in WORKLOADS.items() for trip in ROUND_TRIPS if args.delayed_rounds]
+    return table(["64 callers", *SIDES, "× etcd"], rows)
+
+
+def format_report(args, results):
     turns = f"{args.rounds} turns of {args.duration:g} s a side"
     if args.delayed_rounds:
         turns += f"; {args.delayed_rounds} with delay"
-    return f"{table(['64 callers', *SIDES, '× etcd'], rows)}\n\n{describe_run(args)} {turns}."
+    return f"{format_table(args, results)}\n\n{describe_run(args)} {turns}."
 
 
 def main():
@@ -108,8 +113,6 @@ def main():
     print(report)
     for work, name in WORKLOADS.items() if args.baseline else ():
         print(f"{name}, × baseline: {median_with_spread(results.ratios(f'{work}, 0 ms', 'rate', 'baseline'))}")
-    if args.write:
-        page.replace(ROOT / "docs/reference", "v3.py", report)
 
 
 if __name__ == "__main__":

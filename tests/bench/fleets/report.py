@@ -95,7 +95,7 @@ def format_row(layout: Table, row: Row, result: dict[str, Any]) -> tuple[list[st
     return [*cells, f"**missed:** {requirement}" if is_missed else requirement], is_missed
 
 
-def format_report(results: dict[str, Any], *, has_targets: bool = True) -> tuple[str, bool]:
+def format_report(results: dict[str, Any]) -> tuple[str, bool]:
     """Return the tables of the parts that have a result, and whether any row misses its requirement."""
     paragraphs = []
     has_miss = False
@@ -104,8 +104,7 @@ def format_report(results: dict[str, Any], *, has_targets: bool = True) -> tuple
         has_miss |= any(is_missed for _, is_missed in rows)
 
         ratio = ["ratio"] if layout.reference else []
-        target = ["target"] if has_targets else []
-        headings = ["measurement", *layout.sides.values(), *ratio, *target]
-        paragraphs.append(table(headings, [cells[: len(headings)] for cells, _ in rows]))
+        headings = ["measurement", *layout.sides.values(), *ratio, "target"]
+        paragraphs.append(table(headings, [cells for cells, _ in rows]))
 
     return "\n\n".join(filter(None, paragraphs)), has_miss

@@ -14,8 +14,9 @@ from .hosts import Host
 from .oxetcd import Oxetcd
 from .tool import Shop, Tool, wait_until_served
 
-OURS, PREVIOUS, ANSIBLE = "this build", "previous", "Ansible"
+OURS, PREVIOUS, ANSIBLE, CONSUL = "this build", "previous", "Ansible", "Consul"
 HEALTH_TIMEOUT = 30
+IDLE_SECONDS = 10
 FILE_SERVICES = [f"app{number}" for number in range(5)]
 
 
@@ -33,6 +34,7 @@ class Row(NamedTuple):
     value: float | None
     # Returns the highest value that this build may have, given the row's values and all results.
     limit: Callable[[dict[str, float], Results], float] | None = None
+    is_published: bool = True
 
 
 def to_share_of_previous(share: float) -> Callable[[dict[str, float], Results], float]:
@@ -63,6 +65,13 @@ def measure_portless(tool: Tool, size: Size) -> Iterator[Row]:
     return measure_further_host(tool, size, has_balancer=False, share=0.2)
 
 
+def measure_few(tool: Tool, size: Size) -> Iterator[Row]:
+    balancer, *backends = tool.add_hosts(1 + size.hosts)
+    shop = tool.set_up(Shop(backends, balancer))
+    yield Row(f"one value on {size.hosts} hosts, one at a time, s", tool.time_good_change(shop))
+    yield Row("the fixed waits of those turns, s", tool.sum_fixed_waits(shop))
+
+
 def measure_batches(tool: Tool, size: Size) -> Iterator[Row]:
     balancer, *backends = tool.add_hosts(1 + size.hosts)
     shop = tool.set_up(Shop(backends, balancer, size.at_once))
@@ -74,6 +83,7 @@ def measure_batches(tool: Tool, size: Size) -> Iterator[Row]:
         return min(row.get(PREVIOUS, math.inf) / 7, row.get(ANSIBLE, math.inf))
 
     yield Row(f"one value on {size.hosts} hosts in batches, s", tool.time_good_change(shop), find_limit)
+    yield Row("the fixed waits of those batches, s", tool.sum_fixed_waits(shop))
 
 
 def measure_broken(tool: Oxetcd, size: Size) -> Iterator[Row]:
@@ -199,6 +209,15 @@ def measure_large(tool: Oxetcd, size: Size, has_balancer: bool) -> Iterator[Row]
     tool.ctl("plan", ".")
     yield Row(f"`status` of {where}, s", tool.ctl("status", ".").seconds)
 
+    start, before = time.monotonic(), sum(tool.read_metric("process_cpu_seconds_total"))
+    time.sleep(IDLE_SECONDS)
+    minutes = (time.monotonic() - start) / 60
+    spent = sum(tool.read_metric("process_cpu_seconds_total")) - before
+    yield Row(f"idle CPU time of all three members with {where}, s/min", spent / minutes)
+
+    memory = max(tool.read_metric("process_resident_memory_bytes"))
+    yield Row(f"memory of the largest member with {where}, MB", memory / 1e6)
+
 
 class Case(NamedTuple):
     measure: Callable[..., Iterator[Row]]
@@ -210,6 +229,7 @@ class Case(NamedTuple):
 CASES = {
     "balanced": Case(measure_balanced, 8, 4, [OURS, PREVIOUS, ANSIBLE]),
     "portless": Case(measure_portless, 8, 4, [OURS, PREVIOUS, ANSIBLE]),
+    "few": Case(measure_few, 3, 2, [OURS, ANSIBLE]),
     "batches": Case(measure_batches, 30, 2, [OURS, PREVIOUS, ANSIBLE]),
     "broken": Case(measure_broken, 5, 4, [OURS, PREVIOUS]),
     "members": Case(measure_members, 60, 6, [OURS, PREVIOUS]),

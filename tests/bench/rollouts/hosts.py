@@ -1,6 +1,5 @@
 """Hosts that boot Debian with its systemd in containers, through tests/system/hosts.sh."""
 
-import contextlib
 import os
 import shutil
 import subprocess
@@ -46,12 +45,15 @@ class Host:
         file = self.disk / path[1:]
         return file.read_text() if file.exists() else None
 
-    def read_cpu_seconds(self) -> float:
-        """Return the CPU time of all its processes since its boot, or 0 without cgroup v2."""
-        for group in call("host_groups", self.name).split():
-            with contextlib.suppress(FileNotFoundError):
-                return int(Path(group, "cpu.stat").read_text().split()[1]) / 1e6
-        return 0
+    def find_group(self) -> Path | None:
+        """Return its control group, or None without cgroup v2."""
+        groups = map(Path, call("host_groups", self.name).split())
+        return next((group for group in groups if (group / "cpu.stat").exists()), None)
+
+
+def read_cpu_seconds(group: Path) -> float:
+    """Return the CPU time of all processes that have ever run in a control group."""
+    return int((group / "cpu.stat").read_text().split()[1]) / 1e6
 
 
 def map_hosts(function: Callable[[Host], Result], hosts: Iterable[Host]) -> list[Result]:
@@ -99,17 +101,17 @@ class Fleet:
         self.image = image
         self.hosts: list[Host] = []
 
-    def boot(self, letter: str, count: int) -> list[Host]:
+    def boot(self, letter: str, count: int, image: str | None = None) -> list[Host]:
         hosts = [Host(f"{letter}{len(self.hosts) + number}") for number in range(1, count + 1)]
         self.hosts += hosts
         for host in hosts:
-            call("host_make", host.name, HOSTS_BASE=self.image)
+            call("host_make", host.name, HOSTS_BASE=image or self.image)
             (host.disk / "etc/credstore/etcd.peer-secret").unlink()
         map_hosts(lambda host: call("host_boot", host.name), hosts)
         return hosts
 
     def close(self) -> None:
         try:
-            Fleet.spent_cpu_seconds += sum(host.read_cpu_seconds() for host in self.hosts)
+            Fleet.spent_cpu_seconds += sum(read_cpu_seconds(group) for host in self.hosts if (group := host.find_group()))
         finally:
             call("hosts_end")

@@ -1,61 +1,175 @@
-"""The traffic of an idle host of a site, beside Consul. The hosts are namespaces, and a script replaces systemd."""
+"""The cost of idle hosts with eight HTTP checks, in a site and under Consul at the same time."""
 
-import argparse
+import base64
+import json
+import os
+import shutil
+import subprocess
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-from fixture.fleet import write_private
-from fixture.namespaces import enter_private_network
-from fixture.processes import Processes
-from fixture.sites import SiteDirectory, SiteHost
-from fleets.comparison import provide_full_host
-from fleets.consul import ConsulSite
-from fleets.machine import Machine, Meter, become_router
-from fleets.oxetcd import OxetcdSite
-from fleets.site import SERVICES, make_hooks
+from fixture.processes import wait_for
 
-CONSTANT = "{{ inventory_hostname }}\n" + "# A line of a configuration file.\n" * 30
+from .cases import CONSUL, OURS, Row
+from .hosts import Host, map_hosts
+from .meter import SERVICE_SLICE, Sample, Usage
+from .oxetcd import Oxetcd
 
+PORTS = {f"app{number}": 8000 + number for number in range(8)}
+# The default of a site.
+CHECK_SECONDS = 10 / 3
 
-def make_processes(parent: Processes, name: str) -> Processes:
-    (parent.folder / name).mkdir()
-    return Processes(parent.folder / name)
-
-
-def start_idle_host(programs: Path, cluster: OxetcdSite) -> Machine:
-    """Return a worker with as many services and announcers as Consul's host has watches and checks."""
-    processes = cluster.processes
-    host = Machine(processes, "w0")
-    site = SiteDirectory(programs, processes.folder)
-    services = [hook.name for hook in make_hooks()]
-    for number, name in enumerate(services):
-        settings = {"reload": name} if number < len(SERVICES) else {}
-        site.write_service(name, {f"/srv/{name}.conf.j2": CONSTANT}, **settings)
-
-    members = {member.name: member.address for member in cluster.servers}
-    groups = {"web": {"hosts": [host.name], "services": services}}
-    site.write("site.yaml", {"name": "production", "members": members, "groups": groups})
-    site.ctl("site", "login", "--secret-file", cluster.fleet.secret_file, "--name", "admin")
-
-    write_private(cluster.token_file, cluster.fleet.make_token(role="production.host"))
-    cluster.start_worker(host)
-    agents = SiteHost(processes, programs, host.name, host.folder / "socket", "production")
-    host.started.append(agents.process)
-    site.apply()
-    return host
+# The server starts no thread, and appends one byte to a file for each request.
+SERVER = """import socket, sys
+listener = socket.create_server(("", int(sys.argv[1])))
+requests = open(f"/srv/{sys.argv[1]}.requests", "ab", buffering=0)
+while True:
+    with listener.accept()[0] as client:
+        if client.recv(4096):
+            client.sendall(b"HTTP/1.0 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n")
+            requests.write(b".")
+"""
 
 
-def measure_idle(args: argparse.Namespace, programs: Path, processes: Processes) -> tuple[float, float]:
-    """Return the kB per minute of our host and of Consul's."""
-    with enter_private_network(), make_processes(processes, "a") as ours, make_processes(processes, "b") as theirs:
-        become_router()
-        consul = ConsulSite(theirs, args.consul.resolve())
-        cluster = OxetcdSite(ours, programs, ["v2"], [])
-        hosts = [start_idle_host(programs, cluster), provide_full_host(consul)]
-        time.sleep(args.settle)
+def to_files(name: str) -> dict[str, str]:
+    unit = (
+        f"[Service]\nExecStart=/usr/bin/python3 -IS /srv/{name}.py {PORTS[name]}\nSlice={SERVICE_SLICE}\n"
+        "Restart=on-failure\n[Install]\nWantedBy=multi-user.target\n"
+    )
+    return {f"/srv/{name}.py": SERVER, f"/etc/systemd/system/{name}.service": unit}
 
-        meters = [Meter([host]) for host in hosts]
-        time.sleep(args.duration)
-        our_kb, their_kb = (meter.read_per_minute().traffic_kb for meter in meters)
-        assert cluster.count_services() == consul.count_services() == len(SERVICES), "a service is not announced"
-    return our_kb, their_kb
+
+def count_checks(host: Host) -> int:
+    return sum(len(host.read(f"/srv/{port}.requests") or "") for port in PORTS.values())
+
+
+class IdleSite:
+    """Three members and a worker, each with all services."""
+
+    def __init__(self, tool: Oxetcd) -> None:
+        self.tool = tool
+        tool.prefer_members()
+        self.hosts = [*tool.members, *tool.add_hosts(1)]
+
+        # These settings only shorten the first apply.
+        quick = {"healthy-for": 0, "at-once": "100%"}
+        for name, port in PORTS.items():
+            tool.write_service(name, to_files(name), restart=name, port=port, health="/", **quick)
+        tool.place(self.hosts, list(PORTS), tool.version)
+        tool.ctl("apply", ".")
+
+    def find_leader(self) -> Host:
+        return self.hosts[self.tool.read_metric("etcd_server_is_leader").index(1)]
+
+    def count_healthy(self) -> int:
+        instances = json.loads(self.tool.fetch(self.find_leader(), "/v2/rollouts"))["instances"]
+        return sum(instance["health"] == "healthy" for instance in instances)
+
+
+class IdleConsul:
+    """Three servers and a client, each with all services. They have mutual TLS and encrypted gossip, but no ACLs."""
+
+    def __init__(self, hosts: list[Host], program: Path, folder: Path) -> None:
+        self.hosts = hosts
+        self.program = program
+        self.folder = folder
+        self.gossip_key = base64.b64encode(os.urandom(32)).decode()
+
+        for arguments in "ca create", "cert create -server", "cert create -client":
+            subprocess.run([program, "tls", *arguments.split()], cwd=folder, capture_output=True, check=True)
+        map_hosts(self.start, hosts)
+
+    def start(self, host: Host) -> None:
+        servers = self.hosts[:-1]
+        kind = "server" if host in servers else "client"
+        services = [
+            {"name": name, "check": {"http": f"http://{host.address}:{port}/", "interval": f"{CHECK_SECONDS:.3f}s"}}
+            for name, port in PORTS.items()
+        ]
+        settings = {
+            "server": host in servers,
+            "bootstrap_expect": len(servers) if host in servers else 0,
+            "data_dir": "/var/lib/consul",
+            "bind_addr": host.address,
+            "retry_join": [server.address for server in servers],
+            "retry_interval": "1s",
+            "disable_update_check": True,
+            "encrypt": self.gossip_key,
+            "ca_file": "/etc/consul/consul-agent-ca.pem",
+            "cert_file": f"/etc/consul/dc1-{kind}-consul-0.pem",
+            "key_file": f"/etc/consul/dc1-{kind}-consul-0-key.pem",
+            "verify_incoming_rpc": True,
+            "verify_outgoing": True,
+            "verify_server_hostname": True,
+            "services": services,
+        }
+
+        files = {f"/etc/consul/{file.name}": file.read_text() for file in self.folder.glob("*consul*.pem")}
+        files["/etc/consul/agent.json"] = json.dumps(settings)
+        files["/etc/systemd/system/consul.service"] = "[Service]\nExecStart=consul agent -config-dir /etc/consul\n"
+        for name in PORTS:
+            files |= to_files(name)
+        for path, text in files.items():
+            host.write(path, text)
+
+        shutil.copy(self.program, host.disk / "usr/bin/consul")
+        host.run(f"systemctl start consul {' '.join(PORTS)}")
+
+    def fetch(self, path: str) -> str:
+        return self.hosts[0].run(f"curl --silent --fail http://127.0.0.1:8500{path}")
+
+    def find_leader(self) -> Host:
+        address = json.loads(self.fetch("/v1/status/leader")).partition(":")[0]
+        return next(host for host in self.hosts if host.address == address)
+
+    def count_healthy(self) -> int:
+        return sum(check["ServiceName"] in PORTS for check in json.loads(self.fetch("/v1/health/state/passing?stale")))
+
+
+Side = IdleSite | IdleConsul
+
+
+def is_healthy(side: Side) -> bool:
+    return side.count_healthy() == len(side.hosts) * len(PORTS)
+
+
+def find_roles(side: Side) -> dict[str, Host]:
+    *members, worker = side.hosts
+    leader = side.find_leader()
+    members.remove(leader)
+    return {"worker": worker, "member": members[0], "leader": leader}
+
+
+def measure_idle(sides: dict[str, Side], settle: float, duration: float) -> dict[tuple[str, str], Usage]:
+    """Return the usage for each tool and role."""
+    wait_for(lambda: all(map(is_healthy, sides.values())), "all instances are healthy", interval=1)
+    time.sleep(settle)
+
+    hosts = {(name, role): host for name, side in sides.items() for role, host in find_roles(side).items()}
+    checks = {host: count_checks(host) for host in hosts.values()}
+    before = {host: Sample(host) for host in hosts.values()}
+    time.sleep(duration)
+    usages = {key: Usage(before[host], Sample(host)) for key, host in hosts.items()}
+
+    # A tool must not look cheap because it has skipped its work.
+    checks_min = len(PORTS) * int(0.9 * duration / CHECK_SECONDS)
+    for host, earlier in checks.items():
+        assert count_checks(host) - earlier >= checks_min, f"{host.name} has made fewer than {checks_min} checks"
+    for name, side in sides.items():
+        assert is_healthy(side), f"{name}: an instance is no longer healthy"
+        assert side.find_leader() is hosts[name, "leader"], f"{name}: the leader has changed"
+    return usages
+
+
+def to_rows(name: str, role: str, usage: Usage) -> Iterator[Row]:
+    def read_consul(row: dict[str, float], _: object) -> float:
+        return row[CONSUL]
+
+    yield Row(f"{role}: CPU time, s/min", usage.cpu_seconds, read_consul)
+    yield Row(f"{role}: memory, MB", usage.memory_mb)
+    yield Row(f"{role}: traffic, kB/min", usage.traffic_kb, read_consul if role == "worker" else None)
+    yield Row(f"{role}: new processes and threads a minute", usage.started_tasks)
+    if name == OURS:
+        title = f"{role}: announcers that started a process"
+        yield Row(title, usage.forking_announcers, lambda *_: 0, is_published=False)

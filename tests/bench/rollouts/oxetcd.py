@@ -13,9 +13,14 @@ from .tool import CONF, SHOP_FILES, UPSTREAM, Run, Shop, Tool, time_command, to_
 
 SERVERS = "{% for backend in backends('shop') %}\nserver {{ backend.endpoint }} max_fails=0;\n{% endfor %}\n"
 
+# The defaults in docs/reference/rollouts.md, in seconds.
+STOP_DELAY = 3
+FIRST_HOLD = 10
+LATER_HOLD = 1
+
 
 class Oxetcd(Tool):
-    def __init__(self, fleet: Fleet, folder: Path, programs: Path) -> None:
+    def __init__(self, fleet: Fleet, folder: Path, programs: Path, *, do_members_serve: bool = False) -> None:
         super().__init__(fleet, folder)
         self.site = SiteDirectory(programs, folder)
         self.site.ctl("init", ".")
@@ -23,7 +28,9 @@ class Oxetcd(Tool):
 
         self.members = fleet.boot("m", 3)
         self.workers: list[Host] = []
-        self.write_groups({})
+
+        # A member runs services only if a group names it when it joins.
+        self.write_groups({"web": {"hosts": [host.name for host in self.members]}} if do_members_serve else {})
         map_hosts(self.join, self.members)
         self.site.ctl("site", "login")
 
@@ -91,6 +98,10 @@ class Oxetcd(Tool):
 
         self.write_service("shop", {f"{CONF}.j2": "{{ version }}\n", **SHOP_FILES}, **settings)
         self.place(shop.backends, ["shop"], version, **groups)
+
+    def sum_fixed_waits(self, shop: Shop) -> float:
+        rounds = shop.count_rounds()
+        return super().sum_fixed_waits(shop) + rounds * STOP_DELAY + FIRST_HOLD + (rounds - 1) * LATER_HOLD
 
     def install(self, shop: Shop) -> None:
         self.write_shop(shop, self.version)

@@ -4,6 +4,7 @@ import abc
 import asyncio
 import contextlib
 import itertools
+import math
 import subprocess
 import time
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from typing import NamedTuple
 from fixture.processes import wait_for
 
 from .hosts import Fleet, Host
+from .shop import START_SECONDS
 from .traffic import Tally, fetch, sending_traffic
 
 CONF = "/etc/shop.conf"
@@ -43,6 +45,13 @@ class Shop:
     backends: list[Host]
     balancer: Host | None
     at_once: str = "1"
+
+    def count_rounds(self) -> int:
+        """Return the number of batches, of which the first has one host."""
+        batch = int(self.at_once.removesuffix("%"))
+        if self.at_once.endswith("%"):
+            batch = max(1, len(self.backends) * batch // 100)
+        return 1 + math.ceil((len(self.backends) - 1) / batch)
 
 
 class Run(NamedTuple):
@@ -102,6 +111,10 @@ class Tool(abc.ABC):
     @abc.abstractmethod
     def roll_out(self, shop: Shop, version: str) -> Run:
         """Withdraw, restart, check and return each backend."""
+
+    def sum_fixed_waits(self, shop: Shop) -> float:
+        """Return the seconds of a rollout behind a balancer that no faster machine would shorten."""
+        return shop.count_rounds() * START_SECONDS
 
     def set_up(self, shop: Shop) -> Shop:
         self.install(shop)

@@ -21,7 +21,9 @@ use super::secret_files::{self, HostVersion};
 use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{addresses, binding, compat, delivery, former_values, modes, releases, secrets, takeover};
+use super::{
+    addresses, binding, compat, delivery, former_values, modes, releases, secrets, takeover,
+};
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
 

@@ -301,6 +301,9 @@ impl<'a> KnownHook<'a> {
                 let reason = format!("its host's report is incomplete; {INCOMPLETE_REPORT_ADVICE}");
                 return self.because(HookStage::Unable, &reason);
             }
+            if self.is_arriving() {
+                return self.at(HookStage::Waiting);
+            }
             return self.at(HookStage::Removed);
         }
         let result = self.result();

@@ -140,6 +140,7 @@ fn cover_hooks(
     }
     fleet.cover_loads(&mut record, change);
     fleet.cover_site_loads(&mut record, change, history);
+    fleet.cover_arrivals(&mut record, change);
     fleet.cover_unreported(&mut record, change);
     record.lacks_reports = fleet.reports.is_incomplete;
     trials::observe(&mut record, fleet);

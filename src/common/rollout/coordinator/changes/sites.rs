@@ -94,6 +94,29 @@ impl FleetHooks<'_> {
         }
     }
 
+    /// Makes `record` wait for the hosts that will watch a changed key once they have started their service.
+    pub(super) fn cover_arrivals(self, record: &mut ChangeRecord, change: &KeyChange) {
+        for (site, placement) in &self.reports.sites {
+            for (service, hosts) in &placement.services {
+                let group = Group::of_service(site, service);
+                let scope = KeyScope {
+                    api: group.api,
+                    keys: vec![group.key.clone()],
+                    recursive: true,
+                };
+                if !change.is_watched_by(&scope) {
+                    continue;
+                }
+
+                for host in hosts {
+                    if self.find(&group, host).is_arriving() {
+                        record.cover(&group, host);
+                    }
+                }
+            }
+        }
+    }
+
     /// Returns each host's progress in loading its services. The arguments are those of
     /// [`Self::rate_sources`].
     pub(super) fn rate_site_loads(
@@ -227,6 +250,20 @@ impl<'a> KnownHook<'a> {
         let may_be_omitted = self.report().is_some_and(|report| report.has_omissions);
         let has_started = hook.reported.is_some() && !hook.is_in_previous_rollout();
         self.is_assigned(&site.name, service) && !has_started && !may_be_omitted
+    }
+
+    /// Returns whether the host is about to start this service, which it has gained or been given back.
+    pub(super) fn is_arriving(&self) -> bool {
+        let Some(site) = self.group.to_site() else {
+            return false;
+        };
+        if let Some(reported) = self.reported {
+            return reported.progress.order.is_retiring && self.is_assigned(site, &self.group.hook);
+        }
+
+        let group = to_load(site, &self.group.hook);
+        let load = self.fleet.find(&group, self.host);
+        load.awaits_start() && load.rate_files(0).stage == HookStage::Waiting
     }
 
     /// Returns whether the site has taken this service from the host.

@@ -89,6 +89,11 @@ fn an_interrupted_first_run_keeps_the_order_for_newer_keys() {
     assert_promises(&[923]);
 }
 
+#[test]
+fn a_change_waits_for_a_host_that_has_yet_to_start_the_service() {
+    assert_promises(&[5097]);
+}
+
 fn assert_promises(seeds: &[u64]) {
     for &seed in seeds {
         let mut world = World::new(seed);

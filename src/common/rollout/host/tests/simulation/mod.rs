@@ -66,7 +66,6 @@ enum Event {
 }
 
 #[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "few exist at a time")]
 enum Finished {
     Sleep,
     Save(Progress),

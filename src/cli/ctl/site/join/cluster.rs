@@ -6,7 +6,8 @@ use tokio::time::timeout;
 
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::report::Level;
-use oxetcd_fleet::report::view::{Check, Host, Presence, Problem, Role};
+use oxetcd_fleet::report::view::{Check, Host, Presence, Role};
+use oxetcd_fleet::services::view::{ListedService, ServiceHost};
 
 use crate::Exit;
 use crate::session::Session;
@@ -19,6 +20,8 @@ pub(super) struct Cluster {
     hosts: Vec<Host>,
     /// The members that have not responded just now, although their last reports may still be recent.
     unreached: Vec<String>,
+    /// The site's services. The list is empty until [`Self::read_services`] fills it.
+    services: Vec<ListedService>,
 }
 
 impl Cluster {
@@ -28,7 +31,20 @@ impl Cluster {
         Ok(Self {
             hosts: view.hosts,
             unreached: view.unreached,
+            services: Vec::new(),
         })
+    }
+
+    /// Reads the services of `site`. A host's report omits a stopped service, because its announcer has stopped too.
+    pub(super) async fn read_services(
+        &mut self,
+        session: &Session,
+        site: &str,
+    ) -> Result<(), Exit> {
+        let response = timeout(RESPONSE_TIMEOUT, session.client.fetch_service_view(site)).await;
+        let view = response.map_err(|_| Exit::unreachable("no member responds"))??;
+        self.services = view.services;
+        Ok(())
     }
 
     pub(super) fn role(&self, name: &str) -> Option<Role> {
@@ -49,12 +65,25 @@ impl Cluster {
         self.hosts.iter().any(|host| host.role == Role::Leader)
     }
 
-    /// Returns the problem of a hook or a service that is down on `name`.
-    pub(super) fn find_fault(&self, name: &str) -> Option<Problem> {
+    /// Describes a hook or a service that is down on `name`.
+    pub(super) fn find_fault(&self, name: &str) -> Option<String> {
         let mut faults = self.find_reporting(name)?.list_faults();
-        faults.find(|fault| {
+        let reported = faults.find(|fault| {
             fault.level == Level::Problem && matches!(fault.check, Check::Hook | Check::Service)
-        })
+        });
+        match reported {
+            Some(fault) => Some(fault.text),
+            None => self.describe_down_services(name).pop(),
+        }
+    }
+
+    pub(super) fn describe_down_services(&self, name: &str) -> Vec<String> {
+        let is_down = |host: &ServiceHost| host.name == name && host.state == ServiceHost::DOWN;
+        self.services
+            .iter()
+            .filter(|service| service.hosts.iter().any(is_down))
+            .map(|service| format!("the service {} is down; see etcdctl status", service.name))
+            .collect()
     }
 
     pub(super) fn list_voters(&self) -> Vec<&str> {

@@ -219,12 +219,12 @@ impl Join<'_> {
         sequence.start_members(&plans).await?;
         let login = self.log_in().await?;
         sequence.change_others(&plans).await?;
-        self.report(
-            &plans,
-            &Cluster::fetch(self.session()).await?,
-            "changed",
-            login,
-        )
+
+        // Continue without the services, because they only add warnings to the report.
+        let mut joined = Cluster::fetch(self.session()).await?;
+        let site = self.login.header.name.as_str();
+        let _ = joined.read_services(self.session(), site).await;
+        self.report(&plans, &joined, "changed", login)
     }
 
     /// Creates the roles that workers need, and logs in unless the present certificate works. Returns the message of a login.
@@ -302,6 +302,7 @@ fn list_warnings(plan: &HostPlan<'_>, cluster: &Cluster) -> Vec<String> {
             .iter()
             .filter(|problem| problem.level == Level::Problem);
         warnings.extend(faults.map(|problem| problem.text.clone()));
+        warnings.extend(cluster.describe_down_services(&host.name));
     }
     warnings
 }

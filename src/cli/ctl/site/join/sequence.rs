@@ -53,17 +53,18 @@ impl Sequence<'_> {
         }
 
         // Do not let a rerun carry a bad package past the host whose service it has broken.
-        let cluster = Cluster::fetch(self.session).await?;
+        let mut cluster = Cluster::fetch(self.session).await?;
         let is_upgrade = pending.iter().any(|plan| plan.replaces_package());
+        if is_upgrade {
+            let site = self.header.name.as_str();
+            cluster.read_services(self.session, site).await?;
+        }
         for plan in done {
             if is_upgrade
                 && plan.is_empty()
                 && let Some(fault) = cluster.find_fault(&plan.host.name)
             {
-                let cause = format!(
-                    "it already has this package, and is unhealthy: {}",
-                    fault.text
-                );
+                let cause = format!("it already has this package, and is unhealthy: {fault}");
                 return Err(stop_at(plan, cause));
             }
         }

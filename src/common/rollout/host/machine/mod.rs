@@ -74,6 +74,7 @@ pub enum Progress {
         attempt: Attempt,
         reason: String,
         /// The type of the failure. Releases before 0.7.0 omit it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<FailureCause>,
     },
     /// The change has failed, and the host has its previous files. `phase` is `RolledBack` if the
@@ -82,6 +83,7 @@ pub enum Progress {
         view: View,
         phase: Phase,
         reason: String,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         cause: Option<FailureCause>,
         is_reported: bool,
     },

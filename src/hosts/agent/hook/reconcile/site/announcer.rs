@@ -183,9 +183,19 @@ impl Applier {
         host: &HostLocation,
     ) -> Result<bool, ApplyError> {
         let path = announcer.to_path();
-        let text = announcer.format_unit(host);
-        let differs = !fs::read_to_string(&path).is_ok_and(|found| found == text);
+        let present = fs::read_to_string(&path).unwrap_or_default();
+        let mut text = announcer.format_unit(host);
 
+        // Comment out the setting that systemd before 249 would warn about at each reload.
+        if present != text
+            && let Some(unit) = self.plan.hook.site_unit()
+            && let Ok(state) = Box::pin(UnitState::read_patiently(unit)).await
+            && !state.can_propagate_stop
+        {
+            text = text.replace("\nStopPropagatedFrom=", "\n#StopPropagatedFrom=");
+        }
+
+        let differs = present != text;
         if differs {
             let writing = in_thread(move || {
                 let written = match atomic_file::write(&path, text.as_bytes(), 0o644) {

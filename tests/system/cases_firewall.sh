@@ -104,6 +104,15 @@ scenario_firewall_worker_replies() { firewall_apply_bad h4 '/ct state/d' 'can co
 # The handshake of a new connection seems to succeed.
 scenario_firewall_only_syn() { firewall_apply_bad h4 '/hook output/a ct state established drop' 'can connect to no member'; }
 
+# With a long retransmission timeout, as after lost packets, the kernel is late to give up a connection.
+scenario_firewall_only_syn_on_slow_link() {
+  local route
+  route=$(host_run h4 ip -o route show scope link)
+  host_run h4 "ip route replace $route rto_min 1500ms"
+  scenario_firewall_only_syn
+  host_run h4 "ip route replace $route"
+}
+
 scenario_firewall_lost_quorum() {
   firewall_apply_in_outage h3 '' host_cut host_heal h1 h2
   firewall_apply_in_outage h4 '' firewall_stop_daemon firewall_start_daemon h1 h2

@@ -1,10 +1,14 @@
 //! Tests whether a new TCP connection works in both directions. It needs no certificate.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use nix::sys::stat::fstat;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
@@ -14,8 +18,15 @@ use super::connect::{ConnectError, ConnectOptions, connect_tcp};
 /// The timeout for each round trip. It allows for one lost SYN.
 const ROUND_TRIP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time within which the kernel reports an expired `ROUND_TRIP_TIMEOUT`.
+/// The time within which the kernel usually reports an expired `ROUND_TRIP_TIMEOUT`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The positions of two fields in a line of /proc/net/tcp.
+const STATE_COLUMN: usize = 3;
+const INODE_COLUMN: usize = 9;
+
+/// The state of a socket whose FIN the peer has acknowledged.
+const FIN_WAIT_2: &str = "05";
 
 /// Opens a connection to `address`, and closes it without sending data.
 ///
@@ -35,11 +46,46 @@ pub async fn check_reach(address: &Address) -> Result<(), ConnectError> {
         stream.shutdown().await?;
         stream.read(&mut [0]).await
     };
-    match timeout(CLOSE_TIMEOUT, closing).await {
-        Ok(Err(error)) if error.kind() != ErrorKind::ConnectionReset => {
-            Err(ConnectError::Timeout(ROUND_TRIP_TIMEOUT))
-        }
-        // A frozen server does not close its end, but its kernel has acknowledged the FIN.
-        Ok(_) | Err(_) => Ok(()),
+    let is_acknowledged = match timeout(CLOSE_TIMEOUT, closing).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionReset,
+        // Ask the kernel, because silence has two causes. A frozen server does not close its end.
+        // And after lost packets, the kernel can be late to report that the FIN has timed out.
+        Err(_) => spawn_blocking(move || is_fin_acknowledged(&stream))
+            .await
+            .unwrap_or(false),
+    };
+
+    if !is_acknowledged {
+        return Err(ConnectError::Timeout(ROUND_TRIP_TIMEOUT));
+    }
+    Ok(())
+}
+
+fn is_fin_acknowledged(stream: &TcpStream) -> bool {
+    let (Ok(local), Ok(socket)) = (stream.local_addr(), fstat(stream)) else {
+        return false;
+    };
+    let family = if local.is_ipv4() { "tcp" } else { "tcp6" };
+    let table = fs::read_to_string(format!("/proc/self/net/{family}")).unwrap_or_default();
+
+    let inode = socket.st_ino.to_string();
+    table.lines().any(|line| {
+        let column = |index: usize| line.split_whitespace().nth(index);
+        column(INODE_COLUMN) == Some(inode.as_str()) && column(STATE_COLUMN) == Some(FIN_WAIT_2)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_accepts_nothing_is_reachable() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+
+        let address = Address::parse(&url).expect("a valid address");
+        check_reach(&address).await.expect("an acknowledged FIN");
     }
 }

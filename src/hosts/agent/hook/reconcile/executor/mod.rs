@@ -339,10 +339,12 @@ impl Executor {
         } else if let Ok(files) = &prepared.files {
             self.turn.only_reloads = Box::pin(self.applier.would_only_reload(files)).await;
         }
-        if comparison.is_current
-            && let Err(error) = self.applier.adopt(prepared).await
-        {
-            self.print(&format!("warning: {error}"));
+        if comparison.is_current {
+            // Look for drift first, because adopting the files corrects their modes without a record.
+            self.note_drift().await;
+            if let Err(error) = self.applier.adopt(prepared).await {
+                self.print(&format!("warning: {error}"));
+            }
         }
 
         self.describe_hook();

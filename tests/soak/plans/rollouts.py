@@ -127,7 +127,10 @@ def run_revert(series: "PlanSeries") -> bool:
 
     findings = judge_status(revert, 0)
     series.collect_steps(change)
-    findings += turns.judge_restart_counts(change, SERVICE, count_turns(0, 0) | {canary.name: range(1, 3)})
+
+    # A change that is cancelled before its files are replaced is not installed.
+    restarts = range(1) if kind == "check" else range(1, 3)
+    findings += turns.judge_restart_counts(change, SERVICE, count_turns(0, 0) | {canary.name: restarts})
 
     labels = [f"cancelled in `{kind}`", "undo" if uses_undo else "revert"]
     return series.end_trial(labels, findings, Counter(changes=2, sites=2))

@@ -73,7 +73,7 @@ pub(crate) async fn run(
 ///
 /// # Errors
 ///
-/// Those of [`run`]. If the command fails, the message has its exit status and its standard error.
+/// Fails if [`run`] does, or if the command fails. In that case, the message has its exit status and stderr.
 pub(crate) async fn read_output(command: &mut Command, limit: Duration) -> io::Result<String> {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let on_stdout = |bytes: &[u8]| stdout.extend_from_slice(bytes);

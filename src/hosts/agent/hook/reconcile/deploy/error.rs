@@ -99,10 +99,12 @@ impl ApplyError {
                 Some(message) => format!("template: {message}"),
                 None => String::from("template not rendered"),
             },
+
             Self::Write(error) => format!("file not written: {error}"),
             Self::Record(..) | Self::Postponed(_) | Self::Cancelled | Self::Superseded => {
                 self.to_string()
             }
+
             Self::Relapse(seconds, outcome) => format!(
                 "verify: {} after passing for {seconds} s",
                 outcome.summary()
@@ -112,8 +114,10 @@ impl ApplyError {
             Self::Return(Loss::NotArrived(_)) => String::from("a service is not announced"),
             Self::Return(loss @ Loss::Refused(_)) => loss.to_string(),
             Self::Contact(path) => format!("contact: {}", path.describe_loss()),
+
             Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
+
             Self::Check(_, outcome) | Self::HookCheck(outcome) => {
                 format!("check: {}", outcome.summary())
             }

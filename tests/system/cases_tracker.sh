@@ -74,6 +74,8 @@ tracker_check_idleness() {
   before=$(tracker_run 'ss -Hx src /run/systemd/private')
   [ -n "$before" ] || fail 'the announcer has no subscription'
 
+  # A timer starts this unit every 30 s.
+  tracker_run 'systemctl start etcd-report'
   sleep 10
   is "$before" tracker_run 'ss -Hx src /run/systemd/private'
   is '1 0 1 0' tracker_run "$sample"

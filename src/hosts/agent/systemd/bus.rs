@@ -44,6 +44,9 @@ const MATCH_RULES: [&str; 2] = [
     "type='signal',member='NameOwnerChanged',arg0='org.freedesktop.systemd1'",
 ];
 
+/// The units that the package's timers start every 30 s. They are part of no service.
+const PERIODIC_UNITS: [&str; 2] = ["etcd-report.service", "etcd-hooks-metrics.service"];
+
 // The types of messages, and the codes of their header fields, in the D-Bus specification.
 const METHOD_CALL: u8 = 1;
 const METHOD_RETURN: u8 = 2;
@@ -92,6 +95,14 @@ struct Message {
     name: String,
     path: String,
     body: Data<'static, 'static>,
+}
+
+impl Message {
+    fn is_periodic_job(&self) -> bool {
+        // A signal about a job begins with the job's ID, path and unit.
+        let job = self.body.deserialize::<(u32, ObjectPath<'_>, &str)>();
+        job.is_ok_and(|((_, _, unit), _)| PERIODIC_UNITS.contains(&unit))
+    }
 }
 
 impl BusError {
@@ -184,6 +195,7 @@ impl Bus {
                 "PropertiesChanged" => return Some(signal.path),
                 // A mere query makes systemd load an inactive unit, and unload it again.
                 "UnitNew" | "UnitRemoved" => {}
+                "JobNew" | "JobRemoved" if signal.is_periodic_job() => {}
                 // A job or a reload can give a unit a new part, for which that unit sends no signal.
                 _ => return None,
             }

@@ -2,14 +2,15 @@
 //!
 //! A signal about one unit discards that unit's state. A job, a reload or a lost connection ends the
 //! subscription and discards all states. Only the next read subscribes again, which bounds the cost on
-//! a busy host, where systemd sends each of its signals to each announcer.
+//! a busy host, where systemd sends each of its signals to each announcer. The jobs of the package's
+//! own timers end nothing, so an idle host reads no state twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc::{self, Receiver, Sender};
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::bus::{Bus, BusError, QUERY_TIMEOUT};
 use super::query::to_object_path;
@@ -74,7 +75,7 @@ impl UnitWatch {
 
 async fn forward_changes(mut bus: Bus, sender: Sender<String>) {
     let forwarding = async {
-        while let Some(path) = bus.receive_change().await {
+        while let Ok(Some(path)) = timeout(SILENCE_MAX, bus.receive_change()).await {
             if sender.try_send(path).is_err() {
                 return;
             }
@@ -84,6 +85,5 @@ async fn forward_changes(mut bus: Bus, sender: Sender<String>) {
     tokio::select! {
         () = forwarding => {}
         () = sender.closed() => {}
-        () = sleep(SILENCE_MAX) => {}
     }
 }

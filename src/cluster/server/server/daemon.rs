@@ -30,8 +30,11 @@ const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The maximum interval between refreshes of the status line for systemd. A change of the server's
-/// role triggers an earlier refresh, but a change of the store index does not.
+/// role triggers an earlier refresh, but a change of the term does not.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The interval at which that line gets a new store index. systemd signals each new line to every announcer.
+const INDEX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The polling interval for changes of leader or membership.
 const LEADER_INTERVAL: Duration = Duration::from_millis(200);
@@ -227,6 +230,7 @@ async fn supervise(
     }
 
     let mut reported = condition.status(&reload.tls);
+    let mut reported_at = Instant::now();
     let mut expiry_checked = Instant::now();
     let mut certificates = reload.certificates.clone();
     systemd::ready(&reported.to_string());
@@ -261,7 +265,7 @@ async fn supervise(
         }
 
         let current = condition.status(&reload.tls);
-        if current != reported {
+        if current.differs_beyond_index(&reported) || reported_at.elapsed() >= INDEX_INTERVAL {
             if reported.expired.is_none()
                 && let Some(expired) = current.expired
             {
@@ -271,6 +275,7 @@ async fn supervise(
             }
             systemd::status(&current.to_string());
             reported = current;
+            reported_at = Instant::now();
         }
 
         tokio::select! {
@@ -336,12 +341,12 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
 }
 
 /// The parts of the status line that the daemon sends to systemd.
-#[derive(PartialEq)]
 struct Status {
     /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The end of a member's status line: the index, the term and any divergence warning. This part
-    /// is refreshed only periodically, because the index changes with every write.
+    /// A member's store index, which changes with every write.
+    index: Option<u64>,
+    /// The end of a member's status line: the term and any divergence warning.
     progress: String,
     /// The time at which the server's client or peer certificate expired. `None` if neither has
     /// expired.
@@ -353,10 +358,15 @@ impl Status {
     fn new(role: String, has_leader: bool) -> Self {
         Self {
             role,
+            index: None,
             progress: String::new(),
             expired: None,
             has_leader,
         }
+    }
+
+    fn differs_beyond_index(&self, other: &Self) -> bool {
+        self.role != other.role || self.progress != other.progress || self.expired != other.expired
     }
 }
 
@@ -366,6 +376,9 @@ impl fmt::Display for Status {
         f.write_str(&self.role)?;
         if let Some(expired) = self.expired {
             write!(f, ", CERTIFICATE EXPIRED on {expired}")?;
+        }
+        if let Some(index) = self.index {
+            write!(f, ", index {index}")?;
         }
         f.write_str(&self.progress)
     }
@@ -416,11 +429,8 @@ fn describe_member(view: &AppliedState) -> Status {
         ""
     };
     Status {
-        progress: format!(
-            ", index {}, term {}{damage}",
-            view.store.index(),
-            status.term
-        ),
+        index: Some(view.store.index()),
+        progress: format!(", term {}{damage}", status.term),
         ..Status::new(role, status.leader.is_some())
     }
 }

@@ -30,6 +30,10 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The time between two pushes of an unchanged status; also the timeout of a push.
 const INTERVAL: Duration = Duration::from_secs(2);
 
+/// The time between the pushes of an announcer while its connection stays open. A host has one
+/// announcer for each service, and a restart of the daemon closes their connections.
+const ANNOUNCER_INTERVAL: Duration = Duration::from_secs(4);
+
 /// The seconds without a push after which the daemon takes this process to have ended.
 const TTL: u16 = 10;
 
@@ -88,6 +92,7 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
             socket = daemon.find_report_socket(&client).await;
         }
         let (items, ttl) = changes.borrow_and_update().clone();
+        let is_announcer = !items.services.is_empty();
         let source = source.clone();
         if let Some(socket) = &socket {
             let push = Push {
@@ -99,11 +104,17 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
             let pushing = push_again(connection.take(), socket, &push);
             connection = timeout(INTERVAL, pushing).await.ok().flatten();
         }
-        is_open = ttl > 0
-            && !matches!(
-                timeout_at(next_tick(INTERVAL), changes.changed()).await,
-                Ok(Err(_))
-            );
+        if ttl == 0 {
+            return;
+        }
+
+        let due = next_tick(ANNOUNCER_INTERVAL);
+        let mut change = timeout_at(next_tick(INTERVAL), changes.changed()).await;
+        let is_connected = connection.as_ref().is_some_and(|last| !last.is_closed());
+        if is_announcer && is_connected && change.is_err() {
+            change = timeout_at(due, changes.changed()).await;
+        }
+        is_open = !matches!(change, Ok(Err(_)));
     }
 }
 

@@ -158,7 +158,8 @@ impl Connection {
         self.server == *server && self.sender.is_ready()
     }
 
-    pub(super) fn is_closed(&self) -> bool {
+    /// Returns whether the connection has ended.
+    pub fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }
 }

@@ -110,6 +110,31 @@ def test_a_port_that_prepare_has_closed_fails_every_try(site, event):
     assert w1.read("/srv/wall") == "repaired"
 
 
+@pytest.mark.parametrize("kind", ["peer_port", "port"])
+def test_a_rule_of_prepare_that_is_removed_by_hand_fails_the_retry(site, kind):
+    def count_losses():
+        return site.processes.read_log("w1-hooks").count("the firewall must admit")
+
+    port = getattr(site.member, kind)
+    write_wall(site, "two", prepare=to_rule("add", port))
+    start_apply(site)
+    wait_for(lambda: count_losses() == 1, "w1 loses contact", timeout=60)
+
+    # A closed client port also keeps the laptop out, and ends the turn before its files.
+    if kind == "peer_port":
+        reason = "no member's peer port, even after the rollback"
+        wait_for(lambda: reason in site.processes.read_log("apply"), "apply says why it waits")
+        assert reason in site.attempt("status").stdout
+
+    run("sh", "-c", to_rule("del", port))
+    wait_for(lambda: count_losses() == 2, "w1 repeats prepare", timeout=90)
+    if kind == "port":
+        run("sh", "-c", to_rule("del", port))
+
+    wait_for(lambda: "was undone" in site.attempt("status").stdout, "the change is blamed", timeout=60, interval=1)
+    assert site.hosts["w1"].read("/srv/wall") == "one"
+
+
 def test_a_port_may_be_closed_by_hand_after_a_failed_change(site):
     write_wall(site, "two", prepare="false")
     site.ctl("apply", ".", status=FAILED)

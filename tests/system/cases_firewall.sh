@@ -150,6 +150,31 @@ scenario_lockout_worker_replies() { firewall_apply_bad h4 '/ct state/d' 'can con
 # The only witness can no longer report.
 scenario_lockout_silence() { firewall_apply_bad h1 's/related accept/related drop/' "this member's client port"; }
 
+# No rollback removes a rule of `prepare`. The member waits for its worker, and the retry adds the rule again.
+scenario_lockout_silence_by_prepare() {
+  local since=$EPOCHREALTIME applying
+
+  # Use another service, because the firewall's own reload would flush the rule.
+  firewall_write good
+  echo 'healthy-for: 0' | shop_write services/extra/service.yaml
+  echo extra | shop_write services/extra/files/srv/extra
+  shop_edit site.yaml 's/\[firewall\]/[firewall, extra]/'
+  firewall_apply
+
+  shop_set services/extra/service.yaml prepare "nft insert rule inet site input ip saddr $(host_address h4) drop"
+  print_failure 5 shop_run 'etcdctl apply . --first h1 --timeout 150s' >/dev/null &
+  applying=$!
+  within 90 host_run h1 'etcdctl status | grep -q "even after the rollback"'
+  host_run h1 nft -f /etc/nftables.conf
+  within 90 host_run h1 "journalctl -u etcd-hooks --since @$since | grep -c 'firewall must admit' | grep -qx 2"
+  host_run h1 nft -f /etc/nftables.conf
+
+  wait "$applying"
+  is h1 firewall_list_logging "$since" 'running prepare'
+  shop_edit services/extra/service.yaml /^prepare/d
+  within 60 host_run h1 'etcdctl host list | grep ^h4 | grep -qv silent'
+}
+
 scenario_lockout_stopped_member() { firewall_apply_in_outage h4 '' firewall_stop_daemon firewall_start_daemon h1; }
 
 scenario_lockout_undo_on_last_instance() {

@@ -29,6 +29,8 @@ pub struct ContactSurvey {
     /// Whether this host would still hear from another one after a loss of the quorum: a member from
     /// a worker, or a worker from the minority of the members.
     pub expects_survivor: bool,
+    /// Whether this is a sole member that knows of no other host, not even a silent one.
+    pub is_only_host: bool,
 }
 
 /// One new connection to a member's registered address.

@@ -36,6 +36,7 @@ impl<'a> HookLine<'a> {
     pub(super) fn new(hook: &'a HookResult) -> Self {
         let state = match hook.phase {
             Some(phase) if hook.stage == HookStage::Failed && phase.is_undone() => phase.name(),
+            Some(_) if hook.stage == HookStage::Changing && hook.reason.is_some() => "stalled",
             Some(_) | None => name_stage(hook.stage),
         };
 

@@ -38,6 +38,7 @@ pub struct HookProgress {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<HookFailure>,
     /// The problem, such as a missing permission, that keeps the hook from attempting any change.
+    /// Together with `attempt`, it is the reason why that attempt cannot end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inability: Option<String>,
     /// The failing hook, such as a load balancer's, because of which the last attempt was postponed.

@@ -309,6 +309,8 @@ fn explain_hook(
         (Level::Problem, "cannot apply changes")
     } else if condition == Condition::Failed && !has_caused_halt {
         (Level::Problem, "has failed")
+    } else if hook.stage == HookStage::Changing && hook.reason.is_some() {
+        (Level::Problem, "cannot finish its turn")
     } else if condition == Condition::Unconfirmed {
         (
             Level::Warning,
@@ -454,6 +456,7 @@ fn explain_progress(service: &ServiceFacts) -> Option<Finding> {
     );
     if let Some((name, reason)) = pending
         .iter()
+        .filter(|(_, hook)| hook.stage != HookStage::Changing)
         .find_map(|(name, hook)| Some((name, hook.reason.as_ref()?)))
     {
         text += &format!("; {name}: {reason}");

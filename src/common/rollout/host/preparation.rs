@@ -19,6 +19,9 @@ pub struct Preparation {
     /// Whether no change has passed since a command last began.
     #[serde(skip_serializing_if = "Not::not")]
     is_unfinished: bool,
+    /// Whether the newest command may have cut the host off from the cluster.
+    #[serde(skip_serializing_if = "Not::not")]
+    is_suspect: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +111,7 @@ impl Preparation {
         }
 
         match self.done.iter().position(|done| done == command) {
+            Some(0) if self.is_suspect => PrepareNeed::Run,
             Some(0) => PrepareNeed::None,
             Some(_) => PrepareNeed::UnlessUndo,
             None if self.is_empty() => PrepareNeed::Run,
@@ -127,6 +131,14 @@ impl Preparation {
         self.done.retain(|done| done != command);
         self.done.insert(0, command.to_owned());
         self.done.truncate(DONE_MAX);
+        self.is_suspect = false;
+    }
+
+    /// Makes `command` due again after its change has lost contact with the cluster. An operator may
+    /// reverse its effect to restore contact, and a retry without it would then prove nothing.
+    pub fn suspect(&mut self, command: &str) {
+        let is_newest = self.done.first().is_some_and(|done| done == command);
+        self.is_suspect |= is_newest && !self.has_passed(command);
     }
 
     /// Records that a change has passed, while the hook had `command`.
@@ -166,6 +178,21 @@ mod tests {
         assert_eq!(preparation.find_need("1"), PrepareNeed::None);
         assert_eq!(preparation.find_need("2"), PrepareNeed::None);
         assert!(!preparation.has_passed("2"));
+    }
+
+    #[test]
+    fn a_loss_of_contact_repeats_only_a_command_that_has_not_passed() {
+        let mut preparation = after(&["1"]);
+        preparation.suspect("1");
+        assert_eq!(preparation, after(&["1"]));
+
+        preparation.note_run("2");
+        preparation.suspect("2");
+        assert_eq!(preparation.find_need("1"), PrepareNeed::None);
+        assert_eq!(preparation.find_need("2"), PrepareNeed::Run);
+
+        preparation.note_run("2");
+        assert_eq!(preparation.find_need("2"), PrepareNeed::None);
     }
 
     #[test]

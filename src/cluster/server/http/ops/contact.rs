@@ -57,6 +57,7 @@ async fn survey_member(api: &ApiState) -> ContactSurvey {
         lateral,
         has_leader: api.service.applied().raft_status.leader.is_some(),
         expects_survivor: has_recent_witness(api),
+        is_only_host: others.is_empty() && api.administration.reports.list_hosts().len() == 1,
     }
 }
 

@@ -522,10 +522,27 @@ impl<'a> KnownHook<'a> {
         if is_halted && has_seen_change || has_fallen_back {
             self.at(HookStage::Halted)
         } else if phase == Phase::Changing && participant.request.is_none() {
-            self.at(HookStage::Changing)
+            match self.find_stall(participant) {
+                Some(reason) => self.because(HookStage::Changing, reason),
+                None => self.at(HookStage::Changing),
+            }
         } else {
             self.at(HookStage::Waiting)
         }
+    }
+
+    /// Returns the reason why a host cannot finish the turn that it holds.
+    fn find_stall(&self, participant: &Participant) -> Option<&str> {
+        if self.fleet.reports.hosts.get(self.host)?.is_silent {
+            return Some("its host has fallen silent; it is down, or the change has cut it off");
+        }
+
+        // Ignore a report from before the turn.
+        let progress = &self.reported?.progress;
+        if progress.attempt < Some(participant.view.index) {
+            return None;
+        }
+        progress.inability.as_deref()
     }
 
     /// Returns the reason why the hook cannot attempt a change, or `None` if it can. `since` is the

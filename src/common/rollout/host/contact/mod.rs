@@ -76,8 +76,8 @@ impl ContactPath {
         match self.rate(survey) {
             PathState::Open => false,
             PathState::Closed => true,
-            // Do not wait for a sole member's workers, because they may be gone for good.
-            PathState::Unknown => !survey.outbound.is_empty(),
+            // Wait for silent witnesses until they are forgotten, because a firewall may have silenced them.
+            PathState::Unknown => !survey.is_only_host,
         }
     }
 

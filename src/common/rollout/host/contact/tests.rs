@@ -33,6 +33,7 @@ fn parse(text: &str) -> ContactSurvey {
         lateral: parts.next().unwrap_or_default(),
         has_leader: false,
         expects_survivor: true,
+        is_only_host: false,
     }
 }
 
@@ -93,6 +94,15 @@ fn members_may_stop_for_a_minute() {
 fn a_sole_member_is_cut_off_if_its_workers_fall_silent_with_the_change() {
     assert_eq!(judge(&["/a++", ""], 30), Lost(Inbound(Client)));
     assert_eq!(judge(&["/a++", "/a++", ""], 30), Intact);
+}
+
+#[test]
+fn a_sole_member_misses_its_silent_workers_until_they_are_forgotten() {
+    let mut survey = parse("");
+    assert!(Inbound(Client).is_missing(&survey));
+
+    survey.is_only_host = true;
+    assert!(!Inbound(Client).is_missing(&survey));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! The host rolls back, and reports a failure only if that restores contact. Otherwise it tries again
 //! once contact is back. It keeps its turn meanwhile, because the change may have closed a port in a
-//! way that no rollback reverses.
+//! way that no rollback reverses. A change that loses contact in its second turn too is blamed.
 
 use std::time::Instant;
 
@@ -18,12 +18,32 @@ use crate::host::contact::{ContactCheck, ContactPath, ContactVerdict};
 pub(super) struct Cutoff {
     pub(super) path: ContactPath,
     /// The version of the keys that the turn was applying.
-    view: View,
+    pub(super) view: View,
     /// Whether a rollback has run its command without restoring contact.
     has_outlasted_rollback: bool,
 }
 
+impl Cutoff {
+    /// Returns why the host waits, and how to end the wait.
+    pub(super) fn explain(&self) -> String {
+        format!(
+            "{}, even after the rollback; repair the network or the firewall, and the host tries again",
+            self.path.describe_loss()
+        )
+    }
+}
+
 impl Deployer {
+    /// Returns the loss of contact that the host is waiting out, once no file remains to be rolled back.
+    pub(super) fn find_lasting_cutoff(&self) -> Option<&Cutoff> {
+        let cutoff = self.cutoff.as_ref()?;
+        if cutoff.has_outlasted_rollback || self.machine.is_undone() {
+            Some(cutoff)
+        } else {
+            None
+        }
+    }
+
     /// Continues the check of a change that a restart has interrupted. Resuming that change needs
     /// the cluster, so a host that it has cut off would otherwise keep it for good.
     pub fn resume_contact_check(&mut self, check: ContactCheck) {
@@ -43,28 +63,30 @@ impl Deployer {
     /// Records the result of [`Task::SurveyContact`](super::Task::SurveyContact), which is `None` if
     /// the local daemon has not responded. Returns whether the wait for contact has ended.
     pub fn surveyed(&mut self, survey: Option<&ContactSurvey>, now: Instant) -> bool {
+        let is_lasting = self.find_lasting_cutoff().is_some();
         let Some(cutoff) = self.cutoff.take() else {
             self.judge_interrupted(survey, now);
             return false;
         };
 
+        // Excuse a change only once, because two turns hardly lose contact by coincidence.
+        let excused = self.history.excused.as_ref();
+        let is_repeated = excused.is_some_and(|view| view.is_like(&cutoff.view));
+
         let is_over = survey.is_some_and(|survey| !cutoff.path.is_missing(survey));
         let latest = self.rendering.as_ref().map(|(view, _)| view);
         let has_other_keys = latest.is_some_and(|view| !view.is_like(&cutoff.view));
-        if !is_over && !has_other_keys {
-            self.cutoff = Some(cutoff);
-            return false;
-        }
+        let ends_wait = is_over || has_other_keys;
 
-        // Excuse a change only once, so that a network that recovers slowly causes no endless retries.
-        let excused = self.history.excused.as_ref();
-        if excused.is_some_and(|view| view.is_like(&cutoff.view)) {
+        if is_repeated && (ends_wait || is_lasting) {
             self.machine.uphold_failure();
-        } else {
+        } else if ends_wait {
             self.machine.dismiss_failure();
             self.history.excused = Some(cutoff.view);
+        } else {
+            self.cutoff = Some(cutoff);
         }
-        true
+        self.cutoff.is_none()
     }
 
     /// Opens the question of blame, after a change has failed with the loss of `path`.

@@ -25,11 +25,14 @@ pub fn end_attempt(progress: &mut HookProgress, index: u64, outcome: &Outcome) {
 impl Deployer {
     /// Returns the state of the hook for its status line.
     pub fn status(&self) -> Status {
+        if let Some(cutoff) = &self.cutoff
+            && self.machine.is_undone()
+        {
+            return Status::Failed(cutoff.explain());
+        }
+
         match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
-            (Status::RolledBack(reason), _) if self.cutoff.is_some() => Status::Failed(format!(
-                "{reason}, even after the rollback; repair the network or the firewall, and the host tries again"
-            )),
             (status, _) => status,
         }
     }
@@ -47,6 +50,11 @@ impl Deployer {
         progress.attempt = None;
         progress.is_edited = self.is_edited(facts);
         progress.inability = self.machine.find_inability().cloned();
+        if let Some(cutoff) = self.find_lasting_cutoff() {
+            // The host keeps its turn, so the cluster shows this as the reason why the attempt lasts.
+            progress.attempt = Some(cutoff.view.index);
+            progress.inability = Some(cutoff.explain());
+        }
 
         // Report a local fault, such as a full disk, as `inability` instead of `failure`, so that
         // the key change is not blamed.

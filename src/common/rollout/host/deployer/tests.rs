@@ -289,12 +289,12 @@ fn even_a_first_run_is_rolled_back_and_blamed_if_that_restores_contact() {
 #[test]
 fn a_loss_of_contact_that_outlasts_the_rollback_is_excused_once() {
     let mut host = Host::start("present", false);
-    for _ in 0..2 {
-        host.lose_contact(false);
-        host.survey(PortState::Unreachable);
-        host.survey(PortState::Open);
-    }
+    host.lose_contact(false);
+    host.survey(PortState::Unreachable);
+    host.survey(PortState::Open);
 
+    host.lose_contact(false);
+    host.survey(PortState::Unreachable);
     let step = host.answer(Verdict::Accepted, false);
     assert!(matches!(step, RolloutStep::Failed { .. }));
 }

@@ -85,23 +85,40 @@ impl ContactWatch {
         };
         surveys.abort_all();
 
-        let client = Arc::clone(&applier.client);
-        loop {
-            applier.follow_during(survey(&client, check)).await;
-            match check.borrow().judge(Instant::now()) {
-                ContactVerdict::Intact => {
-                    applier.record.site.contact.clear();
-                    return Ok(());
-                }
-                ContactVerdict::Lost(path) => return Err(ApplyError::Contact(path)),
-                ContactVerdict::Pending => applier.runner.output.begin_step(TurnStep::Contact),
-            }
+        wait_for_verdict(applier, check).await?;
+        applier.record.site.contact.clear();
+        Ok(())
+    }
+}
 
-            if applier.is_stopping() {
-                return Err(ApplyError::Interrupted);
-            }
-            applier.follow_during(sleep(SURVEY_PAUSE)).await;
+/// Fails if the steps of a change that ends before its command have closed a path.
+pub(crate) async fn confirm_early(applier: &mut Applier) -> Result<(), ApplyError> {
+    let baseline = &applier.record.site.contact;
+    if baseline.is_empty() {
+        return Ok(());
+    }
+
+    let check = ContactCheck::new(baseline, applier.plan.verify_timeout());
+    wait_for_verdict(applier, &watch::Sender::new(check)).await
+}
+
+async fn wait_for_verdict(
+    applier: &mut Applier,
+    check: &watch::Sender<ContactCheck>,
+) -> Result<(), ApplyError> {
+    let client = Arc::clone(&applier.client);
+    loop {
+        applier.follow_during(survey(&client, check)).await;
+        match check.borrow().judge(Instant::now()) {
+            ContactVerdict::Intact => return Ok(()),
+            ContactVerdict::Lost(path) => return Err(ApplyError::Contact(path)),
+            ContactVerdict::Pending => applier.runner.output.begin_step(TurnStep::Contact),
         }
+
+        if applier.is_stopping() {
+            return Err(ApplyError::Interrupted);
+        }
+        applier.follow_during(sleep(SURVEY_PAUSE)).await;
     }
 }
 
@@ -115,23 +132,30 @@ pub(crate) async fn note_baseline(applier: &mut Applier) {
     // Keep the recorded paths, because an earlier try may have closed them.
     let survey = survey_contact(&applier.client).await.unwrap_or_default();
     let baseline = &mut applier.record.site.contact;
-    for path in ContactPath::list_open(&survey) {
-        if !baseline.contains(&path) {
-            baseline.push(path);
-        }
-    }
+    baseline.retain(|path| path.is_missing(&survey));
+    baseline.extend(ContactPath::list_open(&survey));
 }
 
 /// Reduces the baseline to the paths that are lost, unless the change is unfinished. Later changes must
 /// reopen those paths, because no rollback reverses a command such as `prepare`.
-pub(crate) async fn keep_lost_paths(applier: &mut Applier) {
+///
+/// After a loss, the next try also repeats a `prepare` that has not passed.
+pub(crate) async fn note_losses(applier: &mut Applier, trial: &Trial) {
+    let mut has_loss = trial.findings.lost_contact.is_some() || trial.terms.lost_contact.is_some();
+
     let baseline = &mut applier.record.site.contact;
-    if baseline.is_empty() || applier.record.is_command_pending {
-        return;
+    if !baseline.is_empty()
+        && !applier.record.is_command_pending
+        && let Ok(survey) = survey_contact(&applier.client).await
+    {
+        baseline.retain(|path| path.is_missing(&survey));
+        has_loss |= !baseline.is_empty();
     }
 
-    if let Ok(survey) = survey_contact(&applier.client).await {
-        baseline.retain(|path| path.is_missing(&survey));
+    if has_loss && let Some(command) = applier.plan.digest_prepare() {
+        applier.record.preparation.suspect(&command);
+        // Ignore an error, because a full disk must not prevent the rollback.
+        let _ = applier.save().await;
     }
 }
 

@@ -12,7 +12,9 @@ use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
 use super::Executor;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
-use crate::hook::reconcile::deploy::contact::{ContactWatch, keep_lost_paths, note_baseline};
+use crate::hook::reconcile::deploy::contact::{
+    ContactWatch, confirm_early, note_baseline, note_losses,
+};
 use crate::hook::reconcile::deploy::{ApplyError, Change};
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::shutdown::Stage;
@@ -26,6 +28,8 @@ struct Work {
     staged: Option<Staged>,
     /// Whether the checks that need the new files in place wait for the withdrawal.
     is_check_deferred: bool,
+    /// Whether the trial has reached the commands that no rollback reverses.
+    has_begun_prepare: bool,
 }
 
 struct Staged {
@@ -80,12 +84,21 @@ impl Executor {
             self.applier.runner.output.end_step();
         }
 
+        // A postponement gives the turn to the next host, so rule out that `prepare` is its cause.
+        if work.has_begun_prepare && matches!(result, Err(ApplyError::Postponed(_))) {
+            drop(work);
+            result = Box::pin(confirm_early(&mut self.applier)).await.and(result);
+        }
+        if let Err(ApplyError::Contact(path)) = &result {
+            trial.findings.lost_contact = Some(*path);
+        }
+
         if result.is_ok() {
             Box::pin(self.drift.compare_after_turn(&mut self.applier, trial)).await;
         }
-        Box::pin(keep_lost_paths(&mut self.applier)).await;
-        self.applier.runner.output.end_trial();
         self.applier.plan = present;
+        Box::pin(note_losses(&mut self.applier, trial)).await;
+        self.applier.runner.output.end_trial();
         result
     }
 
@@ -112,6 +125,7 @@ impl Executor {
                 trial.findings.passes = applier.probe_service().await
             }
             Step::Prepare => {
+                work.has_begun_prepare = true;
                 let result = Box::pin(self.run_prepare(trial)).await;
                 result.and(self.applier.note_prepared_files().await)?;
             }
@@ -418,9 +432,6 @@ impl Executor {
             result = self.applier.activate(activation).await;
         }
 
-        if let Err(ApplyError::Contact(path)) = &result {
-            trial.findings.lost_contact = Some(*path);
-        }
         trial.findings.has_regained_contact = matches!(activation.contact, ContactWatch::Regained);
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;

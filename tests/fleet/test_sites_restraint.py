@@ -26,6 +26,14 @@ def release_twice(programs, processes, backends, step="health", action="restart"
     return site, str(change)
 
 
+def test_an_undo_that_cannot_write_its_files_withdraws_the_instance(programs, processes):
+    site, change = release_twice(programs, processes, ["w1", "w2", "w3"])
+    site.hosts["w1"].run("mount", "--bind", "-o", "ro", "/srv", "/srv")
+
+    site.ctl("undo", change, "--wait", status=FAILED)
+    wait_for(lambda: site.list_pages("lb") == {"one w2", "one w3"}, "w1 leaves the balancer", interval=1)
+
+
 @pytest.mark.parametrize(("step", "remedy"), [("health", "retry"), ("check", "apply")])
 def test_a_failed_undo_does_not_bring_the_undone_release_back(programs, processes, step, remedy):
     backends = ["w1", "w2", "w3"]

@@ -181,6 +181,19 @@ impl ApplyError {
         )
     }
 
+    /// Returns whether the turn has failed, instead of being put off until the host can take it.
+    pub(crate) fn fails_turn(&self) -> bool {
+        let is_put_off = matches!(
+            self,
+            Self::Held(_)
+                | Self::NewOwner
+                | Self::Postponed(_)
+                | Self::Cancelled
+                | Self::Superseded
+        );
+        !is_put_off && !self.is_of_disk() && !self.is_shutdown()
+    }
+
     /// Returns the exit code of a hook that ends with this error.
     pub(crate) fn code(&self) -> u8 {
         self.outcome().map_or(1, Outcome::code)

@@ -82,6 +82,12 @@ impl Executor {
             self.applier.record.evidence.baseline = self.deployer.evidence().baseline;
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
             self.applier.runner.output.end_step();
+
+            let precedes_check = matches!(step, Step::Prepare | Step::Stage | Step::KeepGoodFiles);
+            if precedes_check && result.as_ref().is_err_and(ApplyError::fails_turn) {
+                let granted = &trial.terms.granted;
+                self.applier.withdraw_after_failed_undo(granted).await;
+            }
         }
 
         // A postponement gives the turn to the next host, so rule out that `prepare` is its cause.

@@ -3,9 +3,13 @@
 use oxetcd_fleet::masking::Secrets;
 
 use super::model::{FileChange, Plan};
+use super::secrets::MergedSecrets;
 use super::version::Keys;
 
 const REMARK: &str = "*** hides old text that may now be a secret";
+
+/// The start of a secret's expression in a diff.
+const MASK: &str = "<secret ";
 
 /// Cuts each removed line of `file` where it differs from the added lines. This needs no secret's
 /// value, so it works for every role and for every encoding.
@@ -27,23 +31,64 @@ pub(super) fn hide_removed_lines(file: &mut FileChange) {
     });
 }
 
-/// Masks each of the known `secrets` that is not `stored` yet, in whichever file had its value.
-pub(super) fn mask_new_secrets(plan: &mut Plan, secrets: &Keys, stored: &Keys) {
+/// Cuts each removed line of `file` where an added line has one more secret, such as a new entry of a mapping.
+pub(super) fn hide_replaced_values(file: &mut FileChange) {
+    let diff = file.diff.clone().unwrap_or_default();
+    let added = diff.lines().filter_map(|line| line.strip_prefix('+'));
+    let masked = Vec::from_iter(added.filter(|line| line.contains(MASK)));
+
+    rewrite_removed_lines(file, |line| {
+        let count = line.matches(MASK).count();
+        for new in masked
+            .iter()
+            .filter(|new| new.matches(MASK).count() > count)
+        {
+            for (position, _) in new.match_indices(MASK) {
+                let start = &new[..position];
+                let rest = line.strip_prefix(start).unwrap_or_default();
+                if !rest.is_empty() && !rest.starts_with(MASK) {
+                    return format!("{start}***");
+                }
+            }
+        }
+        line.to_owned()
+    });
+}
+
+/// Masks the `known` secrets in the old text of `file`. If one is unknown, any old text may be its value.
+pub(super) fn hide_values(file: &mut FileChange, known: &Secrets, is_any_unknown: bool) {
+    if is_any_unknown {
+        hide_removed_lines(file);
+    }
+    rewrite_removed_lines(file, |line| known.mask(line));
+}
+
+/// Hides each of the `secrets` that is not `stored` yet, in whichever service had its value.
+pub(super) fn hide_new_secrets(plan: &mut Plan, secrets: &MergedSecrets, stored: &Keys) {
     let mut new = Secrets::default();
-    for (key, value) in secrets {
+    for (key, value) in &secrets.keys {
         if stored.get(key) != Some(value) {
             new.add_stored(value);
         }
     }
 
     for change in &mut plan.changes {
-        for file in &mut change.effect.files {
-            rewrite_removed_lines(file, |line| new.mask(line));
+        let effect = &mut change.effect;
+        for file in effect.files.iter_mut().chain(&mut effect.announcers) {
+            hide_values(file, &new, !secrets.missing.is_empty());
         }
     }
 }
 
 fn rewrite_removed_lines(file: &mut FileChange, rewrite: impl Fn(&str) -> String) {
+    // The former health check is the only old text outside a diff that may have a password.
+    for detail in &mut file.details {
+        let edit = detail.strip_prefix("health ");
+        if let Some((old, new)) = edit.and_then(|edit| edit.rsplit_once(" -> ")) {
+            *detail = format!("health {} -> {new}", rewrite(old));
+        }
+    }
+
     let Some(diff) = &mut file.diff else {
         return;
     };

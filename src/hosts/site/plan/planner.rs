@@ -84,7 +84,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     findings = compiled.policy.judge(findings)?;
 
     let mut plan = compare_services(input, &old, &new, &mut findings);
-    former_values::mask_new_secrets(&mut plan, &merged.keys, &input.stored.keys);
+    former_values::hide_new_secrets(&mut plan, &merged, &input.stored.keys);
     let transition = Transition {
         input,
         old: &old,
@@ -299,9 +299,7 @@ impl Planner<'_> {
                 renderer: &renderer,
                 rendering: &after,
             };
-            for file in &mut effect.files {
-                secret_files::describe(file, stored, wanted);
-            }
+            secret_files::describe(&mut effect, stored, wanted);
 
             self.check_reloads(new, host, &mut effect);
             self.mark_handovers(&new.name, host, &mut effect);

@@ -320,6 +320,7 @@ fn check_rendered_diff(diff: &str, old: &str, new: &str, case: &str) {
         let is_true = |real: Option<&str>| real.is_some_and(|real| is_masked_form(shown, real));
         let is_right = match sign {
             "+" => is_true(new.next()),
+            "-" if shown.ends_with("***") => old.next().is_some(),
             "-" => is_true(old.next()),
             _ => {
                 let unchanged = old.next();
@@ -342,7 +343,12 @@ fn check_template_diff(file: &FileChange, old: &Version, new: &Version, case: &s
     let (before, after) = (old.statements.concat(), new.statements.concat());
     for (sign, text, other) in [('-', &before, &after), ('+', &after, &before)] {
         for line in text.lines().filter(|line| !other.contains(line)) {
-            assert!(diff.contains(&format!("\n{sign}{line}\n")), "{case}");
+            let mut cuts = diff.lines().filter_map(|shown| shown.strip_suffix("***"));
+            let is_cut = cuts.any(|start| format!("{sign}{line}").starts_with(start));
+            assert!(
+                is_cut || diff.contains(&format!("\n{sign}{line}\n")),
+                "{case}"
+            );
         }
     }
 
@@ -382,7 +388,12 @@ fn no_plan_shows_a_secret_hides_an_edit_or_invents_a_line() {
             assert!(known.is_none_or(|known| known.diff == diff), "{case}");
         }
 
+        // Old text is cut only if an edit of the template may have replaced it with a secret.
         let diff = diff.unwrap_or_default();
+        assert!(
+            old.statements != new.statements || !diff.contains("***"),
+            "{case}"
+        );
         if let Some(file) = file.filter(|file| file.is_template_diff) {
             check_template_diff(&file, &old, &new, &case);
             template_diffs += 1;
@@ -476,6 +487,50 @@ fn a_variable_that_becomes_a_secret_is_not_shown() {
 
     let plan = format!("{:?}", fleet.plan());
     assert!(plan.contains("west") && !plan.contains(CANARY), "{plan}");
+}
+
+#[test]
+fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
+    for (old, new) in [
+        ("key = zqx\n", "pass: {{ password }}\n"),
+        ("key = zqx\n", "key = {{ password or 'none' }}\n"),
+        (
+            "{{ logins.root }}:zqx\n",
+            "{{ logins.root }}:{{ logins.get('ann') }}\n",
+        ),
+    ] {
+        let fleet = Version::with_template(old).apply();
+        for access in [Access::Stored, Access::Denied] {
+            assert!(Version::with_template(new).plan(&fleet, access).is_some());
+        }
+    }
+}
+
+#[test]
+fn a_value_that_moves_from_elsewhere_into_an_unknown_secret_is_not_shown() {
+    for (service, secret, listed) in [
+        ("shop", "password", "password"),
+        ("edge", "token", "password, token"),
+    ] {
+        let mut fleet = Fleet::new();
+        let public = format!("services/{service}/files/srv/public");
+        let settings = "restart: shop\nport: 80\nhealth: ping";
+        fleet.write(&public, "port 1\nkey zqx\n");
+        fleet.write(SHOP, &format!("{settings} zqx\nsecrets: [password]\n"));
+        let (_, wanted) = fleet.try_plan().expect("a valid site");
+        fleet.stored.keys = wanted.keys.into_iter().collect();
+
+        fleet.deny_secrets();
+        fleet.write(&public, "port 2\n");
+        fleet.write(SHOP, &format!("{settings} -q\nsecrets: [{listed}]\n"));
+        fleet.write(
+            "services/shop/files/srv/key.j2",
+            &format!("{{{{ {secret} }}}}\n"),
+        );
+
+        let plan = format!("{:?}", fleet.plan());
+        assert!(plan.contains("+port 2") && !plan.contains(CANARY), "{plan}");
+    }
 }
 
 #[test]

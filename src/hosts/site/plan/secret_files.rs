@@ -5,9 +5,11 @@
 
 use std::path::Path;
 
+use oxetcd_fleet::masking::Secrets;
+
 use super::diff::{format_changed_lines, format_diff};
 use super::former_values;
-use super::model::{Action, FileChange};
+use super::model::{Action, Effect, FileChange};
 use super::rendering::{HostRendering, Renderer};
 use super::template_inputs::TemplateInputs;
 use super::version::Fault;
@@ -19,8 +21,41 @@ pub(super) struct HostVersion<'a> {
     pub(super) rendering: &'a HostRendering<'a>,
 }
 
+/// Adds the diffs of the files that use a secret, and hides the old text that a secret may replace.
+pub(super) fn describe(effect: &mut Effect, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
+    for file in &mut effect.files {
+        describe_file(file, old, new);
+    }
+    let Some(old) = old else {
+        return;
+    };
+
+    // A secret that a file begins to use may replace a variable or a literal, also in another file.
+    let mut known = Secrets::default();
+    let mut is_any_unknown = false;
+    for file in &mut effect.files {
+        let used_before = old.list_used_secrets(&file.path);
+        let mut gained = new.list_used_secrets(&file.path);
+        gained.retain(|name| !used_before.contains(name));
+        if !gained.is_empty() {
+            former_values::hide_removed_lines(file);
+        }
+
+        for name in gained {
+            match new.renderer.find_secret(name) {
+                Some(value) => known.add_stored(value),
+                None => is_any_unknown = true,
+            }
+        }
+    }
+
+    for file in effect.files.iter_mut().chain(&mut effect.announcers) {
+        former_values::hide_values(file, &known, is_any_unknown);
+    }
+}
+
 /// Adds the diff and its remarks to `file`, if one of its versions uses a secret.
-pub(super) fn describe(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
+fn describe_file(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
     let path = file.path.as_path();
     let has_secret = new.has_secret(path) || old.is_some_and(|old| old.has_secret(path));
     if !has_secret || file.action == Action::Remove {
@@ -34,13 +69,7 @@ pub(super) fn describe(file: &mut FileChange, old: Option<HostVersion<'_>>, new:
     }
 
     add_diff(file, old, new);
-
-    // A new secret may replace a variable or a literal, which has no mask in the stored version.
-    let secrets = new.renderer.list_secrets();
-    let has_new_secret = old.is_some_and(|old| !secrets.is_subset(&old.renderer.list_secrets()));
-    if has_new_secret {
-        former_values::hide_removed_lines(file);
-    }
+    former_values::hide_replaced_values(file);
 }
 
 fn add_diff(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
@@ -73,14 +102,14 @@ impl<'a> HostVersion<'a> {
             .is_some_and(|state| state.has_secret)
     }
 
+    fn list_used_secrets(self, path: &Path) -> Vec<&'a String> {
+        let template = self.rendering.find_template(path);
+        let uses = template.and_then(|template| self.renderer.find_uses(&template.name));
+        uses.into_iter().flat_map(|uses| &uses.secrets).collect()
+    }
+
     /// Lists the secrets of a file that are known to have another value in `old`.
     fn list_changed_secrets(self, old: HostVersion<'_>, path: &Path) -> Vec<&'a String> {
-        let template = self.rendering.find_template(path);
-        let Some(uses) = template.and_then(|template| self.renderer.find_uses(&template.name))
-        else {
-            return Vec::new();
-        };
-
         let has_changed = |name: &&String| {
             let values = old
                 .renderer
@@ -88,7 +117,8 @@ impl<'a> HostVersion<'a> {
                 .zip(self.renderer.find_secret(name));
             values.is_some_and(|(before, after)| before != after)
         };
-        uses.secrets.iter().filter(has_changed).collect()
+        let used = self.list_used_secrets(path);
+        used.into_iter().filter(has_changed).collect()
     }
 
     /// Returns the content with masks, or the reason why it cannot be shown.

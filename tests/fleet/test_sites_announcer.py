@@ -92,6 +92,17 @@ def test_the_unit_is_repaired_and_leaves_with_the_setting(site):
     assert site.list_instances() == set()
 
 
+def test_a_failed_reload_of_the_repaired_unit_is_retried(site):
+    write_shop(site, "one")
+    site.apply()
+    site.host.take_steps()
+
+    # The second failure outlasts the rendering that the repair itself causes.
+    site.host.run("sh", "-c", f"mkdir /run/failing-reloads; touch /run/failing-reloads/1 /run/failing-reloads/2; rm {UNIT}")
+    wait_for(lambda: site.host.read("/run/reloaded") is not None, "systemd has read the unit")
+    assert site.host.take_steps() == []
+
+
 def test_a_health_timeout_of_30_applies_to_a_reload(site):
     settings = {"health": "grep -q one /srv/shop || test $(($(date +%s) - $(stat -c %Y /srv/shop))) -gt 14", "health-timeout": 30}
     for page in "one", "slow":

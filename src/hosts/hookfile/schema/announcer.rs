@@ -90,8 +90,8 @@ impl Announcer {
         digest(parts.iter().map(String::as_bytes))
     }
 
-    /// Returns the unit file for `host`.
-    pub fn format_unit(&self, host: &HostLocation) -> String {
+    /// Returns the unit file for `host`. `can_propagate_stop` says whether it has systemd 249 or later.
+    pub fn format_unit(&self, host: &HostLocation, can_propagate_stop: bool) -> String {
         let HostLocation { name, address } = host;
         let bracketed_address = if address.contains(':') {
             &format!("[{address}]")
@@ -99,6 +99,8 @@ impl Announcer {
             address
         };
         let probe = serde_json::json!(self.probe).to_string();
+        // Comment out the setting that an older systemd would warn about at each reload.
+        let mark = if can_propagate_stop { "" } else { "#" };
 
         self.assemble(&UnitParts {
             host: name,
@@ -107,7 +109,7 @@ impl Announcer {
             // With BindsTo=, each start of the announcer would also request a start of the unit. A
             // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
             // added StopPropagatedFrom=, the announcer watches for the crash itself.
-            dependencies: format!("PartOf={0}\nStopPropagatedFrom={0}", self.unit),
+            dependencies: format!("PartOf={0}\n{mark}StopPropagatedFrom={0}", self.unit),
             check: self.format_check() + &format_variable(PROBE_VARIABLE, &probe),
             // Let a `health` command do what root can do by hand, such as `podman exec`.
             sandbox: if self.probe.command.is_some() {

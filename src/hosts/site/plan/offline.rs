@@ -166,10 +166,11 @@ fn render_announcer(
     address: &str,
 ) -> Option<Rendered> {
     let announcer = find_announcer(rendering.hook)?;
-    let text = announcer.format_unit(&HostLocation {
+    let host = HostLocation {
         name: to_host_name(target),
         address: address.to_owned(),
-    });
+    };
+    let text = announcer.format_unit(&host, true);
     Some(Rendered {
         mode: Some(0o644),
         ..Rendered::new(announcer.to_path(), Content::File(text.into()))

@@ -47,6 +47,9 @@ use crate::hook::status::{self, HookStatus};
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
+/// The pause after a failure to update the announcer's unit.
+const ANNOUNCER_PAUSE: Duration = Duration::from_secs(10);
+
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
 pub(crate) struct Executor {
     deployer: Deployer,
@@ -80,6 +83,8 @@ pub(crate) struct Executor {
     drift: DriftMonitor,
     /// The index of the keys whose paths were last checked for foreign files outside a turn.
     surveyed: Option<u64>,
+    /// The time at which to repeat a failed update of the announcer's unit.
+    announcer_retry: Option<Instant>,
     /// The status that was last reported.
     shown: Option<Status>,
     /// The exit code, once the hook has to exit. It is the error's code after a failure with
@@ -132,6 +137,7 @@ impl Executor {
             is_held: false,
             passed: None,
             surveyed: None,
+            announcer_retry: None,
             shown: None,
             code: None,
         };
@@ -220,13 +226,16 @@ impl Executor {
             if let Some(latest) = latest {
                 self.accept(latest);
             }
-            if let Err(error) = Box::pin(self.applier.maintain_announcer()).await {
-                self.print(&format!("warning: cannot update the announcer: {error}"));
-            }
+            self.maintain_announcer().await;
             self.observe().await;
         } else if self.turn.deferred.is_some() && !self.applier.record.has_never_passed() {
             self.prepared = self.turn.deferred.take();
             self.observe().await;
+        }
+
+        let now = Instant::now();
+        if self.announcer_retry.is_some_and(|due| due <= now) {
+            self.maintain_announcer().await;
         }
 
         self.note_drift().await;
@@ -236,8 +245,16 @@ impl Executor {
             .await;
     }
 
+    async fn maintain_announcer(&mut self) {
+        let is_retry = self.announcer_retry.take().is_some();
+        if let Err(error) = Box::pin(self.applier.maintain_announcer(is_retry)).await {
+            self.print(&format!("warning: cannot update the announcer: {error}"));
+            self.announcer_retry = Some(Instant::now() + ANNOUNCER_PAUSE);
+        }
+    }
+
     /// Saves the last good files and publishes the status. Returns the end of the wait, which is
-    /// before `until` if the save or the query about the order must be repeated.
+    /// before `until` if the save, the announcer's update or the query about the order must be repeated.
     async fn prepare_wait(&mut self, mut until: Option<Instant>) -> Option<Instant> {
         if let Err(error) = self.applier.good.save(&self.applier.plan).await {
             self.update(|status| status.fail(error.summary(), status::now()));
@@ -246,7 +263,8 @@ impl Executor {
 
         self.show(true);
         let poll = self.order.find_poll(&self.deployer);
-        until.into_iter().chain(poll).min()
+        let ends = [until, poll, self.announcer_retry];
+        ends.into_iter().flatten().min()
     }
 
     /// Saves the settings that have passed, if they have changed and `task` does not save them anyway.

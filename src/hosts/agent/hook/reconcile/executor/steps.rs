@@ -428,7 +428,7 @@ impl Executor {
             self.print("the host's address has changed; repeating the checks");
             let terms = activation.terms.clone();
             if trial.kind == TrialKind::Checks {
-                Box::pin(self.applier.maintain_announcer()).await?;
+                Box::pin(self.applier.maintain_announcer(false)).await?;
             } else {
                 self.applier.load_announcer(terms.is_rollback).await?;
             }

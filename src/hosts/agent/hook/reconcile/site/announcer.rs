@@ -109,7 +109,9 @@ impl Applier {
     }
 
     /// Brings the started announcer's unit up to date between turns. Only a move of the host restarts it.
-    pub(crate) async fn maintain_announcer(&mut self) -> Result<(), ApplyError> {
+    ///
+    /// A retry always reloads systemd, because the failed attempt may already have written the file.
+    pub(crate) async fn maintain_announcer(&mut self, is_retry: bool) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.plan);
         let versions = plan.previous.iter().chain([&plan]);
         let mut announcers = versions.filter_map(|version| find_announcer(&version.hook));
@@ -120,7 +122,7 @@ impl Applier {
 
         let host = self.locate_host()?;
         let has_moved = self.find_announced_host() != Some(&host);
-        if self.write_announcer(announcer, &host).await? || has_moved {
+        if self.write_announcer(announcer, &host).await? || has_moved || is_retry {
             self.runner.call_systemctl(&["daemon-reload"]).await?;
         }
         if !has_moved {
@@ -184,15 +186,14 @@ impl Applier {
     ) -> Result<bool, ApplyError> {
         let path = announcer.to_path();
         let present = fs::read_to_string(&path).unwrap_or_default();
-        let mut text = announcer.format_unit(host);
+        let mut text = announcer.format_unit(host, true);
 
-        // Comment out the setting that systemd before 249 would warn about at each reload.
+        // Ask systemd only if the file may have to change.
         if present != text
             && let Some(unit) = self.plan.hook.site_unit()
             && let Ok(state) = Box::pin(UnitState::read_patiently(unit)).await
-            && !state.can_propagate_stop
         {
-            text = text.replace("\nStopPropagatedFrom=", "\n#StopPropagatedFrom=");
+            text = announcer.format_unit(host, state.can_propagate_stop);
         }
 
         let differs = present != text;

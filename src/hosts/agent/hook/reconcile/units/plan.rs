@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use oxetcd_hookfile::schema::site::is_announcer_path;
-use oxetcd_hookfile::units::{UNIT_DIRECTORIES, UnitFile};
+use oxetcd_hookfile::units::UnitFile;
 
+use crate::hook::reconcile::owned_units::ANNOUNCER;
 use crate::systemd::{Activity, UnitState};
 
 /// The units that systemd makes every service require. No change concerns them, and a query for them
@@ -108,7 +108,7 @@ impl UnitChange {
         }
 
         // The turn starts an announcer itself, after the service.
-        names.retain(|name| !is_announcer_path(&Path::new(UNIT_DIRECTORIES[0]).join(name)));
+        names.retain(|name| !name.starts_with(ANNOUNCER));
         names.into_iter().cloned().collect()
     }
 

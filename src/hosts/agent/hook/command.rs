@@ -89,6 +89,14 @@ pub enum CommandMissing {
 }
 
 impl CommandSpec {
+    /// Returns another command with the same user, environment and timeout.
+    pub(super) fn with_words(&self, words: &[impl AsRef<OsStr>]) -> Self {
+        Self {
+            words: words.iter().map(OsString::from).collect(),
+            ..self.clone()
+        }
+    }
+
     /// Returns the program name, for messages.
     pub(super) fn name(&self) -> String {
         let first = self.words.first();
@@ -180,6 +188,10 @@ impl Outcome {
             return outcome.is_timeout();
         }
         matches!(self, Self::TimedOut(_))
+    }
+
+    pub(super) fn require_success(self) -> Result<(), Self> {
+        if self.is_success() { Ok(()) } else { Err(self) }
     }
 
     /// Returns the exit code that a shell would report for this outcome.

@@ -84,6 +84,19 @@ impl Shutdown {
     }
 }
 
+/// Awaits `work`. Returns `None` if `stage` reaches `last` first.
+pub(super) async fn run_until<T>(
+    mut stage: watch::Receiver<Stage>,
+    last: Stage,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        result = work => Some(result),
+        _ = stage.wait_for(|stage| *stage >= last) => None,
+    }
+}
+
 async fn either(interrupt: &mut Signal, terminate: &mut Signal) {
     tokio::select! {
         _ = interrupt.recv() => {}

@@ -10,7 +10,7 @@
 //! - `edits` has the digests that reveal edited settings.
 //! - `versions` handles edits to a hook that is defined in a key.
 //! - `site` has what only the hooks of a site do.
-//! - `units` starts, restarts and reloads the units of a site's service.
+//! - `units` decides which units to start, restart and reload.
 //! - `setup` installs a service's packages, and applies its users and kernel parameters.
 //! - `retirement` stops and prunes what a removed hook has created.
 //! - `compat` converts the state of releases in which a site's announcer is one of the hook's files.

@@ -164,9 +164,8 @@ impl StatePlan {
             files: files.collect::<Result<_, _>>()?,
             positions: Arc::new(hook.positions.clone()),
             verify: hook.verify.as_ref().map(|words| CommandSpec {
-                words: words.iter().map(OsString::from).collect(),
                 timeout: hook.turn.verify_timeout.or(spec.timeout),
-                ..spec.clone()
+                ..spec.with_words(words)
             }),
             probe: probe.filter(|probe| hook.verify == Some(probe.to_words())),
             spec: Arc::new(spec),
@@ -336,10 +335,7 @@ impl StatePlan {
             words.insert(1, OsString::from("-e"));
         }
 
-        CommandSpec {
-            words,
-            ..CommandSpec::clone(&self.spec)
-        }
+        self.spec.with_words(&words)
     }
 
     /// Returns whether one of the hook's input files, such as a template, has changed. `signature`
@@ -347,15 +343,6 @@ impl StatePlan {
     pub(super) fn has_other_sources(&self, signature: &Signature) -> bool {
         let sources = self.files.len()..;
         signature.get(sources.clone()) != self.signature().get(sources)
-    }
-
-    /// Returns the command that checks the new file at `path`.
-    pub(super) fn check_spec(&self, check: &Check, path: &Path) -> CommandSpec {
-        let words = check.command(&path.to_string_lossy());
-        CommandSpec {
-            words: words.into_iter().map(OsString::from).collect(),
-            ..CommandSpec::clone(&self.spec)
-        }
     }
 
     /// Returns the metadata of the hook's files. Callers compare it with an earlier result to

@@ -43,7 +43,7 @@ use super::{compat, undo, writable};
 use crate::hook::event::run::RunError;
 use crate::hook::lookout::Lookout;
 use crate::hook::notify::Notify;
-use crate::hook::shutdown::Stage;
+use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::status::HookStatus;
 use crate::hook::{hold, sleep_until};
 
@@ -316,7 +316,7 @@ impl Run {
         let plan = Arc::clone(&self.plan);
         let claimed = self.claim_files();
         let probe = *self.probe.borrow();
-        let mut stage = self.stage.clone();
+        let stage = self.stage.clone();
         let confirmed = self
             .targets
             .borrow()
@@ -384,12 +384,8 @@ impl Run {
             Some(prepared)
         };
 
-        self.work.spawn_local(async move {
-            tokio::select! {
-                prepared = preparing => prepared,
-                _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => None,
-            }
-        });
+        let preparing = run_until(stage, Stage::Stopping, Box::pin(preparing));
+        self.work.spawn_local(async { preparing.await.flatten() });
     }
 
     /// Schedules a new rendering if another program has changed an output file or a template.

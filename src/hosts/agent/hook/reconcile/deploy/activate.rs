@@ -1,7 +1,6 @@
 //! Executes the actions of a [`TurnMachine`]. It withdraws the services before the files are replaced. Afterwards it runs the
 //! command and `verify`, and waits until the services are healthy and announced again.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -18,12 +17,12 @@ use oxetcd_rollout::host::turn::{
 use super::contact::ContactWatch;
 use super::observer::Observer;
 use super::process::TurnProcess;
-use super::verify::Verification;
+use super::verify::verify;
 use super::{Applier, ApplyError};
 use crate::announce::withhold::{Selection, is_supported_by};
 use crate::health::HealthTracker;
 use crate::hook::command::Outcome;
-use crate::hook::event::state::{Lock, StateError};
+use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
@@ -35,10 +34,6 @@ use crate::services::{LocalService, list_announced};
 
 /// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The retry interval for taking the host-wide lock that keeps the commands of different rollouts
-/// from overlapping.
-const LOCK_EVERY: Duration = Duration::from_millis(50);
 
 /// The time for which a turn must be delayed before the reason is logged. Shorter delays are
 /// normal.
@@ -257,7 +252,9 @@ impl Applier {
             && !activation.is_after_command()
             && !self.plan.spec.words.is_empty()
         {
-            activation.lock = self.lock_commands().await?;
+            // Turns alone do not keep commands apart, because some commands run without a turn.
+            let path = self.plan.state.with_file_name(".commands");
+            activation.lock = self.runner.lock(&path).await?;
         }
         activation
             .observer
@@ -296,9 +293,11 @@ impl Applier {
         let limit = plan.find_check_limit().max(Some(PROBE_TIMEOUT));
         spec.timeout = spec.timeout.min(limit);
 
-        let verification = Verification::new(self, plan);
-        let outcome = Box::pin(verification.run(Arc::new(spec), self.stage.clone())).await;
-        (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
+        let address = self.record.site.address.as_deref();
+        match Box::pin(verify(plan, spec, address, &self.runner)).await {
+            Err(Outcome::TimedOut(_) | Outcome::Stopped) => None,
+            result => Some(result.is_ok()),
+        }
     }
 
     /// Returns whether the service works again, judging by one run of `verify`. If the hook has no
@@ -582,21 +581,6 @@ impl Applier {
         {
             self.log(&format!("the turn is {delay}"));
             activation.log_at = None;
-        }
-    }
-
-    /// Takes the host-wide lock that keeps the commands of different rollouts from overlapping.
-    /// Turns alone do not ensure this, because some commands run without a turn.
-    async fn lock_commands(&self) -> Result<Option<Lock>, ApplyError> {
-        loop {
-            match Lock::take(&self.plan.state.with_file_name(".commands")) {
-                Err(StateError::InUse(_)) if self.is_stopping() => {
-                    return Err(ApplyError::Interrupted);
-                }
-                Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
-                // Continue without the lock after other errors, because a full disk must not prevent a rollback.
-                taken => return Ok(taken.ok()),
-            }
         }
     }
 

@@ -101,14 +101,10 @@ pub(crate) struct Change {
 impl Change {
     /// Waits until the file replacements are synced to disk.
     pub(crate) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
-        let Some(work) = self.deferred.take() else {
-            return Ok(());
-        };
-        let finished = work
-            .finish()
-            .await
-            .map_err(|error| ApplyError::Lost(error.to_string()))?;
-        finished.map_err(ApplyError::Write)
+        if let Some(work) = self.deferred.take() {
+            work.finish().await??;
+        }
+        Ok(())
     }
 
     pub(crate) fn needs_command(&self) -> bool {
@@ -469,10 +465,7 @@ impl Applier {
     pub(crate) async fn save(&self) -> Result<(), ApplyError> {
         let file = Arc::clone(&self.file);
         let record = self.record.clone();
-        let saving = tokio::task::spawn_blocking(move || file.save(&record));
-        match saving.await {
-            Ok(saved) => saved.map_err(|error| ApplyError::Record(self.plan.state.clone(), error)),
-            Err(error) => Err(ApplyError::Lost(error.to_string())),
-        }
+        let saved = tokio::task::spawn_blocking(move || file.save(&record)).await?;
+        saved.map_err(|error| ApplyError::Record(self.plan.state.clone(), error))
     }
 }

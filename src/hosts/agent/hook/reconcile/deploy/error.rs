@@ -19,8 +19,8 @@ use crate::hook::user::UserError;
 pub(crate) enum ApplyError {
     #[error("{0}")]
     Prepare(Arc<PrepareError>),
-    #[error("{0}")]
-    Write(WriteError),
+    #[error(transparent)]
+    Write(#[from] WriteError),
     /// The files were left unchanged, because the hook's keys may be incomplete, for example after
     /// it has lost permission to read some of them. Holds the reason.
     #[error("nothing was changed: {0}")]
@@ -81,7 +81,7 @@ pub(crate) enum ApplyError {
     Interrupted,
     /// The thread that writes the files panicked.
     #[error("cannot write the files: {0}")]
-    Lost(String),
+    Lost(#[from] tokio::task::JoinError),
 }
 
 impl ApplyError {
@@ -152,14 +152,10 @@ impl ApplyError {
             });
         }
 
-        let (Self::Check(_, outcome)
-        | Self::HookCheck(outcome)
-        | Self::PrepareCommand(_, outcome)
-        | Self::Command(_, outcome)) = self
-        else {
+        if matches!(self, Self::Relapse(..)) {
             return None;
-        };
-        outcome.is_timeout().then_some("timeout")
+        }
+        self.outcome()?.is_timeout().then_some("timeout")
     }
 
     /// Returns whether the error is a local disk problem: a full disk, or a state file that cannot be written.
@@ -232,8 +228,5 @@ impl ApplyError {
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
 ) -> Result<T, ApplyError> {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done.map_err(ApplyError::Write),
-        Err(error) => Err(ApplyError::Lost(error.to_string())),
-    }
+    Ok(tokio::task::spawn_blocking(work).await??)
 }

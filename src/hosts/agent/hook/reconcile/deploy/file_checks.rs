@@ -1,9 +1,9 @@
 //! Checks new files. A template's check runs before its file is installed, and the hook's check runs with all files in place.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
@@ -11,7 +11,7 @@ use oxetcd_hookfile::wanted::Rendered;
 
 use super::{Applier, ApplyError, Change, in_thread};
 use crate::hook::command::{CommandSpec, Outcome};
-use crate::hook::event::state::{Lock, StateError};
+use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::{NewFile, write_new};
 use crate::hook::reconcile::plan::FilePlan;
 use crate::hook::reconcile::storage::unchecked::UncheckedFiles;
@@ -19,9 +19,6 @@ use crate::hook::reconcile::storage::unchecked::UncheckedFiles;
 /// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After
 /// this time, a hook proceeds without the lock, to avoid a deadlock.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// The polling interval while another hook holds a service's lock.
-const LOCK_EVERY: Duration = Duration::from_millis(50);
 
 /// The extra delay in `lock_service` after it has waited for another hook to release the lock.
 ///
@@ -46,9 +43,8 @@ impl Applier {
 
             let failed = |error| ApplyError::Write(file.error(error));
             let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
-            let spec = Arc::new(self.plan.check_spec(check, &checked.path));
-            let outcome = self.run_check(spec).await;
-            if !outcome.is_success() {
+            let words = check.command(&checked.path.to_string_lossy());
+            if let Err(outcome) = self.run_check(self.plan.spec.with_words(&words)).await {
                 return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
             }
             file.end_check(checked).map_err(failed)?;
@@ -82,10 +78,7 @@ impl Applier {
     /// Runs the hook's `check`, if it has one, against the files already on disk.
     pub(crate) async fn check_in_place(&self) -> Result<(), ApplyError> {
         if let Some(check) = self.plan.hook_check() {
-            let outcome = self.run_check(Arc::new(check)).await;
-            if !outcome.is_success() {
-                return Err(ApplyError::HookCheck(outcome));
-            }
+            self.run_check(check).await.map_err(ApplyError::HookCheck)?;
         }
         Ok(())
     }
@@ -120,12 +113,11 @@ impl Applier {
         change.service_lock = self.lock_service().await?;
         let mut installed = self.install_provisionally(change).await?;
 
-        let outcome = self.run_check(Arc::new(check)).await;
-        if outcome.is_success() {
+        let Err(outcome) = self.run_check(check).await else {
             installed.mark_passed();
             change.installed = Some(installed);
             return Ok(());
-        }
+        };
 
         if let Err(error) = in_thread(move || installed.revert()).await {
             self.log(&format!("the check of the new files {outcome}"));
@@ -134,7 +126,7 @@ impl Applier {
         Err(ApplyError::HookCheck(outcome))
     }
 
-    async fn run_check(&self, spec: Arc<CommandSpec>) -> Outcome {
+    async fn run_check(&self, spec: CommandSpec) -> Result<(), Outcome> {
         self.runner.output.begin_step(TurnStep::Check);
         self.runner.execute(spec).await
     }
@@ -167,25 +159,16 @@ impl Applier {
             .plan
             .state
             .with_file_name(format!(".{program:.16}.check"));
-        let deadline = Instant::now() + LOCK_WAIT_MAX;
-
-        let mut has_waited = false;
-        loop {
-            match Lock::take(&path) {
-                Err(StateError::InUse(_)) if self.is_stopping() => {
-                    return Err(ApplyError::Interrupted);
-                }
-                Err(StateError::InUse(_)) if Instant::now() < deadline => {
-                    has_waited = true;
-                    sleep(LOCK_EVERY).await;
-                }
-                Ok(lock) if has_waited => {
-                    sleep(RELOAD_GRACE).await;
-                    return Ok(Some(lock));
-                }
-                taken => return Ok(taken.ok()),
-            }
+        if let Ok(lock) = Lock::take(&path) {
+            return Ok(Some(lock));
         }
+
+        let waited = timeout(LOCK_WAIT_MAX, self.runner.lock(&path)).await;
+        let lock = waited.unwrap_or(Ok(None))?;
+        if lock.is_some() {
+            sleep(RELOAD_GRACE).await;
+        }
+        Ok(lock)
     }
 }
 

@@ -27,7 +27,7 @@ mod good_files;
 mod lease;
 pub(crate) mod observer;
 pub(crate) mod process;
-mod runner;
+pub(crate) mod runner;
 pub(crate) mod stage;
 pub(crate) mod trial;
 mod units;

@@ -13,10 +13,12 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_rollout::host::turn::TICK;
 
-use super::verify::Verification;
+use super::runner::CommandRunner;
+use super::verify::verify;
 use super::{Applier, ApplyError};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::reconcile::loading;
+use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::shutdown::Stage;
 
 /// The child process that runs the hook's command or `verify`. At most one runs at a time.
@@ -44,14 +46,8 @@ impl TurnProcess {
 
     /// Starts the hook's command, which ends once the new files are loaded.
     pub(crate) fn start_command(applier: &Applier) -> Self {
-        Self::spawn(&applier.plan.spec, |spec, stage| {
-            loading::run_command(
-                Arc::clone(&applier.plan),
-                spec,
-                applier.runner.begin_input(),
-                stage,
-            )
-        })
+        applier.runner.output.take();
+        Self::spawn(applier, &applier.plan.spec, loading::run_command)
     }
 
     /// Runs the hook's command as a reload outside a turn, and enforces its timeout.
@@ -73,33 +69,36 @@ impl TurnProcess {
     }
 
     pub(crate) fn start_verify(applier: &Applier, spec: &CommandSpec) -> Self {
-        Self::spawn(spec, |spec, stage| {
-            Verification::new(applier, &applier.plan).run(spec, stage)
+        let address = applier.record.site.address.clone();
+        Self::spawn(applier, spec, |plan, spec, runner| async move {
+            verify(&plan, spec, address.as_deref(), &runner).await
         })
     }
 
-    fn spawn<F: Future<Output = Outcome> + 'static>(
+    fn spawn<F: Future<Output = Result<(), Outcome>> + 'static>(
+        applier: &Applier,
         spec: &CommandSpec,
-        run: impl FnOnce(Arc<CommandSpec>, watch::Receiver<Stage>) -> F,
+        run: impl FnOnce(Arc<StatePlan>, CommandSpec, CommandRunner) -> F,
     ) -> Self {
         let mut process = Self::idle();
         process.limit = spec.timeout.unwrap_or_default();
 
-        let unlimited = Arc::new(CommandSpec {
+        let unlimited = CommandSpec {
             timeout: None,
             ..spec.clone()
-        });
+        };
         let stage = process.stage.subscribe();
-        let running = run(unlimited, stage.clone());
-        process.task.spawn_local(async move {
-            let outcome = running.await;
+        let mut runner = applier.runner.clone();
+        runner.stage = stage.clone();
 
-            // An exit status of 0 after SIGTERM does not show that the step has passed.
-            let was_terminated = *stage.borrow() >= Stage::Terminating;
-            if was_terminated && outcome.is_success() {
-                return Outcome::Stopped;
+        let running = run(Arc::clone(&applier.plan), unlimited, runner);
+        process.task.spawn_local(async move {
+            match running.await {
+                // An exit status of 0 after SIGTERM does not show that the step has passed.
+                Ok(()) if *stage.borrow() >= Stage::Terminating => Outcome::Stopped,
+                Ok(()) => Outcome::Exited(0),
+                Err(outcome) => outcome,
             }
-            outcome
         });
         process
     }

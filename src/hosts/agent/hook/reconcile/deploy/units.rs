@@ -12,13 +12,14 @@ use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
 use oxetcd_hookfile::wanted::Rendered;
 
 use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::loading::units::activate;
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo;
 use crate::hook::reconcile::units::plan::{UnitChange, UnitTurn};
-use crate::hook::reconcile::units::{activate, describe_stopped, find_units};
+use crate::hook::reconcile::units::{describe_stopped, find_units};
 use crate::systemd::{Activity, UnitState};
 
 impl Applier {
@@ -259,20 +260,10 @@ impl Applier {
             ..UnitChange::default()
         };
 
-        let input = self.runner.begin_input();
-        let outcome = Box::pin(activate(
-            &change,
-            &[],
-            self.plan.spec.timeout,
-            &input,
-            &self.stage,
-        ))
-        .await;
-        if outcome.is_success() {
-            return Ok(());
-        }
+        self.runner.output.take();
+        let result = Box::pin(activate(&change, &[], self.plan.spec.timeout, &self.runner)).await;
         let name = if reloads { "the reload" } else { "the restart" };
-        Err(ApplyError::Command(name.to_owned(), outcome))
+        result.map_err(|outcome| ApplyError::Command(name.to_owned(), outcome))
     }
 
     /// Returns whether the keys at `index` take back a change that this host has begun or passed.

@@ -41,7 +41,7 @@ impl Executor {
 
         let _lock = self.lock_preparation().await?;
         let words = to_install_command(&plan, &read_inventory().await?);
-        let result = self.run_installer(&words.map_err(ApplyError::Write)?).await;
+        let result = self.run_installer(&words?).await;
 
         // Ask the package manager, because apt also fails for an unrelated package that is broken.
         let missing = read_inventory().await?.list_missing(listed);
@@ -109,9 +109,9 @@ impl Executor {
 
     /// Starts the held daemons of the listed packages in a turn that runs no command.
     pub(super) async fn start_held_daemons(&self) -> Result<(), ApplyError> {
-        let applier = &self.applier;
-        let input = applier.runner.begin_input();
-        let started = Box::pin(start_owed_units(&applier.plan, &[], &input, &applier.stage)).await;
+        let Applier { plan, runner, .. } = &self.applier;
+        runner.output.take();
+        let started = Box::pin(start_owed_units(plan, &[], runner)).await;
         started
             .map_err(|outcome| ApplyError::Command("the start of the daemons".to_owned(), outcome))
     }

@@ -1,12 +1,10 @@
 //! Runs what precedes all checks, writes and withdrawals of a change: a service's packages and users,
 //! and the hook's `prepare`.
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
 use oxetcd_fleet::report::TurnStep;
@@ -15,19 +13,16 @@ use oxetcd_rollout::host::deployer::Trial;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
 use super::Executor;
-use crate::hook::command::{self, CommandSpec};
-use crate::hook::event::state::{Lock, StateError};
+use crate::hook::command::CommandSpec;
+use crate::hook::event::state::Lock;
 use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::durability::sync_local;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::setup::system_files::to_sysusers_command;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::writable::find_read_only;
-use crate::hook::shutdown::Stage;
+use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::unconfined;
-
-/// The polling interval while another hook of this host runs its `prepare`.
-const LOCK_EVERY: Duration = Duration::from_millis(100);
 
 /// The number of changes of a hook's key that are searched for an undo.
 const SEARCHED_CHANGES_MAX: usize = 64;
@@ -70,18 +65,14 @@ impl Executor {
     /// Returns whether a command has run.
     async fn create_users(&mut self, files: &[Rendered]) -> Result<bool, ApplyError> {
         let command = to_sysusers_command(&self.applier.plan, &self.applier.record, files);
-        let Some(command) = command.map_err(ApplyError::Write)? else {
+        let Some(command) = command? else {
             return Ok(false);
         };
 
         let _lock = self.lock_preparation().await?;
         let stage = self.applier.stage.clone();
-        self.execute_early(
-            "systemd-sysusers",
-            self.applier.plan.to_spec(&command.words),
-            stage,
-        )
-        .await?;
+        let spec = self.applier.plan.to_spec(&command.words);
+        self.execute_early("systemd-sysusers", spec, stage).await?;
         Ok(true)
     }
 
@@ -119,10 +110,15 @@ impl Executor {
         Ok(is_due)
     }
 
+    /// Waits for the `prepare` of other hooks, because a package manager fails if another one runs.
     pub(super) async fn lock_preparation(&mut self) -> Result<Option<Lock>, ApplyError> {
-        let plan = Arc::clone(&self.applier.plan);
-        let stage = self.applier.stage.clone();
-        self.follow_during(lock_prepare(&plan.state, &stage)).await
+        let path = self.applier.plan.state.with_file_name(".prepare");
+        let runner = self.applier.runner.clone();
+        let lock = self.follow_during(runner.lock(&path)).await?;
+        if self.applier.is_stopping() {
+            return Err(ApplyError::Interrupted);
+        }
+        Ok(lock)
     }
 
     /// Runs the command `name` outside the sandbox of the hook service, until it ends or `stage` ends it.
@@ -133,23 +129,26 @@ impl Executor {
         stage: watch::Receiver<Stage>,
     ) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.applier.plan);
-        let mut input = self.applier.runner.begin_input();
-        input.unit = unconfined::choose_unit(&plan.name, &plan.state);
+        let mut runner = self.applier.runner.clone();
+        runner.stage = stage;
+        runner.output.take();
+        let unit = unconfined::choose_unit(&plan.name, &plan.state);
 
         // Give the commands of following another buffer, so that they leave the output alone.
         self.print(&format!("running {name}"));
         let output = self.applier.runner.output.clone();
         output.begin_step(TurnStep::of_command(name).unwrap_or_default());
         self.applier.runner.output = output.fork();
-        let running = Box::pin(command::run(Arc::new(spec), input, stage));
-        let outcome = self.follow_during(running).await;
+        let result = self.follow_during(runner.run_in(unit, spec)).await;
         self.applier.runner.output = output;
 
         // Sync after a failure too, because the next try may skip the work that seems to be done.
         let synced = self.sync_effects().await;
-        if outcome.is_success() {
-            synced
-        } else if self.applier.is_stopping() {
+        let Err(outcome) = result else {
+            return synced;
+        };
+
+        if self.applier.is_stopping() {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
         } else if plan.is_service()
@@ -157,10 +156,7 @@ impl Executor {
         {
             // Report the fault of the disk, which probably has failed the command too.
             self.print(&format!("{name} {outcome}"));
-            Err(ApplyError::Write(WriteError::new(
-                path,
-                nix::Error::EROFS.into(),
-            )))
+            Err(WriteError::new(path, nix::Error::EROFS.into()).into())
         } else {
             Err(ApplyError::PrepareCommand(name, outcome))
         }
@@ -169,14 +165,10 @@ impl Executor {
     /// Waits until the writes of all commands so far are on disk.
     pub(super) async fn sync_effects(&mut self) -> Result<(), ApplyError> {
         let syncing = sync_local(Arc::clone(&self.applier.plan), self.applier.print);
-        let mut stage = self.applier.stage.clone();
-        let waiting = async {
-            tokio::select! {
-                synced = syncing => synced.map_err(ApplyError::Write),
-                _ = stage.wait_for(|stage| *stage >= Stage::Terminating) => Err(ApplyError::Interrupted),
-            }
-        };
-        self.follow_during(Box::pin(waiting)).await
+        let stage = self.applier.stage.clone();
+        let waiting = Box::pin(run_until(stage, Stage::Terminating, syncing));
+        let synced = self.follow_during(waiting).await;
+        Ok(synced.ok_or(ApplyError::Interrupted)??)
     }
 
     pub(super) async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
@@ -251,18 +243,4 @@ impl Applier {
             index
         }
     }
-}
-
-/// Waits for the `prepare` of other hooks, because a package manager fails if another one runs.
-async fn lock_prepare(
-    state: &Path,
-    stage: &watch::Receiver<Stage>,
-) -> Result<Option<Lock>, ApplyError> {
-    while *stage.borrow() < Stage::Stopping {
-        match Lock::take(&state.with_file_name(".prepare")) {
-            Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
-            taken => return Ok(taken.ok()),
-        }
-    }
-    Err(ApplyError::Interrupted)
 }

@@ -28,7 +28,7 @@ use crate::hook::reconcile::service_names::ServiceNames;
 use crate::hook::reconcile::site::in_place::stays_down;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::reconcile::units::has_running_unit;
-use crate::hook::shutdown::Stage;
+use crate::hook::shutdown::{Stage, run_until};
 use crate::services::{list_announced, list_reported, read_complete_report};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
@@ -139,15 +139,10 @@ impl Executor {
         let mut units = hook.site_units().to_vec();
         units.retain(|unit| trial.terms.granted.is_degraded || hook.site_unit() == Some(unit));
 
-        let mut stage = self.applier.stage.clone();
-        let counting = async {
-            tokio::select! {
-                biased;
-                count = count_restarts(&units) => Ok(count),
-                _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => Err(ApplyError::Interrupted),
-            }
-        };
-        trial.findings.restarts = self.follow_during(counting).await?;
+        let stage = self.applier.stage.clone();
+        let counting = Box::pin(run_until(stage, Stage::Stopping, count_restarts(&units)));
+        let count = self.follow_during(counting).await;
+        trial.findings.restarts = count.ok_or(ApplyError::Interrupted)?;
         if trial.findings.restarts > 0 {
             self.renew_turn(trial).await?;
         }

@@ -3,31 +3,33 @@
 //! The exit status alone does not prove that. systemd restarts a service from its cached unit, and
 //! `systemctl reload` only sends a signal to nginx or HAProxy, which may keep its old configuration.
 //!
+//! - `units` starts, restarts and reloads the units in `reload` or `restart`.
 //! - `reload` waits for the result of a balancer's reload.
 //! - `master` inspects a balancer's processes.
 
 mod master;
 mod reload;
+pub(super) mod units;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
-
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::units::list_named_units;
 use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
+use self::units::activate;
+use super::deploy::runner::CommandRunner;
 use super::owned_units::has_systemd;
 use super::plan::StatePlan;
-use super::setup::{self, Runner};
+use super::setup;
 use super::unit_files::find_stale;
-use super::units::{UnitTurn, activate};
-use crate::hook::command::{self, CommandSpec, Input, Outcome};
-use crate::hook::shutdown::Stage;
+use super::units::UnitTurn;
+use crate::hook::command::{CommandSpec, Outcome};
+use crate::hook::shutdown::{Stage, run_until};
 use crate::systemd::run_systemctl;
 
 /// The reason why a program still uses its old configuration.
@@ -41,83 +43,60 @@ struct NotLoaded {
 /// Runs the hook's command `spec`, which may be empty, and waits until its effects are loaded. The
 /// new files must already be in place.
 ///
-/// The caller enforces the timeout, by raising `stage`. In a turn of the unit planner, each step
+/// The caller enforces the timeout, by raising the runner's stage. In a turn of the unit planner, each step
 /// has a timeout of its own instead.
 pub(super) async fn run_command(
     plan: Arc<StatePlan>,
-    spec: Arc<CommandSpec>,
-    input: Input,
-    stage: watch::Receiver<Stage>,
-) -> Outcome {
+    spec: CommandSpec,
+    runner: CommandRunner,
+) -> Result<(), Outcome> {
     let (Some(turn), Some(site)) = (&plan.unit_turn, &plan.hook.site) else {
-        return load(&plan, spec, input, stage).await;
+        return load(&plan, spec, &runner).await;
     };
 
-    let setting_up = setup::finish(&plan, turn.changed_paths(), &input, &stage);
-    if let Err(failure) = Box::pin(setting_up).await {
-        return failure;
-    }
+    Box::pin(setup::finish(&plan, &turn.change.changed, &runner)).await?;
     if turn.runs_before_start
         && let Some(script) = &site.before_start
-        && let Err(failure) = run_step(&plan, "before-start", script, &input, &stage).await
     {
-        return failure;
+        run_script(&plan, "before-start", script, &runner).await?;
     }
 
-    let outcome = Box::pin(load(&plan, spec, input.clone(), stage.clone())).await;
-    if !outcome.is_success() {
-        return outcome;
-    }
+    Box::pin(load(&plan, spec, &runner)).await?;
 
-    if let Err(failure) = Box::pin(setup::start_held_units(&plan, &[], &input, &stage)).await {
-        return failure;
+    Box::pin(setup::start_held_units(&plan, &[], &runner)).await?;
+    if let Some(script) = &site.after_start {
+        run_script(&plan, "after-start", script, &runner).await?;
     }
-    if let Some(script) = &site.after_start
-        && let Err(failure) = run_step(&plan, "after-start", script, &input, &stage).await
-    {
-        return failure;
-    }
-    outcome
+    Ok(())
 }
 
 /// Runs the `script` of a site's setting `step`, outside the sandbox of the hook service.
-async fn run_step(
+async fn run_script(
     plan: &StatePlan,
     step: &'static str,
     script: &str,
-    input: &Input,
-    stage: &watch::Receiver<Stage>,
+    runner: &CommandRunner,
 ) -> Result<(), Outcome> {
     let words = ["/bin/sh", "-c", script].map(String::from);
-    let tail = input.tail.clone().unwrap_or_default();
 
     // Keep the output of the other steps out of the report of a failure.
-    tail.take();
-    Runner { plan, input, stage }.run(step, &words).await?;
-    tail.take();
+    runner.output.take();
+    runner.run_step(plan, step, &words).await?;
+    runner.output.take();
     Ok(())
 }
 
 /// Makes systemd read the new files, runs `spec` or activates the hook's units, and confirms the result.
-async fn load(
-    plan: &StatePlan,
-    spec: Arc<CommandSpec>,
-    input: Input,
-    stage: watch::Receiver<Stage>,
-) -> Outcome {
+async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Result<(), Outcome> {
     let turn = plan.unit_turn.as_deref();
-    let tail = input.tail.clone().unwrap_or_default();
+    let CommandRunner { output, stage, .. } = runner;
     if !spec.words.is_empty() {
-        tail.begin_step(name_step(plan));
+        output.begin_step(name_step(plan));
     }
 
     let timeout = turn.and(plan.spec.timeout);
     if !has_systemd() {
-        let spec = CommandSpec {
-            timeout,
-            ..CommandSpec::clone(&spec)
-        };
-        return run_if_any(Arc::new(spec), input, stage).await;
+        return run_if_any(CommandSpec { timeout, ..spec }, runner).await;
     }
 
     let reload = turn.and_then(UnitTurn::describe_reload);
@@ -133,38 +112,35 @@ async fn load(
         }
         (unread, ReloadWatch::start_all(&dests, &words).await)
     };
-    let Some((unread, reloads)) = unless_terminated(preparing, stage.clone()).await else {
-        return Outcome::Stopped;
-    };
+    let prepared = run_until(stage.clone(), Stage::Terminating, preparing).await;
+    let (unread, reloads) = prepared.ok_or(Outcome::Stopped)?;
 
     let watched = Vec::from_iter(reloads.iter().map(ReloadWatch::to_service_name));
-    let outcome = match turn {
-        Some(turn) => Box::pin(activate(&turn.change, &watched, timeout, &input, &stage)).await,
-        None => run_if_any(spec, input, stage.clone()).await,
-    };
-    if !outcome.is_success() {
-        return outcome;
+    match turn {
+        Some(turn) => Box::pin(activate(&turn.change, &watched, timeout, runner)).await?,
+        None => run_if_any(spec, runner).await?,
     }
 
     let confirming = async {
         confirm_units(&unread).await?;
         for reload in &reloads {
-            reload.confirm(&words, &tail.secrets()).await?;
+            reload.confirm(&words, &output.secrets()).await?;
         }
         Ok(())
     };
     let limit = timeout.unwrap_or(Duration::MAX);
-    match unless_terminated(tokio::time::timeout(limit, confirming), stage).await {
-        Some(Ok(Ok(()))) => outcome,
-        Some(Err(_)) => Outcome::TimedOut(limit),
+    let confirming = tokio::time::timeout(limit, confirming);
+    match run_until(stage.clone(), Stage::Terminating, confirming).await {
+        Some(Ok(Ok(()))) => Ok(()),
+        Some(Err(_)) => Err(Outcome::TimedOut(limit)),
         Some(Ok(Err(NotLoaded { reason, messages }))) => {
             for message in messages {
-                tail.push(format!("{message}\n").as_bytes());
+                output.push(format!("{message}\n").as_bytes());
                 stderr::line(message);
             }
-            Outcome::NotLoaded(reason)
+            Err(Outcome::NotLoaded(reason))
         }
-        None => Outcome::Stopped,
+        None => Err(Outcome::Stopped),
     }
 }
 
@@ -177,26 +153,11 @@ fn name_step(plan: &StatePlan) -> TurnStep {
     }
 }
 
-async fn run_if_any(
-    spec: Arc<CommandSpec>,
-    input: Input,
-    stage: watch::Receiver<Stage>,
-) -> Outcome {
+async fn run_if_any(spec: CommandSpec, runner: &CommandRunner) -> Result<(), Outcome> {
     if spec.words.is_empty() {
-        return Outcome::Exited(0);
+        return Ok(());
     }
-    Box::pin(command::run(spec, input, stage)).await
-}
-
-async fn unless_terminated<T>(
-    work: impl Future<Output = T>,
-    mut stage: watch::Receiver<Stage>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        result = work => Some(result),
-        _ = stage.wait_for(|stage| *stage >= Stage::Terminating) => None,
-    }
+    runner.run(spec).await
 }
 
 /// Splits a command, including a shell script in its arguments, into words without quotes and

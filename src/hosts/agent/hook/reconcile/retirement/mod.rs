@@ -14,7 +14,6 @@ pub(super) mod units;
 mod withdrawal;
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -28,6 +27,7 @@ use oxetcd_system::host::atomic_file::remove_if_exists;
 use self::reload::Reload;
 use self::units::are_stopped;
 use super::deploy::process::TurnProcess;
+use super::deploy::runner::to_unit_call;
 use super::deploy::{Applier, ApplyError, Change};
 use super::output::Signature;
 use super::owned;
@@ -37,7 +37,6 @@ use super::rendering::prepare::{Prepared, SourceCheck};
 use super::site::replaceable::ReplaceableFiles;
 use super::storage::record::RecordFile;
 use super::storage::unchecked::restore_old_files;
-use super::units::to_unit_call;
 use crate::hook::command::CommandSpec;
 use crate::hook::event::state::StateError;
 use crate::hook::shutdown::Stage;
@@ -133,7 +132,7 @@ impl Retirement {
 
     /// Lists the units to stop. Returns `None` if no file is to change, as after a rename.
     pub(in crate::hook) fn find_work(&self) -> Result<Option<Vec<String>>, ApplyError> {
-        restore_old_files(&self.plan).map_err(ApplyError::Write)?;
+        restore_old_files(&self.plan)?;
 
         let pruned = owned::list_prunable(&self.plan, &self.target);
         let mut units = Vec::from_iter(self.applier.find_obsolete_announcer(None));
@@ -283,22 +282,19 @@ impl Retirement {
     async fn choose_reload(
         &mut self,
         stopped: &[String],
-    ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
+    ) -> Result<Option<CommandSpec>, ApplyError> {
         self.missed_reload = None;
         if self.has_restarted || self.changes_only_announcers() {
             return Ok(None);
         }
         if let Some(words) = &self.plan.hook.retire_command {
-            return Ok(Some(Arc::new(CommandSpec {
-                words: words.iter().map(OsString::from).collect(),
-                ..CommandSpec::clone(&self.plan.spec)
-            })));
+            return Ok(Some(self.plan.spec.with_words(words)));
         }
 
         if self.reload.units.is_empty() || !has_systemd() {
             let has_stopped_program = stopped.iter().any(|unit| !unit.starts_with(ANNOUNCER));
             if self.reload.is_command_safe && !has_stopped_program {
-                return Ok(Some(Arc::clone(&self.plan.spec)));
+                return Ok(Some(CommandSpec::clone(&self.plan.spec)));
             }
             let has_program = !self.plan.is_service() || self.plan.hook.site_unit().is_some();
             if !has_stopped_program && has_program && !self.plan.hook.words.is_empty() {
@@ -343,8 +339,8 @@ impl Retirement {
     }
 
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
-    async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
-        Arc::make_mut(&mut self.applier.plan).spec = spec;
+    async fn run_reload(&mut self, spec: CommandSpec) -> Result<(), ApplyError> {
+        Arc::make_mut(&mut self.applier.plan).spec = Arc::new(spec);
         let result = TurnProcess::reload(&self.applier).await;
 
         // Two services that share a unit may leave together, and the one with the unit's file stops it.

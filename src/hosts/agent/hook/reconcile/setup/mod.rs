@@ -23,19 +23,15 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::sync::watch;
-
-use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::site::SystemFile;
 use oxetcd_rollout::host::Progress;
 
 use super::deploy::in_thread;
+use super::deploy::runner::CommandRunner;
 use super::plan::StatePlan;
 use super::storage::record::RenderRecord;
-use crate::hook::command::{self, Input, Outcome};
-use crate::hook::shutdown::Stage;
-use crate::hook::unconfined;
+use crate::hook::command::Outcome;
 
 /// Returns whether each change of `hook` begins by looking for missing packages or users.
 pub(super) fn is_needed(hook: &Hook) -> bool {
@@ -49,11 +45,9 @@ pub(super) fn is_needed(hook: &Hook) -> bool {
 pub(super) async fn finish(
     plan: &Arc<StatePlan>,
     changed: &BTreeSet<PathBuf>,
-    input: &Input,
-    stage: &watch::Receiver<Stage>,
+    runner: &CommandRunner,
 ) -> Result<(), Outcome> {
-    let runner = Runner { plan, input, stage };
-    let applied = system_files::apply_changed(&runner, changed).await;
+    let applied = system_files::apply_changed(plan, runner, changed).await;
 
     // A rollback must reach the service's units, even if the restored files have never worked.
     if is_rollback(&RenderRecord::peek(&plan.state)) && applied != Err(Outcome::Stopped) {
@@ -61,15 +55,14 @@ pub(super) async fn finish(
     }
     applied?;
 
-    start_owed_units(plan, plan.hook.site_units(), input, stage).await
+    start_owed_units(plan, plan.hook.site_units(), runner).await
 }
 
 /// Queues the daemons that installations have held back for the service's packages, and calls [`start_held_units`].
 pub(super) async fn start_owed_units(
     plan: &Arc<StatePlan>,
     awaited: &[String],
-    input: &Input,
-    stage: &watch::Receiver<Stage>,
+    runner: &CommandRunner,
 ) -> Result<(), Outcome> {
     if plan.hook.packages().is_empty() {
         return Ok(());
@@ -78,7 +71,7 @@ pub(super) async fn start_owed_units(
     let shared_plan = Arc::clone(plan);
     let queued = in_thread(move || packages::queue_owed_starts(&shared_plan)).await;
     queued.map_err(|error| Outcome::Lost(error.to_string()))?;
-    start_held_units(plan, awaited, input, stage).await
+    start_held_units(plan, awaited, runner).await
 }
 
 /// Starts the queued daemons, except for the `awaited` units and those
@@ -86,49 +79,19 @@ pub(super) async fn start_owed_units(
 pub(super) async fn start_held_units(
     plan: &StatePlan,
     awaited: &[String],
-    input: &Input,
-    stage: &watch::Receiver<Stage>,
+    runner: &CommandRunner,
 ) -> Result<(), Outcome> {
     if plan.hook.packages().is_empty() {
         return Ok(());
     }
 
-    let runner = Runner { plan, input, stage };
     let record = RenderRecord::peek(&plan.state);
     match packages::to_release_command(plan, awaited) {
-        Some(words) if !is_rollback(&record) => runner.run("packages", &words).await,
+        Some(words) if !is_rollback(&record) => runner.run_step(plan, "packages", &words).await,
         Some(_) | None => Ok(()),
     }
 }
 
 fn is_rollback(record: &RenderRecord) -> bool {
     matches!(record.progress, Some(Progress::Failed { .. }))
-}
-
-/// The context in which a turn runs its steps before and after the units.
-pub(super) struct Runner<'a> {
-    pub(super) plan: &'a StatePlan,
-    pub(super) input: &'a Input,
-    pub(super) stage: &'a watch::Receiver<Stage>,
-}
-
-impl Runner<'_> {
-    /// Runs the command `name` outside the sandbox of the hook service, which hides most of what it changes.
-    pub(super) async fn run(&self, name: &'static str, words: &[String]) -> Result<(), Outcome> {
-        let spec = self.plan.to_spec(words);
-        let mut input = self.input.clone();
-        input.unit = unconfined::choose_unit(&self.plan.name, &self.plan.state);
-        if let Some(tail) = &input.tail {
-            tail.begin_step(TurnStep::of_command(name).unwrap_or_default());
-        }
-
-        let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
-        if outcome.is_success() {
-            Ok(())
-        } else if outcome == Outcome::Stopped {
-            Err(outcome)
-        } else {
-            Err(Outcome::InStep(name, Box::new(outcome)))
-        }
-    }
 }

@@ -11,9 +11,9 @@ use tempfile::TempDir;
 use oxetcd_hookfile::schema::site::SystemFile;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
-use super::Runner;
 use super::sysctl::OriginalValues;
 use crate::hook::command::Outcome;
+use crate::hook::reconcile::deploy::runner::CommandRunner;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
@@ -56,7 +56,8 @@ pub(crate) fn to_sysusers_command(
 
 /// Applies the `sysctl.d` and `tmpfiles.d` files among the `changed` paths.
 pub(in crate::hook::reconcile) async fn apply_changed(
-    runner: &Runner<'_>,
+    plan: &StatePlan,
+    runner: &CommandRunner,
     changed: &BTreeSet<PathBuf>,
 ) -> Result<(), Outcome> {
     let list_changed = |kind: SystemFile| {
@@ -66,7 +67,7 @@ pub(in crate::hook::reconcile) async fn apply_changed(
 
     let changed = list_changed(SystemFile::Sysctl);
     if !changed.is_empty() {
-        let applied = apply_sysctl(runner).await;
+        let applied = apply_sysctl(plan, runner).await;
         applied.inspect_err(|_| name_failed(runner, &changed))?;
     }
 
@@ -78,12 +79,11 @@ pub(in crate::hook::reconcile) async fn apply_changed(
     let mut words = to_command("systemd-tmpfiles");
     words.push("--create".to_owned());
     words.extend(changed.iter().map(|path| path.display().to_string()));
-    let applied = runner.run("systemd-tmpfiles", &words).await;
+    let applied = runner.run_step(plan, "systemd-tmpfiles", &words).await;
     applied.inspect_err(|_| name_failed(runner, &changed))
 }
 
-async fn apply_sysctl(runner: &Runner<'_>) -> Result<(), Outcome> {
-    let plan = runner.plan;
+async fn apply_sysctl(plan: &StatePlan, runner: &CommandRunner) -> Result<(), Outcome> {
     let mut text = String::new();
     for file in &plan.files {
         if SystemFile::from_path(&file.dest) == Some(SystemFile::Sysctl) {
@@ -101,7 +101,9 @@ async fn apply_sysctl(runner: &Runner<'_>) -> Result<(), Outcome> {
     if !selection.restored.is_empty()
         && let Ok(command) = CommandWithCopies::new(plan, "systemd-sysctl", restoration)
     {
-        runner.run("systemd-sysctl", &command.words).await?;
+        runner
+            .run_step(plan, "systemd-sysctl", &command.words)
+            .await?;
     }
 
     // Read all files of the host, so that their precedence holds, but set only these parameters.
@@ -109,7 +111,7 @@ async fn apply_sysctl(runner: &Runner<'_>) -> Result<(), Outcome> {
         let mut words = to_command("systemd-sysctl");
         let prefixes = selection.prefixes.iter();
         words.extend(prefixes.map(|prefix| format!("--prefix=/{prefix}")));
-        runner.run("systemd-sysctl", &words).await?;
+        runner.run_step(plan, "systemd-sysctl", &words).await?;
     }
 
     originals.forget_restored(&text);
@@ -118,11 +120,10 @@ async fn apply_sysctl(runner: &Runner<'_>) -> Result<(), Outcome> {
 }
 
 /// Adds the files to the output, from which `apply` finds their sources.
-fn name_failed(runner: &Runner<'_>, paths: &[&PathBuf]) {
+fn name_failed(runner: &CommandRunner, paths: &[&PathBuf]) {
     let paths = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
-    if let Some(tail) = &runner.input.tail {
-        tail.push(format!("cannot apply {}\n", paths.join(", ")).as_bytes());
-    }
+    let line = format!("cannot apply {}\n", paths.join(", "));
+    runner.output.push(line.as_bytes());
 }
 
 fn to_command(program: &str) -> Vec<String> {

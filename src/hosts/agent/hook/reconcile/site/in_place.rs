@@ -16,15 +16,16 @@ use oxetcd_hookfile::units::{asks_for_reload, needs_daemon_reload};
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Update;
 
+use crate::hook::reconcile::deploy::runner::to_systemctl;
 use crate::hook::reconcile::deploy::stage::save_old_files;
 use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
-use crate::hook::reconcile::setup::{Runner, system_files};
+use crate::hook::reconcile::setup::system_files;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::unchecked::install_all;
-use crate::hook::reconcile::units::{list_reloadable, to_systemctl};
+use crate::hook::reconcile::units::list_reloadable;
 use crate::hook::shutdown::Stage;
 use crate::systemd::UnitState;
 
@@ -97,12 +98,9 @@ pub(crate) async fn load_system_files(
         applier.runner.call_systemctl(&["daemon-reload"]).await?;
     }
 
-    let runner = Runner {
-        plan: &applier.plan,
-        input: &applier.runner.begin_input(),
-        stage: &applier.stage,
-    };
-    let applied = Box::pin(system_files::apply_changed(&runner, paths)).await;
+    let Applier { plan, runner, .. } = applier;
+    runner.output.take();
+    let applied = Box::pin(system_files::apply_changed(plan, runner, paths)).await;
     applied.map_err(|outcome| ApplyError::Command("the repair".to_owned(), outcome))
 }
 

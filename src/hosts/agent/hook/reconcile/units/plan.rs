@@ -26,10 +26,6 @@ pub(crate) struct UnitTurn {
 }
 
 impl UnitTurn {
-    pub(crate) fn changed_paths(&self) -> &BTreeSet<PathBuf> {
-        &self.change.changed
-    }
-
     /// Returns the command line that the turn amounts to, if it reloads the units.
     pub(crate) fn describe_reload(&self) -> Option<Vec<String>> {
         let command = ["systemctl", Verb::Reload.name()].map(String::from);

@@ -3,7 +3,7 @@
 //! Each type guards its field `format` with [`check_format`], so that no reader accepts the file of
 //! a later release.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::de::{DeserializeOwned, Error};
@@ -30,6 +30,13 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path, remedy: &str) -> io::Result
 /// Reads a file that the caller can do without. Returns `None` if it is missing or unusable.
 pub(crate) fn peek<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
+}
+
+/// Lists the files in the directory of `file` that have its extension, including `file` itself.
+pub(crate) fn list_alike(file: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(file.with_file_name(".")).into_iter().flatten();
+    let paths = entries.flatten().map(|entry| entry.path());
+    paths.filter(move |path| path.extension() == file.extension())
 }
 
 /// Replaces a file atomically and durably. Only its owner can read it.

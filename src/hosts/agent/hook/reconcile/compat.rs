@@ -20,6 +20,7 @@ const COPY_DIRECTORY: &str = "/etc/systemd/system.control";
 
 /// Takes over the announcer that an older release has started, so that it needs no restart.
 pub(super) fn adopt_announcer(record: &mut RenderRecord) {
+    let passed = record.parse_hook();
     let Some(started) = &mut record.site.announcer else {
         return;
     };
@@ -31,7 +32,7 @@ pub(super) fn adopt_announcer(record: &mut RenderRecord) {
     let runs_written_file = record.files.remove(&path).as_ref() == Some(&started.digest);
     if runs_written_file
         && !record.is_command_pending
-        && let Some(passed) = record.hook.as_ref().and_then(|hook| hook.parse().ok())
+        && let Some(passed) = passed
         && let Some(announcer) = find_announcer(&passed)
     {
         started.digest = announcer.to_digest();

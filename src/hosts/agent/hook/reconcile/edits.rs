@@ -114,7 +114,7 @@ impl StatePlan {
 
     /// Returns whether the service has a `before-start` or an `after-start` that has not passed here.
     pub(super) fn has_untried_start_commands(&self, record: &RenderRecord) -> bool {
-        let passed = record.hook.as_ref().and_then(|hook| hook.parse().ok());
+        let passed = record.parse_hook();
         let is_inherited =
             record.site.inherited_start_commands == Some(self.digest_start_commands());
         has_new_start_command(passed.as_ref(), &self.hook) && !is_inherited

@@ -8,7 +8,7 @@
 //! be restarting the unit that called `hook write`.
 
 use std::fmt::Display;
-use std::fs::{self, TryLockError};
+use std::fs::TryLockError;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,6 +41,7 @@ use crate::hook::reconcile::storage::registration::to_group;
 use crate::hook::reconcile::storage::unchecked::has_unchecked_files;
 use crate::hook::shutdown::Shutdown;
 use crate::hook::{lock_file, status};
+use crate::saved_file;
 
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -342,9 +343,7 @@ async fn install(applier: &mut Applier, prepared: Prepared) -> Result<(), OnceEr
     change.wait_until_durable().await?;
     applier.save().await?;
 
-    for line in &applier.written {
-        applier.log(line);
-    }
+    applier.print_lines();
     Ok(())
 }
 
@@ -355,8 +354,7 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         return false;
     }
 
-    let bytes = fs::read(&plan.state).unwrap_or_default();
-    let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
+    let record: RenderRecord = saved_file::peek(&plan.state).unwrap_or_default();
 
     // After a failed change, do not require the files that the change added, because a rollback
     // deletes them. A service that runs `hook write` in `ExecStartPre` would wait for those files,

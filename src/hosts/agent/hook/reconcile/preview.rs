@@ -1,7 +1,6 @@
 //! Dry-runs hooks, and shows the changes that they would make to their files as diffs.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,6 +16,7 @@ use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
 use crate::hook::reconcile::keys::state::{KeyReadError, read_parts};
+use crate::hook::reconcile::output::has_attributes;
 use crate::hook::reconcile::owned::list_prunable;
 use crate::hook::reconcile::plan::{BALANCER_WARNING, StatePlan};
 use crate::hook::reconcile::rendering::prepare::{look_up_host, prepare};
@@ -63,10 +63,9 @@ impl<'a> Previewer<'a> {
             .iter()
             .filter_map(|&(key, value)| Some((str::from_utf8(key).ok()?, value)));
         Self {
-            trees: BTreeMap::new(),
             changes: changes.collect(),
             hides_changes,
-            diff_time: Duration::ZERO,
+            ..Self::default()
         }
     }
 
@@ -199,11 +198,8 @@ fn summarize(path: Rendered) -> Preview {
         Content::Absent => (found.is_none(), String::from("remove")),
     };
 
-    let has_other_access = found.is_some_and(|found| {
-        path.mode.is_some_and(|mode| mode != found.mode() & 0o7777)
-            || path.owner.user.is_some_and(|user| user != found.uid())
-            || path.owner.group.is_some_and(|group| group != found.gid())
-    });
+    let has_other_access =
+        found.is_some_and(|found| !has_attributes(&found, path.mode, path.owner));
     let diff = if !is_current {
         format!("{}: {action}\n", path.dest.display())
     } else if has_other_access {

@@ -306,7 +306,7 @@ impl Removals {
             }
 
             let record = RenderRecord::peek(&to_record_path(&self.state, name));
-            let passed = record.hook.and_then(|source| source.parse().ok());
+            let passed = record.parse_hook();
             let mut after = Vec::new();
             for version in passed.iter().chain([hook]) {
                 // A site's service that stays may be waiting for one that needs the leaving one's port.

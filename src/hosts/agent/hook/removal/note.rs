@@ -16,6 +16,7 @@ const FORMAT: u32 = 1;
 const EXTENSION: &str = ".removal";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) struct Note {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
@@ -26,28 +27,16 @@ pub(super) struct Note {
     pub(super) index: u64,
     pub(super) state: State,
     /// The reason why a program may still use the files that the retirement has removed.
-    #[serde(
-        default,
-        rename = "missed-reload",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missed_reload: Option<String>,
     /// The site of a retired service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) site: Option<String>,
     /// The unit that still ran when a site's service was retired.
-    #[serde(
-        default,
-        rename = "running-unit",
-        skip_serializing_if = "Option::is_none"
-    )]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) running_unit: Option<String>,
     /// Whether the service is known to have found that unit stopped and disabled.
-    #[serde(
-        default,
-        rename = "has-started-unit",
-        skip_serializing_if = "std::ops::Not::not"
-    )]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_started_unit: bool,
 }
 

@@ -148,7 +148,7 @@ impl RemovalTask {
     /// Returns the version of the hook that has passed on this host, or else its last version.
     fn read_passed(&self) -> Hook {
         let record = RenderRecord::peek(&to_record_path(&self.state, &self.name));
-        let passed = record.hook.and_then(|source| source.parse().ok());
+        let passed = record.parse_hook();
         passed.unwrap_or_else(|| self.hook.clone())
     }
 

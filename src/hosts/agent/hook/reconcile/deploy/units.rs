@@ -80,7 +80,7 @@ impl Applier {
     }
 
     fn is_reload_enough(&self, paths: &BTreeSet<PathBuf>) -> bool {
-        let passed = self.record.hook.as_ref().and_then(|hook| hook.parse().ok());
+        let passed = self.record.parse_hook();
         paths
             .iter()
             .all(|path| asks_for_reload(passed.as_ref(), &self.plan.hook, path))

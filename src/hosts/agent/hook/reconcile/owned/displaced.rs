@@ -177,7 +177,7 @@ impl OwnedPaths {
                 && old.symlink_metadata().is_ok()
                 && let Some(copy) = backup::locate_displaced(&plan.state, &file.dest)
             {
-                let original = backup::save_displaced(plan, &file.dest, &old)
+                let original = backup::save_as(Some(copy.clone()), &old)
                     .and_then(|()| Fingerprint::read(&copy))
                     .map_err(|error| file.error(error))?;
                 path.displaced = Some(Displaced {

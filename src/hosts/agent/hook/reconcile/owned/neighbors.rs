@@ -1,11 +1,11 @@
 //! Follows a path that moves from one hook to another.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{EXTENSION, OwnedPath, OwnedPaths};
 use crate::hook::reconcile::storage::declared::{find_declared_item, find_declaring_hook};
+use crate::saved_file;
 
 /// The records of the other hooks in a state directory, including removed hooks.
 pub(super) struct Neighbors {
@@ -18,13 +18,8 @@ impl Neighbors {
     pub(super) fn read(state: &Path) -> Self {
         let own = state.with_extension(EXTENSION);
         let mut paths = Vec::new();
-        for entry in fs::read_dir(state.with_file_name("."))
-            .into_iter()
-            .flatten()
-            .flatten()
-        {
-            let file = entry.path();
-            if file.extension() == own.extension() && file.file_name() != own.file_name() {
+        for file in saved_file::list_alike(&own) {
+            if file.file_name() != own.file_name() {
                 paths.extend(OwnedPaths::peek(&file).paths.into_values());
             }
         }

@@ -1,6 +1,5 @@
 //! Reverses a service's failed switch to another unit, which could otherwise keep the service's port.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,6 +9,7 @@ use crate::hook::reconcile::retirement::units::is_down;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitReversal;
 use crate::hook::reconcile::undo;
+use crate::saved_file;
 use crate::systemd::{reload_daemon, run_systemctl};
 
 impl Applier {
@@ -115,20 +115,13 @@ impl Applier {
 }
 
 fn has_passed_with(record: &RenderRecord, unit: &str) -> bool {
-    let passed = record.hook.as_ref().and_then(|source| source.parse().ok());
+    let passed = record.parse_hook();
     passed.is_some_and(|hook| hook.site_units().iter().any(|listed| listed == unit))
 }
 
 /// Returns whether another service than the one with the state file `state` uses `unit`.
 fn is_shared(state: &Path, unit: &str) -> bool {
-    let Ok(entries) = fs::read_dir(state.with_file_name(".")) else {
-        return false;
-    };
-
-    entries.flatten().any(|entry| {
-        let file = entry.path();
-        let is_other_record =
-            file.extension() == state.extension() && file.file_name() != state.file_name();
-        is_other_record && has_passed_with(&RenderRecord::peek(&file), unit)
-    })
+    saved_file::list_alike(state)
+        .filter(|file| file.file_name() != state.file_name())
+        .any(|file| has_passed_with(&RenderRecord::peek(&file), unit))
 }

@@ -66,12 +66,8 @@ pub(crate) fn save_removed(plan: &StatePlan, dest: &Path, source: &Path) -> io::
     save_as(locate_removed(plan, dest), source)
 }
 
-/// Saves `source` as what an undo restores at `dest`.
-pub(crate) fn save_displaced(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
-    save_as(locate_displaced(&plan.state, dest), source)
-}
-
-fn save_as(path: Option<PathBuf>, source: &Path) -> io::Result<()> {
+/// Copies `source` to `path`, if there is a place for the copy.
+pub(crate) fn save_as(path: Option<PathBuf>, source: &Path) -> io::Result<()> {
     let Some(path) = path else {
         return Ok(());
     };

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::steps::has_new_start_command;
 
 use super::claim::to_lock_path;
@@ -9,6 +10,7 @@ use super::record::{RecordFile, RenderRecord};
 use crate::hook::event::state::StateError;
 use crate::hook::lock_file;
 use crate::hook::reconcile::plan::StatePlan;
+use crate::saved_file;
 
 /// Marks a renamed hook's command as pending if it was still pending under the old name. Otherwise,
 /// the hook could find its files up to date, skip the command, and leave the service down. Applies
@@ -53,7 +55,7 @@ pub(crate) fn inherit_passed_commands(
     }
 
     let has_run_start_commands = |former: &RenderRecord| {
-        let passed = former.hook.as_ref().and_then(|hook| hook.parse().ok());
+        let passed = former.parse_hook();
         !has_new_start_command(passed.as_ref(), &plan.hook)
     };
     if plan.has_untried_start_commands(record)
@@ -103,15 +105,9 @@ fn find_by_unit(
     is_wanted: impl Fn(&RenderRecord) -> bool,
 ) -> Option<RenderRecord> {
     let unit = plan.hook.site_unit()?;
-    let find_unit = |record: &RenderRecord| -> Option<String> {
-        let hook = record.hook.as_ref()?.parse().ok()?;
-        hook.site_unit().map(String::from)
-    };
+    let has_unit = |hook: Hook| hook.site_unit() == Some(unit);
 
-    let entries = fs::read_dir(plan.state.parent()?).ok()?.flatten();
-    entries
-        .map(|entry| entry.path())
-        .filter(|path| path.extension() == plan.state.extension())
+    saved_file::list_alike(&plan.state)
         .map(|path| RenderRecord::peek(&path))
-        .find(|record| is_wanted(record) && find_unit(record).as_deref() == Some(unit))
+        .find(|record| is_wanted(record) && record.parse_hook().is_some_and(has_unit))
 }

@@ -20,6 +20,7 @@ use oxetcd_system::host::atomic_file;
 use super::site::SiteRecord;
 use crate::hook::event::state::{Lock, StateError, replace_file};
 use crate::hook::reconcile::plan::{RETRY, StatePlan};
+use crate::saved_file;
 use crate::services::LocalService;
 
 /// The newest version of the state file's format.
@@ -140,7 +141,7 @@ impl RenderRecord {
         if check_private_file(path).is_err() {
             return Self::default();
         }
-        serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
+        saved_file::peek(path).unwrap_or_default()
     }
 
     /// Updates the record to match the hook's settings, which may have been edited since the record
@@ -200,6 +201,11 @@ impl RenderRecord {
                 digest.clear();
             }
         }
+    }
+
+    /// Returns the definition that last succeeded, if the hook is defined in a key.
+    pub(crate) fn parse_hook(&self) -> Option<Hook> {
+        self.hook.as_ref()?.parse().ok()
     }
 
     pub(crate) fn has_never_passed(&self) -> bool {
@@ -348,18 +354,8 @@ impl RecordFile {
 
 /// Lists the hooks of this host, as each has last passed. `state` is the state file of any hook.
 pub(crate) fn list_passed_hooks(state: &Path) -> Vec<Hook> {
-    let mut hooks = Vec::new();
-
-    let entries = std::fs::read_dir(state.with_file_name(".")).into_iter();
-    for path in entries.flatten().flatten().map(|entry| entry.path()) {
-        if path.extension() == state.extension()
-            && let Some(source) = RenderRecord::peek(&path).hook
-            && let Ok(hook) = source.parse()
-        {
-            hooks.push(hook);
-        }
-    }
-    hooks
+    let records = saved_file::list_alike(state).map(|path| RenderRecord::peek(&path));
+    records.filter_map(|record| record.parse_hook()).collect()
 }
 
 #[cfg(test)]

@@ -129,8 +129,7 @@ impl Note {
         // After an edit of a state hook, keep the old registration until the new definition has
         // succeeded. The edit is applied through the old rollout, even if it removes `rollout` or
         // changes the watched key.
-        let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
-        let passed = passed.and_then(|source| source.parse().ok());
+        let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).parse_hook();
         let is_inherited = present.is_by_state()
             && passed.is_some_and(|hook| hook.site.is_none() && self.is_rollout_of(&hook));
         !self.is_rollout_of(present) && !is_inherited

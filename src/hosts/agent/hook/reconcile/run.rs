@@ -206,14 +206,10 @@ pub(in crate::hook) async fn run(
 
 /// Returns the initial progress report of a hook that has applied nothing yet.
 pub(in crate::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
-    let keys = plan
-        .watched_subjects()
-        .into_iter()
-        .map(|subject| subject.key);
     HookProgress {
         scope: KeyScope {
             api: plan.subject.api,
-            keys: keys.collect(),
+            keys: plan.list_watched_keys(),
             recursive: plan.subject.recursive,
         },
         has_rollout: plan.at_once.is_some(),

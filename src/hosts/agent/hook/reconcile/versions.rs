@@ -42,6 +42,11 @@ impl StatePlan {
         subjects
     }
 
+    pub(super) fn list_watched_keys(&self) -> Vec<String> {
+        let subjects = self.watched_subjects().into_iter();
+        subjects.map(|subject| subject.key).collect()
+    }
+
     /// Returns whether the hook's definition in `tree` differs from the running version.
     pub(super) fn is_outdated_in(&self, tree: &Tree) -> bool {
         !self.hook.is_detached && self.differs_from_key(tree)

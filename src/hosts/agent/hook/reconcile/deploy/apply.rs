@@ -462,6 +462,13 @@ impl Applier {
         (self.print)(Some(&self.plan.name), text);
     }
 
+    /// Logs the failure of a step that the hook can do without.
+    pub(crate) fn warn_on_error(&self, result: Result<(), ApplyError>) {
+        if let Err(error) = result {
+            self.log(&format!("warning: {error}"));
+        }
+    }
+
     pub(crate) async fn save(&self) -> Result<(), ApplyError> {
         let file = Arc::clone(&self.file);
         let record = self.record.clone();

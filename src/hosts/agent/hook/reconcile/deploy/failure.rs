@@ -3,13 +3,20 @@
 use oxetcd_fleet::report::{FailureCause, StepFailure, StepOutput, bound_output};
 use oxetcd_hookfile::schema::turn::ShowOutput;
 
-use super::{Applier, ApplyError};
+use super::ApplyError;
+use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::status;
+use crate::hook::tail::OutputTail;
 
-impl Applier {
+impl StatePlan {
     /// Returns `error` with the output of the last command, for the host's report.
-    pub(crate) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        let text = error.take_output(&self.runner.output);
+    pub(crate) fn explain(
+        &self,
+        error: &ApplyError,
+        output: &OutputTail,
+        index: u64,
+    ) -> StepFailure {
+        let text = error.take_output(output);
         let mut failure = self.describe_failure(error.to_cause(), error.summary(), text);
         failure.index = index;
         failure
@@ -22,7 +29,7 @@ impl Applier {
         reason: String,
         text: String,
     ) -> StepFailure {
-        let audience = self.plan.hook.turn.show_output;
+        let audience = self.hook.turn.show_output;
 
         let mut output = StepOutput::default();
         if audience != ShowOutput::Nobody {
@@ -31,14 +38,14 @@ impl Applier {
             bound_output(&mut output);
         }
 
-        let subjects = self.plan.subjects().into_iter();
+        let subjects = self.subjects().into_iter();
         StepFailure {
             step: cause.step.to_failure_name().to_owned(),
             reason,
             cause: Some(cause),
             time: status::now(),
             index: 0,
-            api: self.plan.subject.api,
+            api: self.subject.api,
             keys: subjects.map(|subject| subject.key).collect(),
             output,
         }

@@ -41,9 +41,7 @@ impl DriftMonitor {
             return;
         }
 
-        if let Err(error) = applier.on_disk(correct_attributes).await {
-            applier.log(&format!("warning: {error}"));
-        }
+        applier.warn_on_error(applier.on_disk(correct_attributes).await);
     }
 
     /// Compares the files of a site's service with the rendered ones, once `trial` has passed.
@@ -131,9 +129,7 @@ impl DriftMonitor {
     async fn publish(&mut self, applier: &mut Applier, changes: BTreeMap<PathBuf, ForeignChange>) {
         if changes != applier.record.drift {
             applier.record.drift = changes;
-            if let Err(error) = applier.save().await {
-                applier.log(&format!("warning: {error}"));
-            }
+            applier.warn_on_error(applier.save().await);
         }
 
         let notices = list_drift(&applier.plan, &applier.record);

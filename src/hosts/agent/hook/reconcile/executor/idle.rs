@@ -8,12 +8,18 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
+use oxetcd_client::Client;
 use oxetcd_client::report::read_own_report;
-use oxetcd_fleet::rollout::{Gap, QueueStatus, to_idle_interval};
+use oxetcd_fleet::rollout::{Gap, Group, QueueStatus, to_idle_interval};
 
 use super::Executor;
+use crate::hook::reconcile::storage::registration::Registration;
 use crate::hook::sleep_until;
 use crate::services::list_reported;
+
+/// The timeout of a long poll for this host's turn. It must exceed 30 s, because a member waits
+/// that long before responding that nothing has changed.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The time by which the timeout of an idle hook's long poll exceeds the member's own limit.
 const WATCH_MARGIN: Duration = Duration::from_secs(5);
@@ -21,9 +27,9 @@ const WATCH_MARGIN: Duration = Duration::from_secs(5);
 /// The interval for checking whether this host's services have changed since the hook last reported them.
 const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The minimum time from the start of a failed long poll until the hook's next request. It prevents
-/// a busy loop if the poll fails immediately.
-const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// The minimum time from the start of a long poll without news until the hook's next request. It
+/// prevents a busy loop if the poll fails immediately.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The reason why an idle hook stopped waiting for an update from the rollout queue.
 enum Wakeup {
@@ -40,20 +46,33 @@ impl Executor {
 
         // A hook waits in short steps for an outage to end. A new poll for each step would keep
         // overloaded members from recovering.
-        let is_short = until.is_some_and(|time| time < Instant::now() + FAILURE_PAUSE);
+        let is_short = until.is_some_and(|time| time < Instant::now() + WATCH_PAUSE);
         if has_outage && is_short {
             sleep_until(until).await;
             return;
         }
 
+        // Below cluster version 5, a hook never receives a status to watch.
+        let (Some(Registration { group, .. }), Some(known)) =
+            (&self.registration, self.deployer.machine().queue_status())
+        else {
+            return sleep_until(until).await;
+        };
+        // Omit `proven`, a digest of possibly secret values. The status is sent in the URL, which a
+        // proxy could log.
+        let known = QueueStatus {
+            proven: None,
+            ..known.clone()
+        };
+
         let wakeup = match services {
             Some(services) if self.is_idle_until(until) => tokio::select! {
-                wakeup = self.watch_while_idle() => wakeup,
+                wakeup = self.watch_while_idle(group, &known) => wakeup,
                 () = self.wait_for_other_services(&services) => Wakeup::Due,
             },
             Some(_) | None => tokio::select! {
                 () = sleep_until(until) => Wakeup::Due,
-                status = self.watch_turn() => status.map(Box::new).map_or(Wakeup::Failed, Wakeup::StatusChanged),
+                wakeup = watch_turn(&self.applier.client, group, &known) => wakeup,
             },
         };
 
@@ -87,30 +106,13 @@ impl Executor {
     ///
     /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
     /// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
-    async fn watch_while_idle(&self) -> Wakeup {
-        let Some((registration, known)) = self
-            .registration
-            .as_ref()
-            .zip(self.deployer.machine().queue_status())
-        else {
-            return Wakeup::Due;
-        };
-
-        // Omit `proven`, a digest of possibly secret values. The status is sent in the URL, which a
-        // proxy could log.
-        let known = QueueStatus {
-            proven: None,
-            ..known.clone()
-        };
-        let earliest = Instant::now() + FAILURE_PAUSE;
-        let watching = self
-            .applier
-            .client
-            .watch_idle_turn(&registration.group, &known);
+    async fn watch_while_idle(&self, group: &Group, known: &QueueStatus) -> Wakeup {
+        let earliest = Instant::now() + WATCH_PAUSE;
+        let watching = self.applier.client.watch_idle_turn(group, known);
 
         let limit = to_idle_interval(self.notify.count_hooks()) + WATCH_MARGIN;
         match timeout(limit, Box::pin(watching)).await {
-            Ok(Ok(queue_status)) if queue_status.differs_from(&known) => {
+            Ok(Ok(queue_status)) if queue_status.differs_from(known) => {
                 Wakeup::StatusChanged(Box::new(queue_status))
             }
             Ok(Ok(_)) => Wakeup::Due,
@@ -139,5 +141,24 @@ impl Executor {
         let report = read_own_report(&self.applier.client).await.ok()?;
         let services = list_reported(&report).into_iter();
         Some(services.map(|service| service.key).collect())
+    }
+}
+
+/// Long-polls until this host's status in the rollout queue changes, or a poll fails.
+async fn watch_turn(client: &Client, group: &Group, known: &QueueStatus) -> Wakeup {
+    loop {
+        let earliest = Instant::now() + WATCH_PAUSE;
+        let has_failed = match timeout(WATCH_TIMEOUT, client.watch_turn(Some(group), known)).await {
+            Ok(Ok(status)) if status.differs_from(known) => {
+                return Wakeup::StatusChanged(Box::new(status));
+            }
+            Ok(Ok(_)) => false,
+            Ok(Err(_)) | Err(_) => true,
+        };
+
+        sleep_until(Some(earliest)).await;
+        if has_failed {
+            return Wakeup::Failed;
+        }
     }
 }

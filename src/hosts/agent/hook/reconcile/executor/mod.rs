@@ -360,9 +360,8 @@ impl Executor {
         if comparison.is_current {
             // Look for drift first, because adopting the files corrects their modes without a record.
             self.note_drift().await;
-            if let Err(error) = self.applier.adopt(prepared).await {
-                self.print(&format!("warning: {error}"));
-            }
+            let adopted = self.applier.adopt(prepared).await;
+            self.applier.warn_on_error(adopted);
         }
 
         self.describe_hook();

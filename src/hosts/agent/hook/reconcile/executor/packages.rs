@@ -119,10 +119,9 @@ impl Executor {
     /// Forgets the starts that the passing turn has made.
     pub(super) async fn settle_owed_starts(&self) {
         let plan = Arc::clone(&self.applier.plan);
-        if !plan.hook.packages().is_empty()
-            && let Err(error) = in_thread(move || OwedStarts::read(&plan)?.settle()).await
-        {
-            self.print(&format!("warning: {error}"));
+        if !plan.hook.packages().is_empty() {
+            let settled = in_thread(move || OwedStarts::read(&plan)?.settle()).await;
+            self.applier.warn_on_error(settled);
         }
     }
 }

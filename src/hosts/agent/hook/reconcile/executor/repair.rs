@@ -12,10 +12,8 @@ use crate::hook::reconcile::storage::drift::save_edits;
 impl Executor {
     pub(super) async fn restore_files(&mut self) {
         let applier = &self.applier;
-        if applier.plan.is_service()
-            && let Err(error) = applier.on_disk(save_edits).await
-        {
-            self.print(&format!("warning: {error}"));
+        if applier.plan.is_service() {
+            applier.warn_on_error(applier.on_disk(save_edits).await);
         }
 
         let result = self.applier.restore().await;

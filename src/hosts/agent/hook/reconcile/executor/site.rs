@@ -11,6 +11,7 @@ use super::Executor;
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::hook::reconcile::site::overwrite::find_refusal;
 use crate::hook::reconcile::storage::refusal::Refusal;
 
 impl Executor {
@@ -140,13 +141,16 @@ impl Executor {
         files: Vec<Rendered>,
         precedes_prepare: bool,
     ) -> Result<(), ApplyError> {
-        let result = self.applier.refuse_overwrite(files, precedes_prepare).await;
+        let refusal = self
+            .applier
+            .on_disk(move |plan, record| find_refusal(plan, record, files, precedes_prepare))
+            .await?;
 
-        if let Err(ApplyError::Foreign { path, diff, .. }) = &result {
+        if let Some(ApplyError::Foreign { path, diff, .. }) = &refusal {
             let saved = Refusal::save(&self.applier.plan.state, path, diff);
             self.publish_refusal(Some(diff.clone()), saved);
         }
-        result
+        refusal.map_or(Ok(()), Err)
     }
 
     /// Forgets the last refusal if the hook has now passed with its path.

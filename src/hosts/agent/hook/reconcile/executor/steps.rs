@@ -16,6 +16,8 @@ use crate::hook::reconcile::deploy::contact::{
     ContactWatch, confirm_early, note_baseline, note_losses,
 };
 use crate::hook::reconcile::deploy::{ApplyError, Change};
+use crate::hook::reconcile::retirement::units::{is_any_down, list_site_units};
+use crate::hook::reconcile::site::overwrite::note_prepared_files;
 use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::shutdown::Stage;
 use crate::hook::status;
@@ -133,7 +135,7 @@ impl Executor {
             Step::Prepare => {
                 work.has_begun_prepare = true;
                 let result = Box::pin(self.run_prepare(trial)).await;
-                result.and(self.applier.note_prepared_files().await)?;
+                result.and(note_prepared_files(&self.applier.plan).await)?;
             }
             Step::Stage => work.staged = Some(self.stage(trial).await?),
             Step::KeepGoodFiles => {
@@ -240,7 +242,7 @@ impl Executor {
         let only_adopts = !found.has_changes && applier.plan.is_adopting(&applier.record);
         if only_adopts
             && (applier.plan.has_untried_start_commands(&applier.record)
-                || Box::pin(applier.is_any_unit_down()).await?)
+                || Box::pin(is_any_down(list_site_units(&applier.plan.hook))).await?)
         {
             // A new service must start its units and run its start commands, even if no file changes.
             found.untried = UntriedSteps::Command;

@@ -68,13 +68,8 @@ impl Executor {
                 });
                 Ok(())
             }
-            Err(error @ ApplyError::NewOwner) => {
-                self.print(&error.to_string());
-                self.update(|status| status.running_since = None);
-                self.code = Some(0);
-                return;
-            }
-            Err(error) if error.is_shutdown() => return self.interrupt(),
+            Err(error @ ApplyError::NewOwner) => return self.interrupt(&error),
+            Err(error) if error.is_shutdown() => return self.interrupt(&ApplyError::Interrupted),
             Err(error) => Err(self.fail_change(&error).await),
         };
 
@@ -141,7 +136,9 @@ impl Executor {
         } else {
             match self.run_steps(trial).await {
                 Ok(()) => Ok(()),
-                Err(error) if error.is_shutdown() => return self.interrupt(),
+                Err(error) if error.is_shutdown() => {
+                    return self.interrupt(&ApplyError::Interrupted);
+                }
                 Err(error) => {
                     self.fail(&error);
                     Err(to_fault(&error))
@@ -193,8 +190,8 @@ impl Executor {
 
     /// Makes the hook exit without finishing its current change. The next start resumes the change,
     /// as after a crash.
-    fn interrupt(&mut self) {
-        self.print(&ApplyError::Interrupted.to_string());
+    fn interrupt(&mut self, cause: &ApplyError) {
+        self.print(&cause.to_string());
         self.update(|status| status.running_since = None);
         self.code = Some(0);
     }

@@ -6,13 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::timeout;
 
 use oxetcd_client::Fault;
 use oxetcd_fleet::report::StepFailure;
-use oxetcd_fleet::rollout::{
-    AtOnce, HookFacts, Obstacle, QueuePlace, QueueStatus, Request, RolloutStep,
-};
+use oxetcd_fleet::rollout::{AtOnce, HookFacts, Obstacle, QueuePlace, Request, RolloutStep};
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::Status;
 use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
@@ -35,13 +33,8 @@ use crate::services::{list_announced, list_reported, read_complete_report};
 /// rollback waits for the response.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout of a long poll for this host's turn. It must exceed 30 s, because a member waits
-/// that long before responding that nothing has changed.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
-
-/// The minimum interval between long polls for this host's turn. It applies only after a poll that
-/// returned no update.
-const WATCH_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a new host gives up the last good values, if the halt blocks those too.
+const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The slots for the concurrent rollout requests of this process. The leader decides one request at
 /// a time. Without a limit, the requests of many hooks could all time out in its queue, again and
@@ -103,13 +96,7 @@ impl Executor {
     fn to_facts(&self) -> HookFacts {
         let site = self.applier.plan.hook.site.as_ref();
         HookFacts {
-            keys: self
-                .applier
-                .plan
-                .watched_subjects()
-                .into_iter()
-                .map(|subject| subject.key)
-                .collect(),
+            keys: self.applier.plan.list_watched_keys(),
             source_keys: self.applier.plan.hook.list_source_keys(),
             file: self.turn.sources.digest.clone(),
             confirmed: if self.turn.deferred.is_some() {
@@ -214,47 +201,6 @@ impl Executor {
             passes,
             is_announced,
         })
-    }
-
-    /// Waits until this host's status in the rollout queue changes, and returns the new status.
-    /// Returns `None` if the watch fails.
-    ///
-    /// The caller needs its own timeout, because this waits forever if the hook has not received a
-    /// status yet. Below cluster version 5, hooks never receive one.
-    pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
-        let Some((registration, known)) = self
-            .registration
-            .as_ref()
-            .zip(self.deployer.machine().queue_status())
-        else {
-            return std::future::pending().await;
-        };
-
-        // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
-        let known = &QueueStatus {
-            proven: None,
-            ..known.clone()
-        };
-        loop {
-            let earliest = Instant::now() + WATCH_PAUSE;
-            let watching = self
-                .applier
-                .client
-                .watch_turn(Some(&registration.group), known);
-            let queue_status = timeout(WATCH_TIMEOUT, watching)
-                .await
-                .ok()
-                .and_then(Result::ok);
-            if queue_status
-                .as_ref()
-                .is_some_and(|queue_status| queue_status.differs_from(known))
-            {
-                return queue_status;
-            }
-
-            sleep_until(earliest.into()).await;
-            queue_status?;
-        }
     }
 
     /// Sends a request for a turn, or a progress report, to the cluster. First adds details that
@@ -390,7 +336,7 @@ impl Executor {
             // Switch back to the current values.
             self.prepared = Some(present);
             // Pause, so that the hook does not switch between the two versions in a busy loop.
-            tokio::time::sleep(WATCH_PAUSE).await;
+            tokio::time::sleep(FALLBACK_PAUSE).await;
             return self.observe().await;
         }
 

@@ -136,9 +136,7 @@ impl Retirement {
 
         let pruned = owned::list_prunable(&self.plan, &self.target);
         let mut units = Vec::from_iter(self.applier.find_obsolete_announcer(None));
-        let changes_no_file =
-            pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty();
-        if changes_no_file && units.is_empty() {
+        if units.is_empty() && self.list_changed().is_empty() {
             return Ok(None);
         }
 
@@ -156,11 +154,6 @@ impl Retirement {
             None => {}
         }
         Some(services)
-    }
-
-    /// Withdraws the services of `units`, and waits for their followers.
-    pub(in crate::hook) async fn withdraw(&mut self, units: &[String]) -> Result<(), ApplyError> {
-        self.applier.withdraw_for_good(&list_services(units)).await
     }
 
     /// Lets the withdrawn services be announced again.
@@ -213,14 +206,11 @@ impl Retirement {
             self.is_undone_in_site() && owned::list_restorable(&self.plan, &self.target).is_empty();
         let must_load = has_passed && !may_lack_files || restarts && self.was_running();
 
-        let mut changed = BTreeSet::from_iter(owned::list_prunable(&self.plan, &self.target));
-        changed.extend(owned::list_restorable(&self.plan, &self.target));
+        let changed = self.list_changed();
         self.applier.delete_announcer().await?;
         let mut change = self.replace_files(plan).await?;
         change.wait_until_durable().await?;
-        for line in std::mem::take(&mut self.applier.written) {
-            self.applier.log(&line);
-        }
+        self.applier.print_lines();
 
         if self.has_unit_files && has_systemd() {
             self.applier
@@ -261,11 +251,18 @@ impl Retirement {
 
     /// Describes a failure for the host's report.
     pub(in crate::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        let mut failure = self.applier.explain(error, index);
+        let mut failure = self.plan.explain(error, &self.applier.runner.output, index);
         if let Some(advice) = self.advise(error) {
             failure.reason = advice;
         }
         failure
+    }
+
+    /// Lists the paths that the retirement prunes or restores.
+    fn list_changed(&self) -> BTreeSet<PathBuf> {
+        let mut changed = BTreeSet::from_iter(owned::list_prunable(&self.plan, &self.target));
+        changed.extend(owned::list_restorable(&self.plan, &self.target));
+        changed
     }
 
     /// Prunes and restores as `plan` says.

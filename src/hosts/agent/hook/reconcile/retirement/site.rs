@@ -7,81 +7,16 @@ use tokio::time::sleep;
 use oxetcd_hookfile::schema::site::{find_main_unit, is_announcer_path};
 
 use super::Retirement;
-use super::units::is_down;
+use super::units::{is_any_down, is_down, list_site_units};
 use crate::hook::command::Outcome;
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
-use crate::hook::reconcile::owned;
-use crate::hook::reconcile::owned_units::has_systemd;
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};
 use crate::hook::shutdown::Stage;
-use crate::systemd::{UnitState, run_systemctl};
 
 /// The time that a restarted unit gets if the health check may not fit its restored files.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
-impl Applier {
-    /// Records the state in which a new service finds its unit.
-    pub(crate) async fn note_unit_baseline(&mut self) -> Result<(), ApplyError> {
-        let is_untouched = self.record.has_never_passed() && !self.record.is_command_pending;
-        if !is_untouched || self.record.site.unit_before.is_some() || self.site_unit().is_none() {
-            return Ok(());
-        }
-
-        let baseline = if self.is_unit_down().await? {
-            UnitBaseline::Stopped
-        } else if self.plan.withholds() && self.probe_service().await == Some(true) {
-            UnitBaseline::Healthy
-        } else {
-            UnitBaseline::Running
-        };
-        self.record.site.was_unit_off =
-            baseline == UnitBaseline::Stopped && self.is_unit_off().await?;
-        self.record.site.unit_before = Some(baseline);
-        self.save().await
-    }
-
-    /// Returns whether the service's unit neither runs, nor is starting, nor would start at boot.
-    async fn is_unit_off(&self) -> Result<bool, ApplyError> {
-        let Some(unit) = self.site_unit() else {
-            return Ok(false);
-        };
-        let is_stopped = UnitState::read(unit).await?.has_ended();
-        // `is-enabled` also succeeds for a static unit, which has nothing to enable.
-        let file_state = run_systemctl(&["is-enabled", "--", unit]).await;
-        Ok(is_stopped && file_state.is_none_or(|state| state.trim() == "static"))
-    }
-
-    /// Returns whether the main unit of a site's service is not running.
-    async fn is_unit_down(&self) -> Result<bool, ApplyError> {
-        match self.site_unit() {
-            Some(unit) => is_down(unit).await,
-            None => Ok(false),
-        }
-    }
-
-    pub(crate) async fn is_any_unit_down(&self) -> Result<bool, ApplyError> {
-        for unit in self.site_units() {
-            if is_down(unit).await? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    fn site_unit(&self) -> Option<&str> {
-        find_main_unit(self.site_units())
-    }
-
-    fn site_units(&self) -> &[String] {
-        if has_systemd() {
-            self.plan.hook.site_units()
-        } else {
-            &[]
-        }
-    }
-}
 
 impl Retirement {
     /// Returns whether an undone change has restarted a unit that is not among the `stopped` ones.
@@ -118,10 +53,9 @@ impl Retirement {
 
     /// Returns the service's unit if it is known to run.
     pub(in crate::hook) async fn find_running_unit(&self) -> Option<String> {
-        if self.applier.is_unit_down().await.ok()? {
-            return None;
-        }
-        self.applier.site_unit().map(String::from)
+        let unit = self.find_unit()?;
+        let is_running = !is_down(unit).await.ok()?;
+        is_running.then(|| unit.to_owned())
     }
 
     pub(in crate::hook) fn was_unit_off(&self) -> bool {
@@ -130,7 +64,7 @@ impl Retirement {
 
     /// Returns what the operator can do about a failure that retries alone may not end.
     pub(in crate::hook) fn advise(&self, error: &ApplyError) -> Option<String> {
-        let unit = self.applier.site_unit()?;
+        let unit = self.find_unit()?;
         if matches!(error, ApplyError::HookCheck(_)) {
             Some(format!(
                 "`check` fails without the service's files, and {unit} keeps running; first apply the service with a `check` that passes without them"
@@ -144,9 +78,13 @@ impl Retirement {
         }
     }
 
+    fn find_unit(&self) -> Option<&str> {
+        find_main_unit(list_site_units(&self.plan.hook))
+    }
+
     /// Lists the units of an undone service that are not among the `stopped` ones.
     fn list_outlasting(&self, stopped: &[String]) -> Vec<&str> {
-        let units = self.applier.site_units().iter();
+        let units = list_site_units(&self.plan.hook).iter();
         units
             .filter(|unit| self.is_undone_in_site() && !stopped.contains(unit))
             .map(String::as_str)
@@ -178,8 +116,7 @@ impl Retirement {
         if !self.plan.is_service() {
             return false;
         }
-        let mut changed = owned::list_prunable(&self.plan, &self.target);
-        changed.extend(owned::list_restorable(&self.plan, &self.target));
+        let changed = self.list_changed();
         let has_work = !changed.is_empty() || self.applier.record.site.announcer.is_some();
         has_work && changed.iter().all(|path| is_announcer_path(path))
     }
@@ -204,7 +141,7 @@ impl Retirement {
             sleep(PROBE_INTERVAL).await;
         }
 
-        if was_healthy || self.was_running() && self.applier.is_unit_down().await? {
+        if was_healthy || self.was_running() && is_any_down(self.find_unit().as_slice()).await? {
             return Err(ApplyError::Verify(limit, Outcome::TimedOut(limit)));
         }
         self.applier.log("warning: the restarted unit fails the health check, which it had not passed before the undone change either");

@@ -1,6 +1,7 @@
 //! Stops the systemd units and announcers whose files are pruned.
 
 use oxetcd_client::report::report_retirement;
+use oxetcd_hookfile::schema::file::Hook;
 
 use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
@@ -14,6 +15,24 @@ impl From<BusError> for ApplyError {
 
 pub(in crate::hook::reconcile) async fn is_down(unit: &str) -> Result<bool, ApplyError> {
     Ok(!UnitState::read(unit).await?.is_active())
+}
+
+pub(crate) async fn is_any_down(units: &[impl AsRef<str>]) -> Result<bool, ApplyError> {
+    for unit in units {
+        if is_down(unit.as_ref()).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Lists the units of a site's service. A host without systemd has none.
+pub(crate) fn list_site_units(hook: &Hook) -> &[String] {
+    if has_systemd() {
+        hook.site_units()
+    } else {
+        &[]
+    }
 }
 
 /// Returns whether there are `units`, and all of them are stopping or have stopped without a failure.

@@ -7,8 +7,9 @@ use tokio::time::{Instant, sleep};
 use oxetcd_fleet::report::{Item, NOT_RUNNING};
 use oxetcd_fleet::rollout::matches_service_name;
 
+use super::{Retirement, list_services};
 use crate::announce::withhold::{Selection, is_supported_by};
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::shutdown::Stage;
 use crate::services::{may_be_announced, read_complete_report, to_unit};
 
@@ -17,27 +18,33 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Applier {
-    /// Withdraws the services `names`. They stay withdrawn until this attempt is dropped.
-    pub(super) async fn withdraw_for_good(&mut self, names: &[String]) -> Result<(), ApplyError> {
+impl Retirement {
+    /// Withdraws the services of `units`, and waits for their followers. The services stay withdrawn
+    /// until the retirement is dropped.
+    pub(in crate::hook) async fn withdraw(&mut self, units: &[String]) -> Result<(), ApplyError> {
+        let names = list_services(units);
+        let applier = &mut self.applier;
+
         // Without a daemon, rely on the announcer, which waits for its followers when it stops.
-        if names.is_empty() || self.client.local_daemon().existing_socket().is_none() {
+        if names.is_empty() || applier.client.local_daemon().existing_socket().is_none() {
             return Ok(());
         }
 
         let failed = |error| ApplyError::Postponed(format!("cannot withdraw the service: {error}"));
         let deadline = Instant::now() + WITHDRAWAL_TIMEOUT;
-        while *self.stage.borrow() == Stage::Running {
-            let report = read_complete_report(&self.client).await.map_err(failed)?;
+        while *applier.stage.borrow() == Stage::Running {
+            let report = read_complete_report(&applier.client)
+                .await
+                .map_err(failed)?;
             let mut announcers = report.items.services;
-            announcers.retain(|item| can_withdraw(item, names));
+            announcers.retain(|item| can_withdraw(item, &names));
 
             let selection = Selection {
                 keys: announcers.iter().map(Item::label).collect(),
-                names: names.to_vec(),
+                names: names.clone(),
             };
-            if selection != self.lease.selection {
-                self.withhold(selection).map_err(failed)?;
+            if selection != applier.lease.selection {
+                applier.withhold(selection).map_err(failed)?;
             }
 
             announcers.retain(|item| may_be_announced(item) || item.is_settling);

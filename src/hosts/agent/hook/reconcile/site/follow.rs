@@ -67,7 +67,8 @@ impl Applier {
         let result = Box::pin(self.follow(&mut instances)).await;
         let result = result.map_err(|error| {
             self.log(&format!("cannot follow the backends: {error}"));
-            Box::new(self.explain(&error, self.record.index))
+            let output = &self.runner.output;
+            Box::new(self.plan.explain(&error, output, self.record.index))
         });
         if let Some(balancer) = &mut self.balancer {
             match result {
@@ -79,9 +80,7 @@ impl Applier {
 
         if self.record != before {
             let updated = Box::pin(self.update_good_files()).await;
-            if let Err(error) = updated.and(self.save().await) {
-                self.log(&format!("warning: {error}"));
-            }
+            self.warn_on_error(updated.and(self.save().await));
         }
         self.record.site.backends != before.site.backends
     }

@@ -28,7 +28,7 @@ pub(super) mod inputs;
 pub(super) mod instances;
 pub(super) mod leaving;
 pub(super) mod modes;
-mod overwrite;
+pub(super) mod overwrite;
 mod passed;
 mod preflight;
 mod rebuild;

@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use similar::TextDiff;
@@ -11,11 +10,12 @@ use similar::TextDiff;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
 use super::replaceable::ReplaceableFiles;
-use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, in_thread};
 use crate::hook::reconcile::output::{self, WriteError, is_in_place};
 use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::setup::defaults;
+use crate::hook::reconcile::storage::record::RenderRecord;
 
 /// The size of the largest file that is compared line by line.
 const COMPARED_BYTES_MAX: u64 = 1 << 20;
@@ -26,58 +26,36 @@ const DIFF_BYTES_MAX: usize = 8 << 10;
 /// The time after which a diff need not be minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Applier {
-    /// Fails with [`ApplyError::Foreign`] if writing `paths` needs `overwrite`.
-    pub(crate) async fn refuse_overwrite(
-        &self,
-        mut paths: Vec<Rendered>,
-        precedes_prepare: bool,
-    ) -> Result<(), ApplyError> {
-        if self
-            .plan
-            .hook
-            .site
-            .as_ref()
-            .is_none_or(|site| site.overwrites)
-        {
-            return Ok(());
-        }
-        paths.retain(|path| {
-            matches!(path.content, Content::File(_) | Content::Link(_))
-                && !self.record.files.contains_key(&path.dest)
-        });
-        if paths.is_empty() {
-            return Ok(());
-        }
-
-        let plan = Arc::clone(&self.plan);
-        match in_thread(move || find_refusal(&plan, &paths, precedes_prepare)).await? {
-            Some(refusal) => Err(refusal),
-            None => Ok(()),
-        }
+/// Records the files that `prepare` has installed, even if it has failed.
+pub(crate) async fn note_prepared_files(plan: &StatePlan) -> Result<(), ApplyError> {
+    if !plan.is_service() {
+        return Ok(());
     }
-
-    /// Records the files that `prepare` has installed, even if it has failed.
-    pub(crate) async fn note_prepared_files(&self) -> Result<(), ApplyError> {
-        if !self.plan.is_service() {
-            return Ok(());
-        }
-        let state = self.plan.state.clone();
-        in_thread(move || ReplaceableFiles::update(&state, ReplaceableFiles::end_prepare)).await
-    }
+    let state = plan.state.clone();
+    in_thread(move || ReplaceableFiles::update(&state, ReplaceableFiles::end_prepare)).await
 }
 
-fn find_refusal(
+/// Returns [`ApplyError::Foreign`] if writing `paths` needs `overwrite`.
+pub(crate) fn find_refusal(
     plan: &StatePlan,
-    paths: &[Rendered],
+    record: &RenderRecord,
+    mut paths: Vec<Rendered>,
     precedes_prepare: bool,
 ) -> Result<Option<ApplyError>, WriteError> {
+    paths.retain(|path| {
+        matches!(path.content, Content::File(_) | Content::Link(_))
+            && !record.files.contains_key(&path.dest)
+    });
+    if paths.is_empty() || plan.hook.site.as_ref().is_none_or(|site| site.overwrites) {
+        return Ok(None);
+    }
+
     let replaceable = ReplaceableFiles::load(&plan.state);
     let is_default = defaults::to_test(&plan.state);
     let has_default =
         |dest: &Path| read_content(dest).is_some_and(|found| is_default(dest, &found));
     let (vacant, refused): (Vec<&Rendered>, Vec<&Rendered>) =
-        OwnedPaths::select_foreign(&plan.state, paths)
+        OwnedPaths::select_foreign(&plan.state, &paths)
             .into_iter()
             .partition(|path| {
                 replaceable.allows(&path.dest) || is_in_place(path) || has_default(&path.dest)

@@ -50,8 +50,6 @@ impl Applier {
 
         let plan = Arc::clone(&self.plan);
         let saving = in_thread(move || BalancerInputs::save(&plan, inputs.as_deref()));
-        if let Err(error) = saving.await {
-            self.log(&format!("warning: {error}"));
-        }
+        self.warn_on_error(saving.await);
     }
 }

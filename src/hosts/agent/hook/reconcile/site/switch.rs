@@ -1,4 +1,5 @@
-//! Reverses a service's failed switch to another unit, which could otherwise keep the service's port.
+//! Records the state in which a service finds its units, and reverses a failed switch to another unit,
+//! which could otherwise keep the service's port.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,12 +8,35 @@ use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::retirement::units::is_down;
 use crate::hook::reconcile::storage::record::RenderRecord;
-use crate::hook::reconcile::storage::site::UnitReversal;
+use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};
 use crate::hook::reconcile::undo;
 use crate::saved_file;
-use crate::systemd::{reload_daemon, run_systemctl};
+use crate::systemd::{UnitState, reload_daemon, run_systemctl};
 
 impl Applier {
+    /// Records the state in which a new service finds its main unit.
+    pub(crate) async fn note_unit_baseline(&mut self) -> Result<(), ApplyError> {
+        let Some(unit) = self.plan.hook.site_unit() else {
+            return Ok(());
+        };
+        let is_untouched = self.record.has_never_passed() && !self.record.is_command_pending;
+        if !is_untouched || self.record.site.unit_before.is_some() || !has_systemd() {
+            return Ok(());
+        }
+
+        let state = UnitState::read(unit).await?;
+        let baseline = if !state.is_active() {
+            UnitBaseline::Stopped
+        } else if self.plan.withholds() && self.probe_service().await == Some(true) {
+            UnitBaseline::Healthy
+        } else {
+            UnitBaseline::Running
+        };
+        self.record.site.was_unit_off = state.has_ended() && !starts_at_boot(unit).await;
+        self.record.site.unit_before = Some(baseline);
+        self.save().await
+    }
+
     /// Records how to reverse the addition of units to the service. Call this before `prepare`,
     /// because installing a package may start its unit.
     pub(crate) async fn note_switch(&mut self) -> Result<(), ApplyError> {
@@ -112,6 +136,12 @@ impl Applier {
         ));
         Ok(())
     }
+}
+
+async fn starts_at_boot(unit: &str) -> bool {
+    // `is-enabled` also succeeds for a static unit, which has nothing to enable.
+    let file_state = run_systemctl(&["is-enabled", "--", unit]).await;
+    file_state.is_some_and(|state| state.trim() != "static")
 }
 
 fn has_passed_with(record: &RenderRecord, unit: &str) -> bool {

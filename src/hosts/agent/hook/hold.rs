@@ -6,7 +6,6 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_system::host::atomic_file;
 
 use super::notify::Notify;
@@ -37,13 +36,7 @@ impl Hold {
 /// A hook is held if its cluster is replaced by one that lacks the hook's keys. `hold` describes
 /// the missing keys, and is `None` if the hook is not held. `state` is the path of the hook's state
 /// file.
-pub(super) fn report(
-    hold: Option<&Hold>,
-    name: &str,
-    state: &Path,
-    notify: &Notify,
-    print: PrintLine,
-) {
+pub(super) fn report(hold: Option<&Hold>, name: &str, state: &Path, notify: &Notify) {
     let before = notify.update(name, |status| {
         if hold.is_some() {
             // The hook is held because its cluster was replaced. Clear the store index, which is
@@ -59,7 +52,7 @@ pub(super) fn report(
         // again.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
-            print(Some(name), "no longer held; following the cluster");
+            notify.log(Some(name), "no longer held; following the cluster");
         }
         return;
     };
@@ -70,7 +63,7 @@ pub(super) fn report(
             .example
             .as_ref()
             .map(|key| format!(" (first missing key: {key})"));
-        print(
+        notify.log(
             Some(name),
             &format!("held: {}{}", hold.describe(), example.unwrap_or_default()),
         );

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use oxetcd_base::api::Api;
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::Client;
-use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::watched::coverage::Coverage;
 use oxetcd_template::watched::subject::Subject;
 
@@ -39,7 +38,7 @@ const UNWATCHED_AFTER_MAX: Duration = Duration::from_secs(5);
 pub(super) struct Lookout {
     reporter: Reporter,
     is_empty: watch::Sender<bool>,
-    task: JoinHandle<()>,
+    _searches: JoinSet<()>,
 }
 
 #[derive(Clone)]
@@ -48,7 +47,6 @@ struct Reporter {
     name: Option<String>,
     subjects: Vec<Subject>,
     notify: Rc<Notify>,
-    print: PrintLine,
 }
 
 impl Lookout {
@@ -59,13 +57,11 @@ impl Lookout {
         subjects: Vec<Subject>,
         client: &Arc<Client>,
         notify: &Rc<Notify>,
-        print: PrintLine,
     ) -> Self {
         let reporter = Reporter {
             name: name.map(String::from),
             subjects,
             notify: Rc::clone(notify),
-            print,
         };
         reporter.update(|status| {
             status.unknown_services.clear();
@@ -80,12 +76,12 @@ impl Lookout {
             .clone()
             .search_below(Arc::clone(client), receiver.clone());
         let misplaced = reporter.clone().search(Arc::clone(client), receiver);
-        let search = async {
-            tokio::join!(unwatched, misplaced);
-        };
+        let mut searches = JoinSet::new();
+        searches.spawn_local(unwatched);
+        searches.spawn_local(misplaced);
 
         Self {
-            task: tokio::task::spawn_local(search),
+            _searches: searches,
             reporter,
             is_empty,
         }
@@ -113,12 +109,6 @@ impl Lookout {
     /// Reports the number of v3 keys that the hook skips because their names are unusable.
     pub(super) fn set_omitted(&self, count: usize) {
         self.reporter.update(|status| status.omitted_keys = count);
-    }
-}
-
-impl Drop for Lookout {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -197,7 +187,8 @@ impl Reporter {
     fn warn(&self, field: fn(&mut HookStatus) -> &mut Option<String>, text: Option<String>) {
         let before = self.update(|status| std::mem::replace(field(status), text.clone()));
         if let Some(text) = text.filter(|text| before.as_ref() != Some(text)) {
-            (self.print)(self.name.as_deref(), &format!("warning: {text}"));
+            self.notify
+                .log(self.name.as_deref(), &format!("warning: {text}"));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Reports the status of this process's hooks to the status files and to the local daemon. Also
+//! Reports the status of this process's hooks to the log, to the status files and to the local daemon. Also
 //! reports it to systemd, if the process runs in a unit with `Type=notify`.
 
 use std::cell::RefCell;
@@ -13,6 +13,7 @@ use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
+use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_system::host::atomic_file;
 
@@ -53,12 +54,17 @@ pub(super) struct Notify {
     /// A signal that makes `maintain` report the hooks' status without waiting for the regular
     /// interval.
     urgent_change: tokio::sync::Notify,
+    pub(super) print: PrintLine,
 }
 
 impl Notify {
     /// Creates a status reporter for the named hooks. It writes their status files to `directory`,
     /// if one is given.
-    pub(super) fn new(names: impl Iterator<Item = String>, directory: Option<&Path>) -> Self {
+    pub(super) fn new(
+        names: impl Iterator<Item = String>,
+        directory: Option<&Path>,
+        print: PrintLine,
+    ) -> Self {
         Self {
             missing: RefCell::new(names.collect()),
             hooks: RefCell::default(),
@@ -69,6 +75,7 @@ impl Notify {
             publisher: None,
             is_standalone: false,
             urgent_change: tokio::sync::Notify::new(),
+            print,
         }
     }
 
@@ -76,6 +83,11 @@ impl Notify {
     pub(super) fn with_publisher(self, publisher: Publisher) -> Self {
         let publisher = Some(publisher);
         Self { publisher, ..self }
+    }
+
+    /// Writes a line about the hook `name` to the log.
+    pub(super) fn log(&self, name: Option<&str>, text: &str) {
+        (self.print)(name, text);
     }
 
     /// Marks all hooks as not running and publishes the final status.

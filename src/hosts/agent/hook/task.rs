@@ -9,7 +9,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use oxetcd_client::Client;
-use oxetcd_hookfile::schema::directory::PrintLine;
 
 use super::event::run::{RunError, run};
 use super::notify::Notify;
@@ -53,7 +52,6 @@ pub(super) struct HookTask {
     pub(super) notify: Rc<Notify>,
     /// A wakeup for the background task that unregisters this host from obsolete rollouts.
     pub(super) leaving: Rc<tokio::sync::Notify>,
-    pub(super) print: PrintLine,
 }
 
 impl HookTask {
@@ -92,26 +90,17 @@ impl HookTask {
         let notify = Rc::clone(&self.notify);
 
         match self.plan.for_run(&self.directory, &self.state) {
-            HookPlan::Events(plan) => run(plan, client, stage, notify, self.print).await,
+            HookPlan::Events(plan) => run(plan, client, stage, notify).await,
             HookPlan::State(plan) => {
                 let is_rolling_back = Rc::clone(&self.is_rolling_back);
-                reconcile::run(
-                    *plan,
-                    &feeds,
-                    client,
-                    stage,
-                    notify,
-                    is_rolling_back,
-                    self.print,
-                )
-                .await
+                reconcile::run(*plan, &feeds, client, stage, notify, is_rolling_back).await
             }
         }
     }
 
     fn report_error(&self, error: &RunError) {
         let seconds = RETRY_AFTER.as_secs();
-        (self.print)(
+        self.notify.log(
             Some(&self.name),
             &format!("{error}; starting again in {seconds} s"),
         );

@@ -17,7 +17,6 @@ use oxetcd_fleet::report::FollowerFacts;
 use oxetcd_fleet::rollout::{HookProgress, KeyScope};
 use oxetcd_hookfile::leftovers::{LEFTOVER_INTERVAL, describe_paths};
 use oxetcd_hookfile::render::ClaimError;
-use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::sandbox;
 
 use super::deploy::Applier;
@@ -55,7 +54,6 @@ struct Run {
     client: Arc<Client>,
     notify: Rc<Notify>,
     stage: watch::Receiver<Stage>,
-    print: PrintLine,
     schedule: Schedule,
     lookout: Lookout,
     feed: Rc<Feed>,
@@ -95,7 +93,6 @@ pub(in crate::hook) async fn run(
     stage: watch::Receiver<Stage>,
     notify: Rc<Notify>,
     is_rolling_back: Rc<Cell<bool>>,
-    print: PrintLine,
 ) -> Result<u8, RunError> {
     // A site's templates cannot list keys, so a directory that appears without an event alters no file.
     let relisting = if plan.is_service() {
@@ -119,35 +116,33 @@ pub(in crate::hook) async fn run(
         status.progress = Some(to_progress(&plan));
     });
 
-    let gate = lock_gate(&plan).await.map_err(RunError::State)?;
-    let (file, mut record) =
-        RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
+    let gate = lock_gate(&plan).await?;
+    let (file, mut record) = RecordFile::open(&plan.state, &plan.subject.label())?;
     drop(gate);
 
     notify.record_lock(&plan.name);
     compat::adopt_announcer(&mut record);
-    record.adapt(&plan).map_err(RunError::State)?;
+    record.adapt(&plan)?;
     Box::pin(wait_for_release(&plan, &stage)).await;
-    inherit_passed_commands(&plan, &file, &mut record).map_err(RunError::State)?;
-    inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
+    inherit_passed_commands(&plan, &file, &mut record)?;
+    inherit_pending_command(&plan, &file, &mut record)?;
     Box::pin(note_revert(&client, &plan, &stage, &file, &mut record)).await;
 
     let registration = if plan.at_once.is_some() {
         let group = to_group(&plan.name, &plan.rollout_subject);
         let noting = Registration::note(&plan.state, &plan.directory, group);
-        Some(Box::pin(noting).await.map_err(RunError::State)?)
+        Some(Box::pin(noting).await?)
     } else {
         None
     };
 
     let mut run = Run {
         schedule: Schedule::new(plan.wait),
-        lookout: Lookout::start(Some(&plan.name), plan.subjects(), &client, &notify, print),
+        lookout: Lookout::start(Some(&plan.name), plan.subjects(), &client, &notify),
         plan: Arc::new(plan),
         client: Arc::clone(&client),
         notify,
         stage,
-        print,
         feed,
         seen: FeedState::default(),
         claims: Rc::default(),
@@ -183,6 +178,7 @@ pub(in crate::hook) async fn run(
     let balancer = Balancer::start(&run.plan, &run.record, feeds, &client, &run.notify);
     let plan = Arc::clone(&run.plan);
     let record = run.record.clone();
+    let print = run.notify.print;
     let mut applier = Applier::new(plan, client, file, record, run.stage.clone(), print);
     applier.balancer = balancer;
 
@@ -319,14 +315,13 @@ impl Run {
             .as_ref()
             .map_or(0, |last| last.sources.confirmed);
 
-        let print = self.print;
+        let print = self.notify.print;
         let feed = Rc::clone(&self.feed);
         let renderer = HookRenderer {
             plan: Arc::clone(&plan),
             client: Arc::clone(&self.client),
             feed: Rc::clone(&feed),
             notify: Rc::clone(&self.notify),
-            print,
         };
 
         if plan.has_templates() {
@@ -406,13 +401,7 @@ impl Run {
         match ended {
             Ok(Some(prepared)) => {
                 let StatePlan { name, state, .. } = &*self.plan;
-                hold::report(
-                    prepared.hold.as_ref(),
-                    name,
-                    state,
-                    &self.notify,
-                    self.print,
-                );
+                hold::report(prepared.hold.as_ref(), name, state, &self.notify);
                 self.signature.clone_from(&prepared.signature);
 
                 self.notify.update(name, |status| {
@@ -613,6 +602,6 @@ impl Run {
     }
 
     fn print(&self, text: &str) {
-        (self.print)(Some(&self.plan.name), text);
+        self.notify.log(Some(&self.plan.name), text);
     }
 }

@@ -27,7 +27,6 @@ use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::Client;
 use oxetcd_fleet::report::Leftover;
 use oxetcd_hookfile::leftovers::{LEFTOVER_INTERVAL, describe_paths};
-use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::stored::StoredHook;
 use oxetcd_system::host::atomic_file::remove_if_exists;
@@ -50,7 +49,6 @@ pub(super) struct Removals {
     client: Arc<Client>,
     verified_client: Arc<Client>,
     notify: Rc<Notify>,
-    print: PrintLine,
     pending: BTreeMap<String, PendingRemoval>,
     tasks: JoinSet<(String, bool)>,
     host: Rc<RefCell<HostHooks>>,
@@ -140,7 +138,6 @@ impl Removals {
         client: &Arc<Client>,
         verified_client: &Arc<Client>,
         notify: &Rc<Notify>,
-        print: PrintLine,
     ) -> Self {
         Self {
             directory: std::path::absolute(&set.directory).unwrap_or_default(),
@@ -148,7 +145,6 @@ impl Removals {
             client: Arc::clone(client),
             verified_client: Arc::clone(verified_client),
             notify: Rc::clone(notify),
-            print,
             pending: BTreeMap::new(),
             tasks: JoinSet::new(),
             host: Rc::default(),
@@ -375,7 +371,6 @@ impl Removals {
             host: Rc::clone(&self.host),
             stage: stage.subscribe(),
             notify: Rc::clone(&self.notify),
-            print: self.print,
             retirement: None,
             following: None,
         };
@@ -403,7 +398,7 @@ impl Removals {
         if let Err(error) = saved {
             let path = to_path(&self.state, name);
             let text = format!("warning: cannot update {}: {error}", path.display());
-            (self.print)(Some(name), &text);
+            self.notify.log(Some(name), &text);
         }
     }
 }

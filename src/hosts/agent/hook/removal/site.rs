@@ -8,7 +8,6 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use oxetcd_client::{Client, HookKeysError};
 use oxetcd_fleet::rollout::order::OrderWait;
-use oxetcd_hookfile::schema::directory::PrintLine;
 
 use super::rules::Blocker;
 use crate::hook::notify::Notify;
@@ -22,15 +21,9 @@ pub(super) struct Following {
 }
 
 impl Following {
-    pub(super) fn start(
-        plan: StatePlan,
-        client: &Arc<Client>,
-        notify: &Rc<Notify>,
-        print: PrintLine,
-    ) -> Self {
+    pub(super) fn start(plan: StatePlan, client: &Arc<Client>, notify: &Rc<Notify>) -> Self {
         let (stage, receiver) = watch::channel(Stage::Running);
-        let following =
-            follow_while_leaving(plan, Arc::clone(client), receiver, Rc::clone(notify), print);
+        let following = follow_while_leaving(plan, Arc::clone(client), receiver, Rc::clone(notify));
         Self {
             stage,
             task: spawn_local(following),

@@ -18,7 +18,6 @@ use oxetcd_client::{Client, HistoryError, RecordError};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::order::{HookOrder, OrderQuery, OrderWait, RetirementQuery};
 use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
-use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 
 use super::instances::check_instances;
@@ -55,7 +54,6 @@ pub(super) struct RemovalTask {
     pub(super) host: Rc<RefCell<HostHooks>>,
     pub(super) stage: watch::Receiver<Stage>,
     pub(super) notify: Rc<Notify>,
-    pub(super) print: PrintLine,
     /// The retirement is kept between attempts, so that its services stay withdrawn.
     pub(super) retirement: Option<Retirement>,
     pub(super) following: Option<Following>,
@@ -130,12 +128,7 @@ impl RemovalTask {
         {
             // Free the lock of the hook's state.
             self.retirement = None;
-            self.following = Some(Following::start(
-                *plan,
-                &self.client,
-                &self.notify,
-                self.print,
-            ));
+            self.following = Some(Following::start(*plan, &self.client, &self.notify));
         }
     }
 
@@ -315,7 +308,7 @@ impl RemovalTask {
         retirement.run(&stopping, &units).await?;
         if let Some(cause) = &retirement.missed_reload {
             let text = format!("warning: a program may still use the removed files: {cause}");
-            (self.print)(Some(&self.name), &text);
+            self.notify.log(Some(&self.name), &text);
         }
         self.note
             .missed_reload
@@ -323,7 +316,7 @@ impl RemovalTask {
         self.note.save(&self.state, &self.name)?;
 
         retirement.forget()?;
-        (self.print)(Some(&self.name), "retired");
+        self.notify.log(Some(&self.name), "retired");
         Ok(())
     }
 
@@ -351,7 +344,7 @@ impl RemovalTask {
         let last = fetch_last_change(&self.client, source.api, &source.key).await?;
         let Some(removal) = last.filter(|last| is_recorded_removal(last, modified)) else {
             let text = "the history has no record of its removal, so its files stay";
-            (self.print)(Some(&self.name), text);
+            self.notify.log(Some(&self.name), text);
             return Ok(State::Ended);
         };
 
@@ -404,7 +397,7 @@ impl RemovalTask {
                 let text = format!(
                     "warning: the retirement does not wait for the hooks of other hosts, because the cluster cannot order them: {error}"
                 );
-                (self.print)(Some(&self.name), &text);
+                self.notify.log(Some(&self.name), &text);
                 Ok(())
             }
             Err(error) => Err(RemovalError::Order(error)),
@@ -427,7 +420,8 @@ impl RemovalTask {
             return Ok(None);
         };
         let stage = self.stage.clone();
-        let opened = Retirement::open(*plan, &dests, undone_since, &self.client, stage, self.print);
+        let print = self.notify.print;
+        let opened = Retirement::open(*plan, &dests, undone_since, &self.client, stage, print);
         Ok(Some(opened?))
     }
 
@@ -481,7 +475,8 @@ impl RemovalTask {
         {
             reason = format!("not retired: {advice}");
         }
-        (self.print)(Some(&self.name), &format!("{reason}; retrying"));
+        self.notify
+            .log(Some(&self.name), &format!("{reason}; retrying"));
 
         let index = self.note.index;
         self.notify.update(&self.name, |status| {

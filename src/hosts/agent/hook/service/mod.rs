@@ -45,15 +45,10 @@ pub async fn run_watch(
     print: PrintLine,
 ) -> Result<u8, RunError> {
     shutdown.set_grace(plan.spec.timeout.into_iter());
-    let notify = Rc::new(Notify::new([String::from(EXEC_WATCH)].into_iter(), None));
+    let names = [String::from(EXEC_WATCH)].into_iter();
+    let notify = Rc::new(Notify::new(names, None, print));
 
-    let watching = run(
-        plan,
-        client,
-        shutdown.stage.clone(),
-        Rc::clone(&notify),
-        print,
-    );
+    let watching = run(plan, client, shutdown.stage.clone(), Rc::clone(&notify));
     tokio::select! {
         ended = watching => ended,
         () = notify.maintain() => Ok(0),
@@ -94,12 +89,13 @@ pub async fn run_hooks(
         .keys()
         .cloned()
         .chain(is_empty.then(|| SOURCE_NAME.to_owned()));
-    let mut notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
+    let mut notify =
+        Notify::new(names, Some(&set.state), print).with_publisher(Publisher::start(&client));
     notify.is_standalone = set.names.is_some();
     let notify = Rc::new(notify);
 
     let mut service = Service {
-        removals: Removals::new(&set, &client, &verified_client, &notify, print),
+        removals: Removals::new(&set, &client, &verified_client, &notify),
         ended: Vec::new(),
         notify,
         is_single: set.names.as_ref().is_some_and(|names| names.len() == 1),
@@ -108,7 +104,6 @@ pub async fn run_hooks(
         connection: Connection::new(Arc::clone(&client)),
         verified: Connection::new(verified_client),
         key_hooks,
-        print,
         refused: BTreeSet::new(),
         has_deferred_start: false,
         awaiting_port: BTreeMap::new(),
@@ -228,7 +223,6 @@ struct Service {
     verified: Connection,
     key_hooks: KeyHooks,
     notify: Rc<Notify>,
-    print: PrintLine,
     /// The names of the hooks that are not running because their definitions failed to load.
     refused: BTreeSet<String>,
     /// Whether a new hook is waiting for a removed hook to stop, because both write the same file.
@@ -369,7 +363,7 @@ impl Service {
         self.removals.note_defined(name, &hook);
         let advice = list_advice(&hook).into_iter().map(|advice| advice.text);
         for warning in hook.list_warnings().into_iter().chain(advice) {
-            (self.print)(Some(name), &format!("warning: {warning}"));
+            self.notify.log(Some(name), &format!("warning: {warning}"));
         }
 
         let key = plan.subject().label();
@@ -427,7 +421,6 @@ impl Service {
             is_rolling_back: Rc::clone(&is_rolling_back),
             notify: Rc::clone(&self.notify),
             leaving: Rc::clone(&self.leaving),
-            print: self.print,
         };
         self.tasks.spawn_local(task.run());
 
@@ -468,7 +461,7 @@ impl Service {
             self.notify.update(&name, |status| status.stopped = true);
             let text = "stopped by this failure, as on-failure says; it starts again when its file changes or the \
                         service restarts";
-            (self.print)(Some(&name), text);
+            self.notify.log(Some(&name), text);
         }
         Ok(())
     }
@@ -477,7 +470,7 @@ impl Service {
     /// A hook whose new file is invalid keeps running its previous version.
     fn reload(&mut self) {
         self.leaving.notify_one();
-        let print = self.print;
+        let print = self.notify.print;
         let report =
             |error: PlanError| error.to_string().lines().for_each(|line| print(None, line));
         let Some(mut loaded) = self.set.load(report) else {

@@ -68,7 +68,7 @@ impl Service {
                 Some(source) => format!("{} was removed; stopping it", source.label()),
                 None => String::from("its file was removed; stopped"),
             };
-            (self.print)(Some(name), &text);
+            self.notify.log(Some(name), &text);
 
             running.stop(None);
             running.is_removed = true;

@@ -44,7 +44,6 @@ pub(super) enum Departure {
 /// The hooks that a host loads from cluster keys instead of local files.
 pub(super) struct KeyHooks {
     directory: PathBuf,
-    print: PrintLine,
     /// The content of the last valid `hooks-from` file.
     opt_in: OptIn,
     opt_in_error: Option<String>,
@@ -63,7 +62,6 @@ impl KeyHooks {
         let to_loader = |file| Loader::new(directory, state, file, client, print);
         Self {
             directory: directory.to_owned(),
-            print,
             opt_in: OptIn::default(),
             opt_in_error: None,
             prefixes: to_loader(stored::to_path(state)),

@@ -20,7 +20,7 @@ impl KeyHooks {
         // the hook's status. Older releases allowed that name.
         if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
             if let Some(error) = &self.opt_in_error {
-                (self.print)(None, error);
+                notify.log(None, error);
             }
             return;
         }
@@ -38,7 +38,7 @@ impl KeyHooks {
         let known = status::list_source_problems(&before);
         for problem in status::list_source_problems(&source) {
             if !known.contains(&problem) {
-                (self.print)(Some(SOURCE_NAME), &problem);
+                notify.log(Some(SOURCE_NAME), &problem);
             }
         }
 
@@ -68,7 +68,6 @@ impl KeyHooks {
             SOURCE_NAME,
             &self.prefixes.file,
             notify,
-            self.print,
         );
     }
 

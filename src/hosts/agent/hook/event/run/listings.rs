@@ -4,7 +4,6 @@ use oxetcd_base::api::Api;
 use oxetcd_base::util::backoff::{Backoff, jitter};
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::Client;
-use oxetcd_hookfile::schema::directory::PrintLine;
 
 use super::{RETRY_AFTER, Run};
 use crate::hook::event::catch_up::{self, CatchUp};
@@ -34,7 +33,7 @@ impl Run {
         // A hook retries until the read succeeds, whereas `etcdctl exec-watch` fails at the first
         // error. Only hooks have a name.
         let mut listing = match self.plan.name {
-            Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
+            Some(_) => retry(&self.client, &self.plan, &self.notify, read).await,
             None => read().await?,
         };
         self.omit_nul(&mut listing);
@@ -215,7 +214,6 @@ pub(super) async fn retry<T>(
     client: &Client,
     plan: &Plan,
     notify: &Notify,
-    print: PrintLine,
     read: impl AsyncFn() -> Result<T, ReadError>,
 ) -> T {
     let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
@@ -227,7 +225,7 @@ pub(super) async fn retry<T>(
         };
         let text = format!("cannot read the keys ({error}); retrying");
         if notify.update(name, |status| status.block(&text)) {
-            print(plan.name.as_deref(), &text);
+            notify.log(plan.name.as_deref(), &text);
         }
         tokio::time::sleep(jitter(backoff.next_delay())).await;
         client.reload_credentials();

@@ -46,8 +46,8 @@ pub enum RunError {
     /// The cluster is unreachable or has refused the watch.
     #[error("{0}")]
     Cluster(ReadError),
-    #[error("{0}")]
-    State(StateError),
+    #[error(transparent)]
+    State(#[from] StateError),
     /// The task that runs a hook panicked.
     #[error("watch failed: {0}")]
     Lost(JoinError),
@@ -72,7 +72,6 @@ struct Run {
     client: Arc<Client>,
     notify: Rc<Notify>,
     stage: watch::Receiver<Stage>,
-    print: PrintLine,
     queue: Queue,
     ledger: Ledger,
     saver: Saver,
@@ -111,15 +110,13 @@ pub(crate) async fn run(
     client: Arc<Client>,
     stage: watch::Receiver<Stage>,
     notify: Rc<Notify>,
-    print: PrintLine,
 ) -> Result<u8, RunError> {
     let (state, ledger) = match &plan.state {
         Some(path) => {
-            let (state, loaded) =
-                EventStateFile::open(path, &plan.subject).map_err(RunError::State)?;
+            let (state, loaded) = EventStateFile::open(path, &plan.subject)?;
             let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
             notify.record_lock(name);
-            (Some(state), restore(&plan, loaded, print)?)
+            (Some(state), restore(&plan, loaded, notify.print)?)
         }
         None => (None, None),
     };
@@ -130,7 +127,6 @@ pub(crate) async fn run(
             vec![plan.subject.clone()],
             &client,
             &notify,
-            print,
         ),
         omitted: BTreeSet::new(),
         queue: Queue::new(plan.rules),
@@ -139,7 +135,6 @@ pub(crate) async fn run(
         client,
         notify,
         stage,
-        print,
         ledger: Ledger::default(),
         source: Source::Relist(None),
         backlog: VecDeque::new(),
@@ -188,9 +183,7 @@ fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledge
             Ok(None)
         }
         // Fail for `exec-watch`, because the user may have mistyped the state file's path.
-        None => Err(RunError::State(StateError::OtherSubject(
-            path, found, subject,
-        ))),
+        None => Err(StateError::OtherSubject(path, found, subject).into()),
     }
 }
 
@@ -208,10 +201,8 @@ impl Run {
                 && self.running.is_empty()
                 && self.saver.is_idle()
             {
-                let finished = self.saver.finish(&self.ledger);
-                return finished
-                    .map(|()| code)
-                    .map_err(|error| RunError::State(StateError::Write(error)));
+                self.saver.finish(&self.ledger).map_err(StateError::Write)?;
+                return Ok(code);
             }
 
             let due = self.queue.due_at(Instant::now());
@@ -231,7 +222,7 @@ impl Run {
                 event = next(&mut self.source), if accepts_events => {
                     self.handle_event(event).map_err(RunError::Cluster)?;
                 }
-                read = listings::retry(client, &self.plan, &self.notify, self.print, read_gap), if self.may_relist() => {
+                read = listings::retry(client, &self.plan, &self.notify, read_gap), if self.may_relist() => {
                     self.handle_gap(read);
                 }
                 listing = catch_up::audit(client, subject, ledger), if self.may_audit() => self.audit(listing),
@@ -563,7 +554,7 @@ impl Run {
     }
 
     fn print(&self, text: &str) {
-        (self.print)(self.plan.name.as_deref(), text);
+        self.notify.log(self.plan.name.as_deref(), text);
     }
 }
 

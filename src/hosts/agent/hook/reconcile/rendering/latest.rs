@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout};
 use oxetcd_client::Client;
 use oxetcd_hookfile::copies::CopyError;
 use oxetcd_hookfile::render::{ClaimError, PrepareError};
-use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::watched::tree::Tree;
 
 use super::prepare::{Prepared, look_up_host, prepare};
@@ -37,7 +36,6 @@ pub(crate) struct HookRenderer {
     pub(crate) client: Arc<Client>,
     pub(crate) feed: Rc<Feed>,
     pub(crate) notify: Rc<Notify>,
-    pub(crate) print: PrintLine,
 }
 
 /// A local failure that is unrelated to the keys, such as a daemon that has not started yet. It must not halt a rollout.
@@ -161,6 +159,6 @@ impl HookRenderer {
     }
 
     fn print(&self, text: &str) {
-        (self.print)(Some(&self.plan.name), text);
+        self.notify.log(Some(&self.plan.name), text);
     }
 }

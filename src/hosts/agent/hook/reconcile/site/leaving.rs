@@ -6,7 +6,6 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use oxetcd_client::Client;
-use oxetcd_hookfile::schema::directory::PrintLine;
 
 use super::balancer::Balancer;
 use crate::hook::notify::Notify;
@@ -27,8 +26,8 @@ pub(in crate::hook) async fn follow_while_leaving(
     client: Arc<Client>,
     mut stage: watch::Receiver<Stage>,
     notify: Rc<Notify>,
-    print: PrintLine,
 ) {
+    let print = notify.print;
     let (file, record) = match RecordFile::open(&plan.state, &plan.subject.label()) {
         Ok(opened) => opened,
         Err(error) => {

@@ -206,6 +206,13 @@ pub(crate) async fn has_queued_announcer() -> bool {
         .any(|job| job.unit.starts_with("etcd-announce@"))
 }
 
+/// Returns whether this host announces one of the services `names`. `None` means all services.
+pub(crate) async fn announces_any(client: &Client, names: Option<&[String]>) -> io::Result<bool> {
+    let report = read_complete_report(client).await?;
+    let mut announced = list_reported(&report).into_iter();
+    Ok(announced.any(|service| service.is_affected(names, &report.items.services)))
+}
+
 #[cfg(test)]
 mod tests {
     use oxetcd_fleet::report::Level;

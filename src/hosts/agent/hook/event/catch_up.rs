@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use oxetcd_base::api::Api;
-use oxetcd_client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
+use oxetcd_client::watch::{Watch, WatchEvent, fetch_progress, fetch_status};
 use oxetcd_client::{Client, Error};
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::v3;
@@ -247,11 +247,7 @@ async fn read_history(
     since: u64,
     until: u64,
 ) -> Result<Option<Vec<Item>>, Error> {
-    let from = |since| WatchSubject {
-        key: subject.key.clone(),
-        recursive: subject.recursive,
-        since: Some(since),
-    };
+    let from = |since| watch::to_v2(subject, Some(since));
 
     let reading = async {
         let mut watch = Watch::start(Arc::clone(client), from(since));

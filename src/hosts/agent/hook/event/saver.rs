@@ -34,14 +34,6 @@ pub(crate) struct Saver {
     rewrite: bool,
 }
 
-/// The outcome of a background write to the state file.
-pub(crate) enum Saved {
-    /// The state file now records the changes of these keys as handled.
-    Keys(Vec<String>),
-    /// The write failed; it will be retried.
-    Failed(io::Error),
-}
-
 impl Saver {
     /// Creates a saver, which writes nothing if `state` is `None`.
     pub(crate) fn new(subject: Subject, state: Option<EventStateFile>) -> Self {
@@ -127,8 +119,9 @@ impl Saver {
         }));
     }
 
-    /// Waits for the write in progress and returns its result. Never completes if there is no such write. Cancel safe.
-    pub(crate) async fn saved(&mut self) -> Saved {
+    /// Waits for the write in progress, and returns the keys whose changes it has recorded. A failed write
+    /// will be retried. Never completes if there is no such write. Cancel safe.
+    pub(crate) async fn saved(&mut self) -> io::Result<Vec<String>> {
         let Some(work) = &mut self.work else {
             return std::future::pending().await;
         };
@@ -143,13 +136,8 @@ impl Saver {
             Err(error) => Err(io::Error::other(error)),
         };
 
-        match outcome {
-            Ok(()) => Saved::Keys(std::mem::take(&mut self.saving)),
-            Err(error) => {
-                self.rewrite = true;
-                Saved::Failed(error)
-            }
-        }
+        self.rewrite |= outcome.is_err();
+        outcome.map(|()| std::mem::take(&mut self.saving))
     }
 
     /// Rewrites the hook's whole state file from `ledger`, and blocks until that is done. Do not

@@ -189,6 +189,11 @@ impl StatePlan {
         &self.hook.files.vars
     }
 
+    pub(super) fn list_keys(&self) -> Vec<String> {
+        let subjects = self.subjects().into_iter();
+        subjects.map(|subject| subject.key).collect()
+    }
+
     pub fn has_templates(&self) -> bool {
         !self.files.is_empty() || self.prunes()
     }

@@ -226,11 +226,7 @@ fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
 
     Some(FollowerFacts {
         api: plan.subject.api,
-        keys: plan
-            .subjects()
-            .iter()
-            .map(|subject| subject.key.clone())
-            .collect(),
+        keys: plan.list_keys(),
         recursive: plan.subject.recursive,
         ..FollowerFacts::default()
     })

@@ -26,12 +26,7 @@ pub(in crate::hook) async fn fetch_last_change(
     api: Api,
     key: &str,
 ) -> Result<Option<HistoryEntry>, HistoryError> {
-    let query = HistoryQuery {
-        api: Some(api),
-        key: Some(key.to_owned()),
-        limit: Some(1),
-        ..HistoryQuery::default()
-    };
+    let query = HistoryQuery::last_change_of(api, key);
     Ok(Box::pin(client.fetch_history(&query)).await?.changes.pop())
 }
 

@@ -6,7 +6,7 @@ use oxetcd_fleet::rollout::order::{OrderQuery, OrderWait, RetirementQuery};
 
 use super::rules::Blocker;
 use super::site::check_departure;
-use crate::services::{list_reported, read_complete_report};
+use crate::services::announces_any;
 
 /// Fails while the retirement of the hook `name` would leave too few healthy instances. A
 /// service of a `site` also waits for its new hosts and its balancers.
@@ -62,11 +62,6 @@ pub(super) async fn check_instances(
 }
 
 async fn announces(client: &Client, services: Option<&[String]>) -> bool {
-    let Ok(report) = read_complete_report(client).await else {
-        return client.local_daemon().existing_socket().is_some();
-    };
-    let announced = list_reported(&report);
-    announced
-        .iter()
-        .any(|service| service.is_affected(services, &report.items.services))
+    let announced = announces_any(client, services).await;
+    announced.unwrap_or_else(|_| client.local_daemon().existing_socket().is_some())
 }

@@ -586,7 +586,7 @@ pub fn read_all(directory: &Path) -> std::io::Result<Statuses> {
 /// Reads a hook's status file. Sets `HookStatus::process` to `None` if the hook's process has
 /// exited.
 pub(super) fn read(path: &Path) -> Option<HookStatus> {
-    let mut status: HookStatus = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    let mut status: HookStatus = crate::saved_file::peek(path)?;
     if let Some((id, started)) = status.process
         && started_at(id) != Some(started)
     {

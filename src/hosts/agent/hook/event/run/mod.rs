@@ -26,7 +26,7 @@ use super::catch_up;
 use super::changes::Batch;
 use super::ledger::{KeyUpdate, Ledger};
 use super::queue::{Completion, Item, Queue};
-use super::saver::{Saved, Saver};
+use super::saver::Saver;
 use super::state::{self, EventStateFile, Loaded, StateError};
 use crate::hook::command::{self, Input, Outcome};
 use crate::hook::lookout::Lookout;
@@ -500,16 +500,16 @@ impl Run {
         self.update_status(|_| {});
     }
 
-    fn handle_saved(&mut self, saved: Saved) {
+    fn handle_saved(&mut self, saved: std::io::Result<Vec<String>>) {
         match saved {
-            Saved::Keys(keys) => {
+            Ok(keys) => {
                 for key in keys {
                     self.queue.settle(&key);
                 }
             }
             // Stop retrying during shutdown, because `Saver::finish` makes a final attempt.
-            Saved::Failed(_) if self.exit_code.is_some() => self.saver.cancel(),
-            Saved::Failed(error) => {
+            Err(_) if self.exit_code.is_some() => self.saver.cancel(),
+            Err(error) => {
                 self.print(&format!("cannot save the state, retrying: {error}"));
             }
         }

@@ -38,7 +38,6 @@ impl StatePlan {
             bound_output(&mut output);
         }
 
-        let subjects = self.subjects().into_iter();
         StepFailure {
             step: cause.step.to_failure_name().to_owned(),
             reason,
@@ -46,7 +45,7 @@ impl StatePlan {
             time: status::now(),
             index: 0,
             api: self.subject.api,
-            keys: subjects.map(|subject| subject.key).collect(),
+            keys: self.list_keys(),
             output,
         }
     }

@@ -27,7 +27,7 @@ use crate::hook::reconcile::site::in_place::stays_down;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::reconcile::units::has_running_unit;
 use crate::hook::shutdown::{Stage, run_until};
-use crate::services::{list_announced, list_reported, read_complete_report};
+use crate::services::{announces_any, list_announced, list_reported, read_complete_report};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
 /// rollback waits for the response.
@@ -167,18 +167,6 @@ impl Executor {
         Ok(())
     }
 
-    /// Returns whether this host announces a service that the hook affects.
-    pub(super) async fn has_announced_service(&self) -> bool {
-        let Ok(report) = read_complete_report(&self.applier.client).await else {
-            return false;
-        };
-
-        let names = self.applier.plan.list_affected_services();
-        list_reported(&report)
-            .iter()
-            .any(|service| service.is_affected(names.as_deref(), &report.items.services))
-    }
-
     /// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
     /// has no shared queue.
     pub(super) async fn probe_liveness(&mut self) -> Option<ServiceProbe> {
@@ -196,7 +184,9 @@ impl Executor {
             passes = Some(!stays_down(&mut self.applier).await);
         }
 
-        let is_announced = passes != Some(true) && self.has_announced_service().await;
+        let names = self.applier.plan.list_affected_services();
+        let asking = announces_any(&self.applier.client, names.as_deref());
+        let is_announced = passes != Some(true) && asking.await.unwrap_or(false);
         Some(ServiceProbe {
             passes,
             is_announced,

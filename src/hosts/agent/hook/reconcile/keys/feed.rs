@@ -53,45 +53,28 @@ impl Feeds {
     ) -> Rc<Feed> {
         let mut feeds = self.by_subjects.borrow_mut();
         let known = feeds.entry((subjects.to_vec(), relisting)).or_default();
-        known.upgrade().unwrap_or_else(|| {
-            let feed = Rc::new(Feed::start(
-                Arc::clone(client),
-                subjects.to_vec(),
-                relisting,
-                Arc::clone(&self.count),
-            ));
-            *known = Rc::downgrade(&feed);
-            feed
-        })
-    }
-}
+        if let Some(feed) = known.upgrade() {
+            return feed;
+        }
 
-impl Feed {
-    fn start(
-        client: Arc<Client>,
-        subjects: Vec<Subject>,
-        relisting: Relisting,
-        count: Arc<AtomicUsize>,
-    ) -> Self {
+        let count = Arc::clone(&self.count);
         count.fetch_add(1, Ordering::Relaxed);
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let (sender, state) = watch::channel(FeedState::default());
-        let follower = Follower::new(
-            client,
-            subjects,
-            relisting,
-            sender,
-            queue,
-            Arc::clone(&count),
-        );
-        Self {
+        let follower = Follower::new(client, subjects, relisting, sender, queue, &count);
+
+        let feed = Rc::new(Feed {
             state,
             requests,
             task: tokio::spawn(follower.run()),
             count,
-        }
+        });
+        *known = Rc::downgrade(&feed);
+        feed
     }
+}
 
+impl Feed {
     /// Returns a snapshot of the keys that includes every change that the hooks have been notified
     /// of. Waits while the cluster is unreachable. Returns `None` if the background task that
     /// watches the keys has ended.

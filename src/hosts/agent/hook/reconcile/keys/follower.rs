@@ -133,18 +133,18 @@ enum Phase {
 
 impl Follower {
     pub(crate) fn new(
-        client: Arc<Client>,
-        subjects: Vec<Subject>,
+        client: &Arc<Client>,
+        subjects: &[Subject],
         relisting: Relisting,
         state: watch::Sender<FeedState>,
         queue: mpsc::Receiver<TreeRequest>,
-        feed_count: Arc<AtomicUsize>,
+        feed_count: &Arc<AtomicUsize>,
     ) -> Self {
         Self {
-            feed_count,
-            replica: Replica::new(&subjects),
-            client,
-            subjects,
+            feed_count: Arc::clone(feed_count),
+            replica: Replica::new(subjects),
+            client: Arc::clone(client),
+            subjects: subjects.to_vec(),
             state,
             queue,
             members: Vec::new(),

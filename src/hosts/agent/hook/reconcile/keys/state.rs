@@ -72,9 +72,9 @@ pub(crate) async fn read_parts(
     earlier: &[Tree],
     warnings: &mut Warnings,
 ) -> Result<Vec<Tree>, Box<KeyReadError>> {
-    let mut applier = 0;
+    let mut attempt = 0;
     loop {
-        applier += 1;
+        attempt += 1;
         let mut parts: Vec<Tree> = Vec::new();
         for (at, subject) in subjects.iter().enumerate() {
             let first = if subject.api == Api::V2 { at_least } else { 0 };
@@ -83,9 +83,9 @@ pub(crate) async fn read_parts(
             parts.push(part.map_err(|error| KeyReadError::new(error, subject))?);
         }
 
-        match align(client, subjects, &mut parts, applier > REPLAYS_MAX).await {
+        match align(client, subjects, &mut parts, attempt > REPLAYS_MAX).await {
             Ok(()) => return Ok(parts),
-            Err(subject) if applier == ATTEMPTS_MAX => {
+            Err(subject) if attempt == ATTEMPTS_MAX => {
                 return Err(KeyReadError::new(ReadError::Unsettled, subject));
             }
             Err(_) => {}

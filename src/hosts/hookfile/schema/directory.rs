@@ -70,6 +70,15 @@ impl fmt::Display for HookError {
     }
 }
 
+impl Cause {
+    fn at(self, path: &Path) -> HookError {
+        HookError {
+            path: path.to_owned(),
+            cause: self,
+        }
+    }
+}
+
 impl HookDirectory {
     /// Opens a hook directory, and reads the names of its hooks. Hidden files and files without the
     /// extension `.yaml` are ignored.
@@ -81,10 +90,7 @@ impl HookDirectory {
     ///   by other users.
     pub fn open(path: &Path) -> Result<Self, HookError> {
         check_parents(path)?;
-        let names = read_names(path).map_err(|cause| HookError {
-            path: path.to_owned(),
-            cause,
-        })?;
+        let names = read_names(path).map_err(|cause| cause.at(path))?;
 
         let path = path.to_owned();
         Ok(Self {
@@ -210,10 +216,7 @@ impl HookDirectory {
 pub fn read_draft(path: &Path) -> Result<Hook, HookError> {
     let text = open_regular(path).and_then(decode);
     let hook = text.and_then(|text| file::parse(&text).map_err(Cause::Content));
-    hook.map_err(|cause| HookError {
-        path: path.to_owned(),
-        cause,
-    })
+    hook.map_err(|cause| cause.at(path))
 }
 
 fn is_misnamed(name: &str) -> bool {
@@ -225,11 +228,7 @@ fn is_misnamed(name: &str) -> bool {
 
 /// Checks the owner and mode of every ancestor of `path`, both as written and with symbolic links resolved.
 fn check_parents(path: &Path) -> Result<(), HookError> {
-    let fail = |path: &Path, cause| HookError {
-        path: path.to_owned(),
-        cause,
-    };
-    let unreadable = |error| fail(path, Cause::Unreadable(error));
+    let unreadable = |error| Cause::Unreadable(error).at(path);
     let written = std::path::absolute(path).map_err(unreadable)?;
     let resolved = path.canonicalize().map_err(unreadable)?;
 
@@ -239,10 +238,9 @@ fn check_parents(path: &Path) -> Result<(), HookError> {
         .skip(1)
         .chain(resolved.ancestors().skip(1))
     {
-        let found =
-            std::fs::metadata(above).map_err(|error| fail(above, Cause::Unreadable(error)))?;
+        let found = std::fs::metadata(above).map_err(|error| Cause::Unreadable(error).at(above))?;
         if found.mode() & STICKY == 0 || !is_trusted(found.uid()) {
-            check_owner_and_mode(&found).map_err(|cause| fail(above, cause))?;
+            check_owner_and_mode(&found).map_err(|cause| cause.at(above))?;
         }
     }
     Ok(())
@@ -260,10 +258,7 @@ fn is_trusted(user: u32) -> bool {
 /// The same as for [`HookDirectory::read`], except that the text is not parsed as a hook.
 pub fn read_safe_text(path: &Path) -> Result<String, HookError> {
     check_parents(path)?;
-    read_text(path).map_err(|cause| HookError {
-        path: path.to_owned(),
-        cause,
-    })
+    read_text(path).map_err(|cause| cause.at(path))
 }
 
 /// Checks that only root and the current user can change or replace a file.
@@ -273,10 +268,7 @@ pub fn check_private_file(path: &Path) -> Result<(), HookError> {
     let metadata = std::fs::metadata(path).map_err(Cause::Unreadable);
     metadata
         .and_then(|found| check_owner_and_mode(&found))
-        .map_err(|cause| HookError {
-            path: path.to_owned(),
-            cause,
-        })
+        .map_err(|cause| cause.at(path))
 }
 
 fn read_names(path: &Path) -> Result<Vec<String>, Cause> {

@@ -33,14 +33,26 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// Creates an error about the nested setting `key`, reported at the line of `node`.
-    pub(super) fn inside(key: &str, node: &Node, what: &'static str, found: &str) -> Self {
+    pub(super) fn at(node: &Node, what: &'static str, found: &str) -> Self {
         Self {
             what,
             found: found.to_owned(),
             line: node.position.line,
-            below: Some(key.to_owned()),
+            below: None,
         }
+    }
+
+    /// Creates an error about the nested setting `key`, reported at the line of `node`.
+    pub(super) fn inside(key: &str, node: &Node, what: &'static str, found: &str) -> Self {
+        Self {
+            below: Some(key.to_owned()),
+            ..Self::at(node, what, found)
+        }
+    }
+
+    /// Reports the key `name`, which does not belong in its mapping.
+    pub(super) fn stray_key(name: &str, node: &Node, what: &'static str) -> Self {
+        Self::inside(name, node, what, &format!("the key `{name}`"))
     }
 }
 
@@ -48,12 +60,7 @@ impl Expected {
 pub(super) type Reader<T> = fn(&Node) -> Result<T, Expected>;
 
 pub(super) fn expected<T>(what: &'static str, found: &Node) -> Result<T, Expected> {
-    Err(Expected {
-        what,
-        found: describe(found),
-        line: found.position.line,
-        below: None,
-    })
+    Err(Expected::at(found, what, &describe(found)))
 }
 
 /// Unwraps `value`. If it is `None`, returns an error saying that `what` was expected at `node`.
@@ -288,13 +295,7 @@ pub(super) fn on_failure(node: &Node) -> Result<OnFailure, Expected> {
 pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
     const WHAT: &str = "{at-once: NUMBER}";
     if let Some(key) = node.other_keys(&[AT_ONCE]).next() {
-        let name = name_of(key);
-        return Err(Expected::inside(
-            &name,
-            key,
-            WHAT,
-            &format!("the key `{name}`"),
-        ));
+        return Err(Expected::stray_key(&name_of(key), key, WHAT));
     }
 
     let Some(value) = node.get(AT_ONCE) else {

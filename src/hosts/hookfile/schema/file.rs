@@ -558,14 +558,8 @@ impl Fields<'_> {
             return;
         };
 
-        self.problems.push(Problem {
-            line: Some(value.position.line),
-            kind: ProblemKind::Value {
-                key: second.to_owned(),
-                expected: "only one of `reload`, `restart` and `command`",
-                found: format!("`{first}` too"),
-            },
-        });
+        let what = "only one of `reload`, `restart` and `command`";
+        self.refuse(second, Expected::at(value, what, &format!("`{first}` too")));
     }
 
     /// Parses `files`. Appends its templates to `templates`, and returns the other items.
@@ -596,13 +590,8 @@ impl Fields<'_> {
             return self.report("min-healthy", turn::min_healthy(node));
         }
 
-        let error = Expected {
-            what: "`rollout` too, since all hosts change at once without it",
-            found: String::from("no `rollout`"),
-            line: node.position.line,
-            below: None,
-        };
-        self.report("min-healthy", Err(error))
+        let what = "`rollout` too, since all hosts change at once without it";
+        self.report("min-healthy", Err(Expected::at(node, what, "no `rollout`")))
     }
 
     /// Parses the settings that apply to all templates. `subjects` holds the hook's watched keys,
@@ -648,16 +637,9 @@ impl Fields<'_> {
             return;
         };
 
-        let key = String::from("on-failure");
-        let found = String::from("rollback");
-        self.problems.push(Problem {
-            line: self.mapping.get(&key).map(|value| value.position.line),
-            kind: ProblemKind::Value {
-                key,
-                expected,
-                found,
-            },
-        });
+        if let Some(value) = self.mapping.get("on-failure") {
+            self.refuse("on-failure", Expected::at(value, expected, "rollback"));
+        }
     }
 
     fn switch(&mut self, name: &str, default: bool) -> bool {
@@ -713,25 +695,26 @@ impl Fields<'_> {
 
     /// Returns the parsed value of the setting `name`. On an error, records the problem and returns `None`.
     fn report<T>(&mut self, name: &str, result: Result<T, Expected>) -> Option<T> {
-        match result {
-            Ok(value) => Some(value),
-            Err(Expected {
-                what,
-                found,
-                line,
-                below,
-            }) => {
-                let names: Vec<&str> = std::iter::once(name).chain(below.as_deref()).collect();
-                self.problems.push(Problem {
-                    line: Some(line),
-                    kind: ProblemKind::Value {
-                        key: names.join("."),
-                        expected: what,
-                        found,
-                    },
-                });
-                None
-            }
-        }
+        result.map_err(|error| self.refuse(name, error)).ok()
+    }
+
+    fn refuse(&mut self, name: &str, error: Expected) {
+        let key = match &error.below {
+            Some(below) => format!("{name}.{below}"),
+            None => name.to_owned(),
+        };
+        self.problems.push(to_problem(key, error));
+    }
+}
+
+/// Converts the `error` in the value of the setting `key`.
+pub(super) fn to_problem(key: String, error: Expected) -> Problem {
+    Problem {
+        line: Some(error.line),
+        kind: ProblemKind::Value {
+            key,
+            expected: error.what,
+            found: error.found,
+        },
     }
 }

@@ -6,7 +6,7 @@ use oxetcd_fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use oxetcd_template::quote::is_name;
 
 use super::field::Expected;
-use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
+use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping, to_problem};
 use super::path_item::list_template_nodes;
 use super::site;
 
@@ -101,14 +101,8 @@ pub fn parse_for_target(
 }
 
 fn to_site_error(error: Expected) -> KeyHookError {
-    KeyHookError::Content(vec![Problem {
-        line: Some(error.line),
-        kind: ProblemKind::Value {
-            key: error.below.unwrap_or_else(|| String::from("site")),
-            expected: error.what,
-            found: error.found,
-        },
-    }])
+    let key = error.below.as_deref().unwrap_or("site").to_owned();
+    KeyHookError::Content(vec![to_problem(key, error)])
 }
 
 impl KeySource {

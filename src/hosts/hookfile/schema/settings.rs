@@ -6,6 +6,7 @@ use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{Expected, as_name, as_str, expected, require};
+use super::template::WATCHED;
 
 /// The settings that are valid only in a hook with `templates` or `files`.
 pub(super) const NAMES: [&str; 6] = [
@@ -85,7 +86,6 @@ pub(super) fn vars(node: &Node, subjects: &[Subject]) -> Result<Vec<VarsKey>, Ex
 fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
     const KEY: &str = "a key that holds a YAML or JSON document, such as /config/web/vars.yml, without //, . or .. in it";
     const PLAIN: &str = "a key without a pattern, and with no placeholder other than ${host}";
-    const WATCHED: &str = "a key that the hook watches: at or below its `key`, and in v2 without a name that begins with _";
 
     let text = as_name(node).filter(|text| is_clean(text) && !text.contains(char::is_control));
     let text = require(text, KEY, node)?;

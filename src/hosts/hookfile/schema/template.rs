@@ -156,13 +156,7 @@ pub(super) fn find_watched(key: &str, subjects: &[Subject]) -> Option<String> {
 /// Rejects the settings of an item that are not `known`, or that have no effect.
 pub(super) fn check_names(node: &Node, known: &[&str], what: &'static str) -> Result<(), Expected> {
     if let Some(key) = node.other_keys(known).next() {
-        let name = field::name_of(key);
-        return Err(Expected::inside(
-            &name,
-            key,
-            what,
-            &format!("the key `{name}`"),
-        ));
+        return Err(Expected::stray_key(&field::name_of(key), key, what));
     }
     if let (Some(directory), None) = (node.get("check-dir"), node.get("check")) {
         return Err(Expected::inside(
@@ -184,12 +178,7 @@ pub(super) fn template(node: &Node) -> Result<Template, Expected> {
         .find(|key| node.get(key.name).is_some())
     {
         let what = "a template (rename `templates` to `files` for other kinds of item)";
-        return Err(Expected::inside(
-            key.name,
-            node,
-            what,
-            &format!("the key `{}`", key.name),
-        ));
+        return Err(Expected::stray_key(key.name, node, what));
     }
     check_names(node, &names(TEMPLATE_ITEM_KEYS), KEYS)?;
 

@@ -161,6 +161,7 @@ scenario_ssh_broken_service() {
   ssh_repack stopping 's/^Version: .*/&+stopping/' '2a systemctl stop shop'
   host_run h2 'systemctl stop shop; echo "# mine" >>/etc/credstore/etcd.cloud-config'
   within 30 shop_serves h4 h3
+  says "$(ssh_join 0 --host h2 --dry-run ../stopping.deb)" '^h2 +would change' '^warning: h2: .*shop'
   says "$(ssh_join 0 --host h2 ../stopping.deb)" '^h2 +changed' '^warning: h2: .*shop' '^warning: h2: its cloud-config was edited'
   host_run h2 'grep -qx "# mine" /etc/credstore/etcd.cloud-config && systemctl start shop'
 

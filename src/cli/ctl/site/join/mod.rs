@@ -177,7 +177,9 @@ impl Join<'_> {
         hosts: &[InspectedHost],
         mut problems: Vec<String>,
     ) -> Result<(), Exit> {
+        let is_dry_run = self.matches.get_flag("dry-run");
         let cluster = match self.login.holder.ask_members().await {
+            Standing::Accepted if is_dry_run => self.fetch_with_services().await?,
             Standing::Accepted => Cluster::fetch(self.session()).await?,
             Standing::Unknown => Cluster::default(),
             standing @ (Standing::Dropped | Standing::Foreign) => {
@@ -208,7 +210,7 @@ impl Join<'_> {
             )));
         }
 
-        if self.matches.get_flag("dry-run") {
+        if is_dry_run {
             return self.report(&plans, &cluster, "would change", None);
         }
         let sequence = Sequence {
@@ -220,11 +222,17 @@ impl Join<'_> {
         let login = self.log_in().await?;
         sequence.change_others(&plans).await?;
 
-        // Continue without the services, because they only add warnings to the report.
-        let mut joined = Cluster::fetch(self.session()).await?;
-        let site = self.login.header.name.as_str();
-        let _ = joined.read_services(self.session(), site).await;
+        let joined = self.fetch_with_services().await?;
         self.report(&plans, &joined, "changed", login)
+    }
+
+    async fn fetch_with_services(&self) -> Result<Cluster, Exit> {
+        let mut cluster = Cluster::fetch(self.session()).await?;
+
+        // Continue without the services, because they only add warnings to the report.
+        let site = self.login.header.name.as_str();
+        let _ = cluster.read_services(self.session(), site).await;
+        Ok(cluster)
     }
 
     /// Creates the roles that workers need, and logs in unless the present certificate works. Returns the message of a login.

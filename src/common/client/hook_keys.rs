@@ -85,10 +85,7 @@ impl Client {
 
     /// Fetches the readable prefixes from which hosts take hooks; none from a server that does not know them.
     pub async fn fetch_hook_groups(&self) -> Result<Vec<HookGroup>, RecordError> {
-        match records::parse(&self.send(&Request::page(HOOK_GROUPS_PATH)).await?) {
-            Err(error) if error.is_unsupported() => Ok(Vec::new()),
-            result => result,
-        }
+        self.fetch_optional_list(HOOK_GROUPS_PATH).await
     }
 
     /// Fetches the groups of hosts, with those of `rights` that each host lacks.
@@ -97,10 +94,7 @@ impl Client {
         rights: &[HostRight],
     ) -> Result<Vec<HookGroup>, RecordError> {
         let path = format!("{HOOK_GROUPS_PATH}?{}", HostRight::encode_all(rights));
-        match records::parse(&self.send(&Request::page(&path)).await?) {
-            Err(error) if error.is_unsupported() => Ok(Vec::new()),
-            result => result,
-        }
+        self.fetch_optional_list(&path).await
     }
 
     async fn fetch_hook_keys_at<T: DeserializeOwned>(

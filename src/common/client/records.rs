@@ -3,6 +3,7 @@
 use futures_util::future::select_ok;
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -101,23 +102,25 @@ impl Client {
 
     /// Fetches the readable keys that hooks use as templates; none from a server that does not know them.
     pub async fn fetch_template_uses(&self) -> Result<Vec<TemplateUse>, RecordError> {
-        match parse(&self.send(&Request::page(TEMPLATES_PATH)).await?) {
-            Err(error) if error.is_unsupported() => Ok(Vec::new()),
-            result => result,
-        }
+        self.fetch_optional_list(TEMPLATES_PATH).await
     }
 
     /// Fetches the hooks that render readable keys; none from a server that does not know them.
     pub async fn fetch_rendering_hooks(&self) -> Result<Vec<RenderingHook>, RecordError> {
-        match parse(&self.send(&Request::page(RENDERING_HOOKS_PATH)).await?) {
-            Err(error) if error.is_unsupported() => Ok(Vec::new()),
-            result => result,
-        }
+        self.fetch_optional_list(RENDERING_HOOKS_PATH).await
     }
 
     /// Fetches the hooks whose settings did not fit into a report; none from a server that does not know them.
     pub async fn fetch_unchecked_hooks(&self) -> Result<Vec<UncheckedHook>, RecordError> {
-        match parse(&self.send(&Request::page(UNCHECKED_HOOKS_PATH)).await?) {
+        self.fetch_optional_list(UNCHECKED_HOOKS_PATH).await
+    }
+
+    /// Reads the list at `path`. It is empty on a member whose release lacks that endpoint.
+    pub(super) async fn fetch_optional_list<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<Vec<T>, RecordError> {
+        match parse(&Box::pin(self.send(&Request::page(path))).await?) {
             Err(error) if error.is_unsupported() => Ok(Vec::new()),
             result => result,
         }
@@ -129,7 +132,7 @@ impl Client {
         host: &str,
         members: &[Address],
     ) -> Result<HostDrains, RecordError> {
-        let request = Request::page(&format_drain_path(host));
+        let request = Request::page(&format_host_path(host, "drain"));
         if members.is_empty() {
             return Err(Error::NoMember(Vec::new()).into());
         }
@@ -152,11 +155,20 @@ impl Client {
     /// Waits until a drain may have changed after a revision, and returns the records of this host. The member responds after
     /// 30 s at the latest; the caller sets the timeout.
     pub async fn wait_for_own_drains(&self, after: u64) -> Result<OwnRecords, RecordError> {
+        self.poll_own_records(after, "").await
+    }
+
+    /// Waits without a timeout for this host's records to change after the revision `after`.
+    pub(super) async fn poll_own_records<T: DeserializeOwned>(
+        &self,
+        after: u64,
+        options: &str,
+    ) -> Result<T, RecordError> {
         let request = Request {
             timeout: None,
-            ..Request::page(&format!("/v2/self?wait=true&after={after}"))
+            ..Request::page(&format!("/v2/self?wait=true&after={after}{options}"))
         };
-        self.send_as_host(&request).await
+        Box::pin(self.send_as_host(&request)).await
     }
 
     /// Begins a drain of a host, or of this one; without a reason, ends it. The drain of the other cause stays.
@@ -173,11 +185,7 @@ impl Client {
                 seen: Some(seen),
                 queue: None,
             };
-            let put = |path: &str| Request::json(Method::PUT, path, &command);
-            match host {
-                Some(host) => parse(&self.send(&put(&format_drain_path(host))).await?),
-                None => self.send_as_host(&put("/v2/self/drain")).await,
-            }
+            Box::pin(self.put_drain(host, "", &command)).await
         })
         .await
     }
@@ -191,26 +199,46 @@ impl Client {
         is_forced: bool,
     ) -> Result<Response, RecordError> {
         let mode = if is_forced { "force" } else { "try" };
-        let path = host.map_or_else(|| "/v2/self/drain".to_owned(), format_drain_path);
-        let mut command = DrainCommand {
+        let command = DrainCommand {
             cause: Cause::Operator,
             reason: Some(reason.to_owned()),
             queue: None,
             seen: Some(0),
         };
 
+        let query = format!("?mode={mode}");
+        self.put_drain_until_current(host, &query, command).await
+    }
+
+    /// Sends `command` again with the latest revision for as long as it is outdated.
+    async fn put_drain_until_current(
+        &self,
+        host: Option<&str>,
+        query: &str,
+        mut command: DrainCommand,
+    ) -> Result<Response, RecordError> {
         for _ in 0..ATTEMPTS_MAX {
-            let request = Request::json(Method::PUT, &format!("{path}?mode={mode}"), &command);
-            let response: Response = match host {
-                Some(_) => parse(&self.send(&request).await?)?,
-                None => self.send_as_host(&request).await?,
-            };
+            let response = Box::pin(self.put_drain(host, query, &command)).await?;
             if response.verdict != Verdict::Outdated {
                 return Ok(response);
             }
             command.seen = Some(response.revision);
         }
         Err(contended())
+    }
+
+    /// Sends `command` for `host`, or else for this host.
+    async fn put_drain(
+        &self,
+        host: Option<&str>,
+        query: &str,
+        command: &DrainCommand,
+    ) -> Result<Response, RecordError> {
+        let put = |path: &str| Request::json(Method::PUT, &format!("{path}{query}"), command);
+        match host {
+            Some(host) => parse(&self.send(&put(&format_host_path(host, "drain"))).await?),
+            None => self.send_as_host(&put("/v2/self/drain")).await,
+        }
     }
 
     /// Lets a host make the change that it waits for, whatever that takes down. Without a group, this covers all its
@@ -220,15 +248,9 @@ impl Client {
         host: &str,
         group: Option<&Group>,
     ) -> Result<Response, RecordError> {
-        let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
+        let path = format_host_path(host, "override");
         let command = serde_json::json!({"group": group});
-        let request = Request::json(
-            Method::POST,
-            &format!("/v2/hosts/{name}/override"),
-            &command,
-        );
-
-        let response = self.send(&request).await?;
+        let response = self.post_json(&path, &command).await?;
         if response.status == 404 && response.is_oxetcd {
             return Err(RecordError::Unsupported(format!(
                 "{} runs a release without overrides: upgrade all members, then see etcdctl cluster-version",
@@ -272,21 +294,13 @@ impl Client {
         if !own.has_shared_queue && reason.is_none() {
             return Ok(Response::new(own.revision, Verdict::Accepted));
         }
-        let mut command = DrainCommand {
+        let command = DrainCommand {
             cause: Cause::Reboot,
             reason: reason.map(str::to_owned),
             queue: own.has_shared_queue.then_some(queue),
             seen: Some(own.revision),
         };
-        for _ in 0..ATTEMPTS_MAX {
-            let request = Request::json(Method::PUT, "/v2/self/drain", &command);
-            let response: Response = self.send_as_host(&request).await?;
-            if response.verdict != Verdict::Outdated {
-                return Ok(response);
-            }
-            command.seen = Some(response.revision);
-        }
-        Err(contended())
+        self.put_drain_until_current(None, "", command).await
     }
 
     /// Waits until the queue status for a hook, or for this host's reboot, differs from `known`. The member responds after 30 s at
@@ -322,22 +336,13 @@ impl Client {
         let json = serde_json::json!(TurnWatch { group, known }).to_string();
         let turn = utf8_percent_encode(&json, NON_ALPHANUMERIC);
         // A worker of 0.2.0 names its host only at the paths that it knows.
-        let request = Request {
-            timeout: None,
-            ..Request::page(&format!(
-                "/v2/self?wait=true&after={after}&turn={turn}{options}"
-            ))
-        };
-        self.send_as_host(&request).await
+        self.poll_own_records(after, &format!("&turn={turn}{options}"))
+            .await
     }
 
     /// Fetches also the rollouts that overlap some prefixes, and asks hosts to confirm their files. Needs cluster version 5.
     pub async fn query_rollouts(&self, query: &RolloutQuery) -> Result<Overview, RecordError> {
-        parse(
-            &self
-                .send(&Request::json(Method::POST, "/v2/rollouts/query", query))
-                .await?,
-        )
+        parse(&self.post_json("/v2/rollouts/query", query).await?)
     }
 
     /// Fetches the hooks and the outcome of a change, or the hooks of some prefixes. Needs cluster version 6.
@@ -345,26 +350,19 @@ impl Client {
         &self,
         query: &ProgressQuery,
     ) -> Result<ChangeProgress, RecordError> {
-        let request = Request::json(Method::POST, "/v2/rollouts/progress", query);
-        parse(&self.send(&request).await?)
+        parse(&self.post_json("/v2/rollouts/progress", query).await?)
     }
 
     /// Begins or ends the pause of a rollout. Needs cluster version 6.
     pub async fn set_pause(&self, group: &Group, is_paused: bool) -> Result<(), RecordError> {
         let verb = if is_paused { "pause" } else { "unpause" };
-        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), group);
-
-        let response: Response = parse(&self.send(&request).await?)?;
-        if response.verdict != Verdict::Accepted {
-            return Err(contended());
-        }
-        Ok(())
+        let path = format!("/v2/rollouts/{verb}");
+        expect_accepted(&self.post_json(&path, group).await?)
     }
 
     /// Begins a restart. Needs cluster version 7.
     pub async fn restart(&self, restart: &RestartRequest) -> Result<(), RecordError> {
-        let request = Request::json(Method::POST, "/v2/rollouts/restart", restart);
-        let answer = self.send(&request).await?;
+        let answer = self.post_json("/v2/rollouts/restart", restart).await?;
         if answer.status == 404 {
             return Err(RecordError::Unsupported(format!(
                 "{} is older than 0.5.0, and {}",
@@ -373,20 +371,13 @@ impl Client {
             )));
         }
 
-        let response: Response = parse(&answer)?;
-        if response.verdict != Verdict::Accepted {
-            return Err(contended());
-        }
-        Ok(())
+        expect_accepted(&answer)
     }
 
     /// Ends all that a host holds up, and returns whether there was anything. Needs cluster version 5.
     pub async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
-        let path = format!(
-            "/v2/hosts/{}/release",
-            utf8_percent_encode(host, NON_ALPHANUMERIC)
-        );
-        let response: Value = parse(&self.send(&Request::json(Method::POST, &path, &())).await?)?;
+        let path = format_host_path(host, "release");
+        let response: Value = parse(&self.post_json(&path, &()).await?)?;
         Ok(response["released"] == true)
     }
 
@@ -429,11 +420,12 @@ impl Client {
         command: &OperatorCommand,
     ) -> Result<(), RecordError> {
         let verb = command.host.as_ref().map_or("resume", |_| "release");
-        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), command);
-        let response: Response = parse(&self.send(&request).await?)?;
-        (response.verdict == Verdict::Accepted)
-            .then_some(())
-            .ok_or_else(contended)
+        let path = format!("/v2/rollouts/{verb}");
+        expect_accepted(&self.post_json(&path, command).await?)
+    }
+
+    async fn post_json(&self, path: &str, body: &impl Serialize) -> Result<Answer, Error> {
+        Box::pin(self.send(&Request::json(Method::POST, path, body))).await
     }
 
     /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that.
@@ -495,9 +487,17 @@ where
     Err(contended())
 }
 
-fn format_drain_path(host: &str) -> String {
+fn format_host_path(host: &str, verb: &str) -> String {
     let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
-    format!("/v2/hosts/{name}/drain")
+    format!("/v2/hosts/{name}/{verb}")
+}
+
+fn expect_accepted(answer: &Answer) -> Result<(), RecordError> {
+    let response: Response = parse(answer)?;
+    if response.verdict != Verdict::Accepted {
+        return Err(contended());
+    }
+    Ok(())
 }
 
 fn contended() -> RecordError {

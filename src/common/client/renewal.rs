@@ -52,10 +52,6 @@ impl Client {
 
     /// Waits as [`Client::wait_for_own_drains`] does, but for minutes. The caller must notice a lost poll by its renewals.
     pub async fn wait_long_for_own_drains(&self, after: u64) -> Result<OwnRecords, RecordError> {
-        let request = Request {
-            timeout: None,
-            ..Request::page(&format!("/v2/self?wait=true&after={after}&long=true"))
-        };
-        self.send_as_host(&request).await
+        self.poll_own_records(after, "&long=true").await
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Method;
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 
@@ -190,15 +191,13 @@ async fn push_on(mut connection: Connection, json: Bytes) -> Option<Connection> 
 pub async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
     let socket = LocalDaemon::find(endpoints).socket();
     let socket = socket.ok_or_else(unknown_socket)?;
-    let response = send(&socket, Method::PUT, STATUS_PATH, to_json(push)).await;
+    let response = put_status(&socket, to_json(push)).await;
     if response.is_err()
         && let Some(smaller) = encode_for_older_daemon(push)
     {
-        return send(&socket, Method::PUT, STATUS_PATH, smaller)
-            .await
-            .map(drop);
+        return put_status(&socket, smaller).await;
     }
-    response.map(drop)
+    response
 }
 
 /// Tells the daemon that the stopped announcer of `service` will not return.
@@ -211,39 +210,32 @@ pub async fn report_retirement(client: &Client, service: &str) -> io::Result<()>
         retired: vec![service.to_owned()],
         items: Items::default(),
     };
-    send(&socket, Method::PUT, STATUS_PATH, to_json(&push))
-        .await
-        .map(drop)
+    put_status(&socket, to_json(&push)).await
 }
 
 /// Reads the report of this host from its daemon, without the statuses of the hooks.
 pub async fn read_own_report(client: &Client) -> io::Result<Report> {
-    read_report(client, &format!("{OWN_REPORT_PATH}?{WITHOUT_HOOKS}")).await
+    let path = format!("{OWN_REPORT_PATH}?{WITHOUT_HOOKS}");
+    read_json(client, &path, INTERVAL).await
 }
 
 pub async fn read_own_report_with_hooks(client: &Client) -> io::Result<Report> {
-    read_report(client, OWN_REPORT_PATH).await
+    read_json(client, OWN_REPORT_PATH, INTERVAL).await
 }
 
 /// Makes the daemon test new connections between this host and the cluster.
 pub async fn survey_contact(client: &Client) -> io::Result<ContactSurvey> {
-    let socket = client.local_daemon().find_report_socket(client).await;
-    let socket = socket.ok_or_else(unknown_socket)?;
-    let json = send_within(
-        SURVEY_TIMEOUT,
-        &socket,
-        Method::GET,
-        CONTACT_PATH,
-        Vec::new(),
-    )
-    .await?;
-    Ok(serde_json::from_slice(&json)?)
+    read_json(client, CONTACT_PATH, SURVEY_TIMEOUT).await
 }
 
-async fn read_report(client: &Client, path: &str) -> io::Result<Report> {
+async fn read_json<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    limit: Duration,
+) -> io::Result<T> {
     let socket = client.local_daemon().find_report_socket(client).await;
     let socket = socket.ok_or_else(unknown_socket)?;
-    let json = send(&socket, Method::GET, path, Vec::new()).await?;
+    let json = send_within(limit, &socket, Method::GET, path, Vec::new()).await?;
     Ok(serde_json::from_slice(&json)?)
 }
 
@@ -253,8 +245,9 @@ fn unknown_socket() -> io::Error {
     ))
 }
 
-async fn send(socket: &Address, method: Method, path: &str, body: Vec<u8>) -> io::Result<Bytes> {
-    send_within(INTERVAL, socket, method, path, body).await
+async fn put_status(socket: &Address, json: Vec<u8>) -> io::Result<()> {
+    send_within(INTERVAL, socket, Method::PUT, STATUS_PATH, json).await?;
+    Ok(())
 }
 
 /// Sends one request. It follows no redirect, which a standby of an earlier release would send.

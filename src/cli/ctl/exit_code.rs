@@ -109,6 +109,12 @@ impl Exit {
         }
     }
 
+    /// Appends `note` to the message, on a line of its own.
+    pub(super) fn with_note(mut self, note: &str) -> Self {
+        self.message += &format!("\n{note}");
+        self
+    }
+
     /// Returns whether a member has accepted the caller, and responded with an error of the API.
     pub(super) fn is_decided_by_cluster(&self) -> bool {
         self.api.is_some() && !self.is_unauthorized

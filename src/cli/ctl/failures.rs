@@ -18,37 +18,25 @@ const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it wit
      `show-output: readers`, so can those who may read all keys of the hook; a site's apply role needs \
      --show-output for a service with secrets";
 
-/// Returns the lines that explain the failure which [`find_failure`] finds.
+/// Describes a hook's last failure at or after an index. Waits briefly, because a rollout step can overtake the host's report.
 pub(super) async fn describe_failure(
     session: &Session,
     host: &str,
     hook: &str,
     min_index: u64,
 ) -> Vec<String> {
-    match find_failure(session, host, hook, min_index).await {
-        Some(failure) => format_failure(session, &failure),
-        None => Vec::new(),
-    }
-}
-
-/// Returns a hook's last failure at or after an index. Waits briefly, because a rollout step can overtake the host's report.
-pub(super) async fn find_failure(
-    session: &Session,
-    host: &str,
-    hook: &str,
-    min_index: u64,
-) -> Option<ListedFailure> {
     let polling = async {
         loop {
             for failure in read_failures(session, host).await? {
                 if failure.hook == hook && failure.index >= min_index {
-                    return Some(failure);
+                    return Some(format_failure(session, &failure));
                 }
             }
             sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(TIMEOUT, polling).await.ok()?
+    let found = timeout(TIMEOUT, polling).await;
+    found.ok().flatten().unwrap_or_default()
 }
 
 /// Reads the last failure of each hook of a host. Returns none if the request fails, as it does at a member before 0.4.0.

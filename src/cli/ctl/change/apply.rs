@@ -5,19 +5,18 @@ use std::time::Duration;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use tokio::time::timeout;
 
-use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest};
 
 use super::ChangeFlags;
-use super::check::{CheckedChange, ShownWarnings, check_change};
+use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
 use super::interruption::explain_interruptions;
 use super::queue::QueueWait;
 use super::report::ChangeReport;
-use super::unused_hooks::UnusedHooks;
 use super::wait::{ChangeWait, find_hooks};
 use super::write::PendingWrite;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AppliedFile, AwaitedHooks, ReportPolicy, print_progress};
+use crate::rollout::{AppliedFile, AwaitedHooks, print_progress};
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions};
 
@@ -67,10 +66,8 @@ struct ApplyFlags {
 /// A change that was written, with what the job had found out before the write.
 struct WrittenChange {
     change: AppliedChange,
-    plan: PlannedChange,
+    checked: CheckedChange,
     awaited: Option<AwaitedHooks>,
-    warnings: ShownWarnings,
-    unused: UnusedHooks,
 }
 
 pub(crate) fn command() -> Command {
@@ -121,43 +118,43 @@ async fn apply(
 
     let WrittenChange {
         change,
-        plan,
+        mut checked,
         awaited,
-        warnings,
-        mut unused,
     } = written?;
     report.add_change("change", &change, None)?;
+    let Some(hooks) = &awaited else {
+        return Ok(());
+    };
 
     let wanted = &keys.wanted;
-    let session = &session.with_secrecy(plan.is_secret);
+    let session = &session.with_secrecy(checked.plan.is_secret);
     let file = AppliedFile {
         session,
         wanted,
-        plan: &plan,
+        plan: &checked.plan,
         index: change.index,
-        policy: ReportPolicy::KEYS,
+        is_site: false,
     };
     let mut wait = ChangeWait {
         session,
+        hooks,
         verb: queue.to_verb(flags.undo_on_failure),
         change: &change,
         file: Some(&file),
         limit,
         report,
     };
-    let Some(hooks) = &awaited else {
-        return Ok(());
-    };
-    let following = Box::pin(wait.follow(hooks, queue.deadline()));
+
+    let following = Box::pin(wait.follow(queue.deadline()));
     let result = if hooks.has_outcomes {
-        unused.guard_wait(session, following).await
+        checked.unused.guard_wait(session, following).await
     } else {
         following.await
     };
 
     // Print any template warnings that have appeared since the change was applied. Use a timeout,
     // because the cluster may have stopped responding while this command waited for the hosts.
-    let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, keys)).await;
+    let _ = timeout(RESPONSE_TIMEOUT, checked.warnings.print_new(session, keys)).await;
     result
 }
 
@@ -170,14 +167,9 @@ async fn try_write(
     queue: &mut QueueWait,
     report: &mut ChangeReport,
 ) -> Result<Option<WrittenChange>, Exit> {
-    let CheckedChange {
-        plan,
-        watched,
-        unused,
-        warnings,
-    } = check_change(session, keys, report).await?;
+    let checked = check_change(session, keys, report).await?;
     let wanted = &keys.wanted;
-    let session = &session.with_secrecy(plan.is_secret);
+    let session = &session.with_secrecy(checked.plan.is_secret);
 
     let mut awaited = None;
     if flags.change.wait {
@@ -188,7 +180,7 @@ async fn try_write(
         flags.undo_on_failure && awaited.as_ref().is_some_and(|hooks| hooks.has_outcomes);
     let request = ApplyRequest {
         wanted: wanted.clone(),
-        expect: Some(plan.state.clone()),
+        expect: Some(checked.plan.state.clone()),
         message: flags.change.message.clone().unwrap_or_default(),
         undo_on_failure: is_guarded,
         secret: keys.is_secret(),
@@ -197,17 +189,15 @@ async fn try_write(
 
     let write = PendingWrite {
         request,
-        plan: &plan,
-        watched: &watched,
+        plan: &checked.plan,
+        watched: &checked.watched,
     };
     let sent = write
         .send(session, queue, report, |error| keys.explain(error))
         .await?;
     Ok(sent.map(|change| WrittenChange {
         change,
-        plan,
+        checked,
         awaited,
-        warnings,
-        unused,
     }))
 }

@@ -146,7 +146,7 @@ fn report_findings(
         return Ok(());
     }
     let json = findings.iter().map(|finding| to_json(finding, keys));
-    report.add("findings", "", json.collect())?;
+    report.add_json("findings", json.collect());
 
     let mut errors = Vec::new();
     for finding in findings {

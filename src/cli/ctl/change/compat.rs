@@ -28,15 +28,14 @@ impl UnguardedChange<'_> {
         &self,
         verb: Verb,
         waited: &KeysReport,
-        mut exit: Exit,
+        exit: Exit,
         report: &mut ChangeReport,
     ) -> Exit {
         let id = self.id;
         if let Some(reason) = self.find_objection(verb, waited) {
-            exit.message += &format!(
-                "\nchange {id} was not undone{reason}; to take it back, run etcdctl undo {id}"
-            );
-            return exit;
+            return exit.with_note(&format!(
+                "change {id} was not undone{reason}; to take it back, run etcdctl undo {id}"
+            ));
         }
 
         // Leave out the advice on ending the halt, which the undo outdates.
@@ -49,8 +48,7 @@ impl UnguardedChange<'_> {
         }
 
         if let Err(failure) = self.undo(report).await {
-            exit.message += &format!("\n{}", failure.reason());
-            return exit;
+            return exit.with_note(failure.reason());
         }
         lines.push(format!("change {id} was undone, which has ended the halt"));
         Exit::incomplete(lines.join("\n"))

@@ -11,9 +11,8 @@ use oxetcd_fleet::services::view::{ServiceHost, ServiceView};
 use oxetcd_rollout::verdict::{AwaitedInstances, Job, list_down};
 
 use super::report::ChangeReport;
-use crate::Exit;
 use crate::rollout::explain::{RESPONSE_TIMEOUT, to_line};
-use crate::rollout::{AwaitedHooks, Observer, WaitDeadline, describe_down, print_progress};
+use crate::rollout::{AwaitedHooks, Observer, WaitDeadline, describe_down, print_warning};
 use crate::session::Session;
 
 /// The instances whose fate the outcome of a change does not tell: those that were not down before it,
@@ -71,16 +70,12 @@ impl Bystanders {
 
 /// Warns of the hosts that are left out, or have another problem than an instance that is down.
 /// Also prints the caveats of `view`.
-pub(crate) fn report_doubts(
-    session: &Session,
-    view: &ServiceView,
-    report: &mut ChangeReport,
-) -> Result<(), Exit> {
+pub(crate) fn report_doubts(session: &Session, view: &ServiceView, report: &mut ChangeReport) {
     let warnings = list_warnings(view);
     for warning in &warnings {
-        print_progress(session, &to_line(&format!("etcdctl: warning: {warning}")));
+        print_warning(session, warning);
     }
-    report.add("healthWarnings", "", serde_json::json!(warnings))
+    report.add_json("healthWarnings", serde_json::json!(warnings));
 }
 
 /// Explains that a site is in force, except for the instances that are down in `view`.

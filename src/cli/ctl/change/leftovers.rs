@@ -4,9 +4,7 @@ use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::rollout::{ChangeProgress, UndoLeftover};
 
 use super::report::ChangeReport;
-use crate::Exit;
-use crate::rollout::explain::to_line;
-use crate::rollout::print_progress;
+use crate::rollout::print_warning;
 use crate::session::Session;
 
 /// Warns of the leftovers of an undo. Hosts and members before release 0.6.0 report none.
@@ -14,26 +12,25 @@ pub(super) fn report_leftovers(
     session: &Session,
     progress: &ChangeProgress,
     report: &mut ChangeReport,
-) -> Result<(), Exit> {
+) {
     if progress.awaits_leftovers {
-        let warning = "etcdctl: warning: a host has not reported whether the undo has left paths; etcdctl doctor counts them";
-        print_progress(session, warning);
-        report.add("awaitsLeftovers", "", serde_json::json!(true))?;
+        let warning =
+            "a host has not reported whether the undo has left paths; etcdctl doctor counts them";
+        print_warning(session, warning);
+        report.add_json("awaitsLeftovers", serde_json::json!(true));
     }
     if progress.leftovers.is_empty() {
-        return Ok(());
+        return;
     }
 
     for leftover in &progress.leftovers {
-        let warning = format!("etcdctl: warning: {}", describe(leftover));
-        print_progress(session, &to_line(&warning));
+        print_warning(session, &describe(leftover));
     }
     if progress.lacks_leftovers {
-        let warning =
-            "etcdctl: warning: the undo may have left more paths; etcdctl doctor counts them";
-        print_progress(session, warning);
+        let warning = "the undo may have left more paths; etcdctl doctor counts them";
+        print_warning(session, warning);
     }
-    report.add("leftovers", "", serde_json::json!(progress.leftovers))
+    report.add_json("leftovers", serde_json::json!(progress.leftovers));
 }
 
 fn describe(leftover: &UndoLeftover) -> String {

@@ -17,7 +17,7 @@ use super::revert::list_reverted;
 use super::verb::Verb;
 use crate::Exit;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{POLL_INTERVAL, WaitDeadline, fetch_queue, print_progress};
+use crate::rollout::{POLL_INTERVAL, WaitDeadline, fetch_queue, print_progress, print_warning};
 use crate::session::Session;
 
 /// The grace period before a job overtakes a stuck change. The restart of a hook service or a
@@ -192,7 +192,7 @@ impl QueueWait {
         session: &Session,
         passed: &ChangeQueue,
         report: &mut ChangeReport,
-    ) -> Result<(), Exit> {
+    ) {
         for id in &self.reverted {
             let line = format!("reverting change {id}, so that it reaches no further host");
             print_progress(session, &line);
@@ -205,7 +205,7 @@ impl QueueWait {
             warnings.push(NOT_EXCLUSIVE.to_owned());
         }
         for warning in &warnings {
-            print_progress(session, &format!("etcdctl: warning: {warning}"));
+            print_warning(session, warning);
         }
 
         let json = json!({
@@ -213,7 +213,7 @@ impl QueueWait {
             "skipped": Vec::from_iter(passed.ahead.iter().map(|change| change.id)),
             "warnings": warnings,
         });
-        report.add("queue", "", json)
+        report.add_json("queue", json);
     }
 
     fn list_blocking<'a>(&mut self, queue: &'a ChangeQueue, now: Instant) -> Vec<&'a OpenChange> {

@@ -34,6 +34,13 @@ impl ChangeReport {
         Ok(())
     }
 
+    /// Adds a field that has no text form.
+    pub(crate) fn add_json(&mut self, field: &str, json: Value) {
+        if self.output == Output::Json {
+            self.fields.insert(field.to_owned(), json);
+        }
+    }
+
     /// Adds a line such as `change 14: 1 changed, 1 removed`.
     pub(super) fn add_change(
         &mut self,

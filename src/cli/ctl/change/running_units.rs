@@ -8,9 +8,8 @@ use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_hookfile::units::is_shared_type;
 
 use super::report::ChangeReport;
-use crate::Exit;
-use crate::rollout::explain::{RESPONSE_TIMEOUT, to_line};
-use crate::rollout::print_progress;
+use crate::rollout::explain::RESPONSE_TIMEOUT;
+use crate::rollout::print_warning;
 use crate::session::Session;
 
 /// Warns of the units that still run on the hosts where a change has retired their services.
@@ -22,7 +21,7 @@ pub(super) async fn report_running_units(
     results: &[HookResult],
     is_undo: bool,
     report: &mut ChangeReport,
-) -> Result<(), Exit> {
+) {
     // A retirement is the only effect that is reported under the key of the hook itself.
     let mut retired = Vec::new();
     for result in results.iter().filter(|result| result.changed == Some(true)) {
@@ -31,15 +30,14 @@ pub(super) async fn report_running_units(
         }
     }
     let Some(&(site, _, _)) = retired.first() else {
-        return Ok(());
+        return;
     };
 
     let request = session.client.fetch_site_status(site);
     let Ok(Ok(status)) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await else {
-        let warning =
-            "etcdctl: warning: cannot check whether the units of the removed services still run";
-        print_progress(session, warning);
-        return Ok(());
+        let warning = "cannot check whether the units of the removed services still run";
+        print_warning(session, warning);
+        return;
     };
 
     let mut running = BTreeMap::<&str, BTreeSet<&str>>::new();
@@ -67,8 +65,8 @@ pub(super) async fn report_running_units(
         } else {
             String::from("because the site did not create that unit")
         };
-        let warning = format!("etcdctl: warning: {unit} still runs on {hosts}, {cause}");
-        print_progress(session, &to_line(&warning));
+        let warning = format!("{unit} still runs on {hosts}, {cause}");
+        print_warning(session, &warning);
     }
-    report.add("runningUnits", "", serde_json::json!(running))
+    report.add_json("runningUnits", serde_json::json!(running));
 }

@@ -15,7 +15,7 @@ use super::instances::Bystanders;
 use super::report::ChangeReport;
 use super::site_undo::refuse_retirement;
 use super::verb::Verb;
-use super::wait::{ChangeWait, add_note, find_hooks};
+use super::wait::{ChangeWait, find_hooks};
 use crate::rollout::{AwaitedHooks, WaitDeadline};
 use crate::session::{self, Session};
 use crate::site_names::{find_site, name_keys_in_error};
@@ -103,7 +103,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let undone = session.client.undo_change(&request).await?;
         report.add_change("change", &undone, Some(id))?;
 
+        let Some(hooks) = &awaited else {
+            return Ok(());
+        };
         let mut wait = ChangeWait {
+            hooks,
             session: &session.with_secrecy(entry.is_secret && !shows_output),
             verb: Verb::Undo,
             change: &undone,
@@ -112,10 +116,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             report: &mut report,
         };
         let deadline = WaitDeadline::new(limit);
-        let Some(hooks) = &awaited else {
-            return Ok(());
-        };
-        let waited = Box::pin(wait.follow(hooks, deadline.clone())).await;
+
+        let waited = Box::pin(wait.follow(deadline.clone())).await;
 
         let Some(bystanders) = bystanders else {
             return waited;
@@ -128,7 +130,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         report.mark_incomplete();
         Err(match waited {
             Ok(()) => Exit::incomplete(format!("change {id} is undone, but {losses}")),
-            Err(exit) => add_note(exit, &losses),
+            Err(exit) => exit.with_note(&losses),
         })
     });
 

@@ -27,16 +27,17 @@ use super::report::ChangeReport;
 use super::running_units::report_running_units;
 use super::verb::Verb;
 use crate::Exit;
-use crate::rollout::explain::{describe, to_line};
+use crate::rollout::explain::describe;
 use crate::rollout::{
-    AppliedFile, AwaitedHooks, FollowedChange, KeysReport, Observer, ReportPolicy, WaitDeadline,
-    explain_lagging, print_progress,
+    AppliedFile, AwaitedHooks, FollowedChange, KeysReport, Observer, WaitDeadline, explain_lagging,
+    print_warning,
 };
 use crate::session::Session;
 use crate::terminal::diff::to_safe_line;
 
 pub(crate) struct ChangeWait<'a> {
     pub(crate) session: &'a Session,
+    pub(crate) hooks: &'a AwaitedHooks,
     pub(crate) verb: Verb,
     pub(crate) change: &'a AppliedChange,
     /// The file of an apply. An undo has no values besides those of its change.
@@ -63,21 +64,17 @@ pub(super) async fn find_hooks(
 ) -> Result<AwaitedHooks, Exit> {
     let found = Box::pin(AwaitedHooks::find(session, api, prefixes)).await;
     let note = "nothing was changed, since --wait found no rollout or hook to follow";
-    found.map_err(|exit| add_note(exit, note))
+    found.map_err(|exit| exit.with_note(note))
 }
 
-impl<'a> ChangeWait<'a> {
+impl ChangeWait<'_> {
     /// Waits until the keys are in force on the hosts. Fails with an explanation if they are not.
-    pub(super) async fn follow(
-        &mut self,
-        hooks: &'a AwaitedHooks,
-        deadline: WaitDeadline,
-    ) -> Result<(), Exit> {
-        let job = self.to_job(hooks);
-        let mut observer = Observer::new(self.session, hooks, self.file, job, deadline);
+    pub(super) async fn follow(&mut self, deadline: WaitDeadline) -> Result<(), Exit> {
+        let job = self.to_job();
+        let mut observer = Observer::new(self.session, self.hooks, self.file, job, deadline);
 
-        match self.await_fault(hooks, &mut observer).await? {
-            Some(fault) => Err(self.explain_fault(hooks, &observer, fault).await),
+        match self.await_fault(&mut observer).await? {
+            Some(fault) => Err(self.explain_fault(&observer, fault).await),
             None => Ok(()),
         }
     }
@@ -86,7 +83,6 @@ impl<'a> ChangeWait<'a> {
     pub(crate) async fn follow_site(
         &mut self,
         site: &str,
-        hooks: &'a AwaitedHooks,
         deadline: WaitDeadline,
     ) -> Result<AppliedSite, Exit> {
         let job = Job {
@@ -95,15 +91,13 @@ impl<'a> ChangeWait<'a> {
                 site: site.to_owned(),
                 only: None,
             }),
-            ..self.to_job(hooks)
+            ..self.to_job()
         };
-        let mut observer = Observer::new(self.session, hooks, self.file, job, deadline);
+        let mut observer = Observer::new(self.session, self.hooks, self.file, job, deadline);
 
-        let health = match self.await_fault(hooks, &mut observer).await? {
-            Some(fault @ Fault::Instances) => {
-                Err(self.explain_fault(hooks, &observer, fault).await)
-            }
-            Some(fault) => return Err(self.explain_fault(hooks, &observer, fault).await),
+        let health = match self.await_fault(&mut observer).await? {
+            Some(fault @ Fault::Instances) => Err(self.explain_fault(&observer, fault).await),
+            Some(fault) => return Err(self.explain_fault(&observer, fault).await),
             None => Ok(()),
         };
         Ok(AppliedSite {
@@ -113,34 +107,35 @@ impl<'a> ChangeWait<'a> {
         })
     }
 
-    fn to_job(&self, hooks: &AwaitedHooks) -> Job {
+    fn to_job(&self) -> Job {
         Job {
             goal: match self.verb {
                 Verb::Apply { .. } | Verb::Revert => Goal::File,
                 Verb::Undo => Goal::Undo,
             },
-            change: if hooks.has_outcomes {
+            change: if self.hooks.has_outcomes {
                 self.change.id
             } else {
                 None
             },
-            start: hooks.start.clone(),
-            allows_no_hooks: hooks.policy.allows_no_hooks,
+            start: self.hooks.start.clone(),
+            allows_no_hooks: self.hooks.is_site,
             ..Job::default()
         }
     }
 
-    fn policy(&self) -> ReportPolicy {
-        self.file.map_or(ReportPolicy::KEYS, |file| file.policy)
+    fn noun(&self) -> &'static str {
+        self.file.map_or("file", AppliedFile::noun)
+    }
+
+    /// Returns whether this applies a site. It then undoes a failure by default, and prints its own summary of the hosts.
+    fn applies_site(&self) -> bool {
+        self.file.is_some_and(|file| file.is_site)
     }
 
     /// Waits for the verdict, and reports the state of the hosts. Returns the fault unless the keys are in force.
-    async fn await_fault(
-        &mut self,
-        hooks: &AwaitedHooks,
-        observer: &mut Observer<'_>,
-    ) -> Result<Option<Fault>, Exit> {
-        let display = hooks.to_display(self.session);
+    async fn await_fault(&mut self, observer: &mut Observer<'_>) -> Result<Option<Fault>, Exit> {
+        let display = self.hooks.to_display(self.session);
         let ended = display.during(Box::pin(observer.await_verdict())).await;
         set_pending(None);
 
@@ -149,10 +144,11 @@ impl<'a> ChangeWait<'a> {
             && let Some(applied) = find(observer.seen.find_own_change())
         {
             let mut unwatched = own.progress.unwatched.clone();
-            if hooks.policy.allows_unwatched_keys {
+            if self.hooks.is_site {
+                // Some keys of a site are meant for no hook, such as the list of its hosts.
                 unwatched.clear();
             }
-            self.report_gaps(&applied.progress, unwatched)?;
+            self.report_gaps(&applied.progress, unwatched);
         }
 
         if let Some(decisive) = find(find_decisive_change(&observer.seen)) {
@@ -171,20 +167,15 @@ impl<'a> ChangeWait<'a> {
     }
 
     /// Builds the error for a fault. If the cluster has undone the change, first waits for that undo.
-    async fn explain_fault(
-        &mut self,
-        hooks: &AwaitedHooks,
-        observer: &Observer<'_>,
-        fault: Fault,
-    ) -> Exit {
+    async fn explain_fault(&mut self, observer: &Observer<'_>, fault: Fault) -> Exit {
         if let Some(waited) = &observer.keys
             && let Err(exit) = waited.to_result()
         {
-            return self.explain_keys(hooks, waited, exit).await;
+            return self.explain_keys(waited, exit).await;
         }
 
         let exit = match fault {
-            Fault::Change(id) => return Box::pin(self.explain_change(hooks, observer, id)).await,
+            Fault::Change(id) => return Box::pin(self.explain_change(observer, id)).await,
             Fault::Halted | Fault::Reversed(_) => {
                 unreachable!("only the present keys have this fault")
             }
@@ -222,20 +213,15 @@ impl<'a> ChangeWait<'a> {
         exit
     }
 
-    async fn explain_change(
-        &mut self,
-        hooks: &AwaitedHooks,
-        observer: &Observer<'_>,
-        id: u64,
-    ) -> Exit {
+    async fn explain_change(&mut self, observer: &Observer<'_>, id: u64) -> Exit {
         let exit = Exit::incomplete(self.describe_change(observer, id).await);
 
         match observer.find_change(id) {
             Some(failed) if failed.is_undone_by_cluster() => {
-                add_note(exit, &self.describe_undo(hooks, failed).await)
+                exit.with_note(&self.describe_undo(failed).await)
             }
             Some(failed) if failed.is_in_effect() => {
-                add_note(exit, &self.describe_standing(failed))
+                exit.with_note(&self.describe_standing(failed))
             }
             Some(_) | None => exit,
         }
@@ -256,25 +242,20 @@ impl<'a> ChangeWait<'a> {
             Some(_) | None => "has not succeeded",
         };
         let cause = self.describe_change(observer, id).await;
-        let noun = self.policy().noun;
+        let noun = self.noun();
         format!("{cause}\nchange {id} {state}, and it has keys of this {noun}")
     }
 
     /// Adds to `exit`, the failure of the present keys, what has become of the job's change.
-    async fn explain_keys(
-        &mut self,
-        hooks: &AwaitedHooks,
-        waited: &KeysReport,
-        exit: Exit,
-    ) -> Exit {
+    async fn explain_keys(&mut self, waited: &KeysReport, exit: Exit) -> Exit {
         let Some(id) = self.change.id else {
             let note = "this run changed no key; etcdctl history lists the earlier changes";
-            return add_note(exit, note);
+            return exit.with_note(note);
         };
-        if hooks.has_outcomes {
+        if self.hooks.has_outcomes {
             let note =
                 format!("change {id} was not undone, because the failure is about other keys");
-            return add_note(exit, &note);
+            return exit.with_note(&note);
         }
 
         let Some(file) = self.file else {
@@ -282,7 +263,7 @@ impl<'a> ChangeWait<'a> {
         };
         let failed = UnguardedChange {
             session: self.session,
-            hooks,
+            hooks: self.hooks,
             id,
             plan: file.plan,
             limit: self.limit,
@@ -292,7 +273,7 @@ impl<'a> ChangeWait<'a> {
 
     /// Builds the error for values that are not in force, although the job's change has not failed.
     fn explain_missing(&self, reason: &str) -> Exit {
-        let noun = self.policy().noun;
+        let noun = self.noun();
         Exit::incomplete(format!(
             "not all of the {noun} is in force\n{reason}\ncorrect the cause, and apply the {noun} again"
         ))
@@ -324,7 +305,7 @@ impl<'a> ChangeWait<'a> {
 
     /// Drops the states of the hosts after a success that has a summary of its own.
     fn select_hosts(&self, lines: String, has_succeeded: bool) -> String {
-        if has_succeeded && self.policy().has_host_summary {
+        if has_succeeded && self.applies_site() {
             return String::new();
         }
         lines
@@ -332,13 +313,7 @@ impl<'a> ChangeWait<'a> {
 
     /// Warns about the parts of the change that `--wait` cannot verify: hooks that could not be
     /// checked (for example on an older release), and changed prefixes that no hook watches.
-    fn report_gaps(
-        &mut self,
-        progress: &ChangeProgress,
-        mut unwatched: Vec<String>,
-    ) -> Result<(), Exit> {
-        let mut warnings = Vec::new();
-
+    fn report_gaps(&mut self, progress: &ChangeProgress, mut unwatched: Vec<String>) {
         for HookResult {
             host, group, stage, ..
         } in &progress.hooks
@@ -348,10 +323,11 @@ impl<'a> ChangeWait<'a> {
             }
 
             let show = format_host_command("show", host);
-            warnings.push(format!(
+            let warning = format!(
                 "{}: the change was not checked on {host}; see {show}",
                 describe(group)
-            ));
+            );
+            print_warning(self.session, &warning);
 
             let scope = KeyScope {
                 api: group.api,
@@ -362,18 +338,11 @@ impl<'a> ChangeWait<'a> {
         }
 
         for prefix in &unwatched {
-            warnings.push(format!(
-                "no state hook watches the changed keys of {prefix}"
-            ));
+            let warning = format!("no state hook watches the changed keys of {prefix}");
+            print_warning(self.session, &warning);
         }
 
-        for warning in warnings {
-            print_progress(
-                self.session,
-                &to_line(&format!("etcdctl: warning: {warning}")),
-            );
-        }
-        self.report.add("unwatched", "", json!(unwatched))
+        self.report.add_json("unwatched", json!(unwatched));
     }
 
     /// Adds the states of a change's hooks to the report, and warns of what the change has left behind.
@@ -386,11 +355,11 @@ impl<'a> ChangeWait<'a> {
         let json = followed.to_json(self.session).await;
         let hosts = self.select_hosts(followed.format_hosts(), followed.has_succeeded());
         self.report.add(field, &hosts, json)?;
-        report_leftovers(self.session, &followed.progress, self.report)?;
+        report_leftovers(self.session, &followed.progress, self.report);
 
         if followed.has_succeeded() {
             let results = &followed.progress.hooks;
-            return Box::pin(report_running_units(
+            Box::pin(report_running_units(
                 self.session,
                 results,
                 is_undo,
@@ -403,25 +372,20 @@ impl<'a> ChangeWait<'a> {
 
     /// Waits until the hosts have applied the automatic undo of a failed change. Returns a message
     /// that describes the result.
-    async fn describe_undo(&mut self, hooks: &AwaitedHooks, failed: &FollowedChange) -> String {
+    async fn describe_undo(&mut self, failed: &FollowedChange) -> String {
         let undone = format!("change {} was undone", failed.id);
         let Some(undo) = failed.progress.undone_by else {
             return format!("{undone}; etcdctl history shows whether the hosts have followed");
         };
 
-        match self.follow_undo(hooks, failed.id, undo).await {
+        match self.follow_undo(failed.id, undo).await {
             Ok(()) if failed.has_caused_halt() => format!("{undone}, which has ended the halt"),
             Ok(()) => undone,
             Err(exit) => format!("{undone}, but after that: {}", exit.reason()),
         }
     }
 
-    async fn follow_undo(
-        &mut self,
-        hooks: &AwaitedHooks,
-        failed: u64,
-        undo: u64,
-    ) -> Result<(), Exit> {
+    async fn follow_undo(&mut self, failed: u64, undo: u64) -> Result<(), Exit> {
         set_pending(Some(PendingWork::Undo(failed)));
         let counts = count_keys(self.session, undo).await?;
         self.report.add_change("undo", &counts, Some(failed))?;
@@ -432,8 +396,8 @@ impl<'a> ChangeWait<'a> {
             ..Job::default()
         };
         let deadline = WaitDeadline::new(self.limit);
-        let mut observer = Observer::new(self.session, hooks, None, job, deadline);
-        let display = hooks.to_display(self.session);
+        let mut observer = Observer::new(self.session, self.hooks, None, job, deadline);
+        let display = self.hooks.to_display(self.session);
         let ended = display.during(Box::pin(observer.await_verdict())).await;
         set_pending(None);
 
@@ -451,6 +415,7 @@ impl<'a> ChangeWait<'a> {
     /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.
     fn describe_standing(&self, followed: &FollowedChange) -> String {
         let id = followed.id;
+        let remedy = format!("correct the cause, and apply the {} again", self.noun());
         let is_own = self.change.id == Some(id);
         let wants_undo = self.verb
             == Verb::Apply {
@@ -463,12 +428,8 @@ impl<'a> ChangeWait<'a> {
 
         // An undo would bring back the abandoned change after a revert, and would retire running
         // services after a rebuild or a restore.
-        let policy = self.policy();
-        if self.verb == Verb::Revert || policy.undoes_by_default && !wants_undo {
-            return format!(
-                "change {id} stays in effect; correct the cause, and apply the {} again",
-                policy.noun
-            );
+        if self.verb == Verb::Revert || self.applies_site() && !wants_undo {
+            return format!("change {id} stays in effect; {remedy}");
         }
 
         let state = match &followed.progress.outcome {
@@ -478,16 +439,13 @@ impl<'a> ChangeWait<'a> {
             }) => {
                 // Do not suggest `etcdctl undo`, because whatever prevented the automatic undo may also apply to a
                 // manual undo.
-                return format!(
-                    "change {id} was not undone, because {reason}; correct the cause, and apply the {} again",
-                    policy.noun
-                );
+                return format!("change {id} was not undone, because {reason}; {remedy}");
             }
-            Some(ChangeOutcome::Failed { .. }) if wants_undo && !policy.undoes_by_default => {
+            Some(ChangeOutcome::Failed { .. }) if wants_undo && !self.applies_site() => {
                 "was not undone, because it was made without --undo-on-failure"
             }
             Some(ChangeOutcome::Failed { .. }) => "was not undone",
-            Some(_) | None if is_own && wants_undo && policy.undoes_by_default => {
+            Some(_) | None if is_own && wants_undo && self.applies_site() => {
                 "is still in progress, and will be undone if it fails"
             }
             Some(_) | None if is_own && wants_undo => {
@@ -501,28 +459,20 @@ impl<'a> ChangeWait<'a> {
     /// Appends a note to `exit` that the change was written, and that only the wait has failed.
     fn explain_error(&self, exit: Exit) -> Exit {
         let done = match self.verb {
-            Verb::Apply { .. } | Verb::Revert => self.policy().stored,
+            Verb::Apply { .. } | Verb::Revert if self.applies_site() => "the site is stored",
+            Verb::Apply { .. } | Verb::Revert => "the keys are applied",
             Verb::Undo => "the change is undone",
         };
-        add_note(
-            exit,
-            &format!("{done}, and only the wait has failed; see etcdctl rollout status"),
-        )
+        exit.with_note(&format!(
+            "{done}, and only the wait has failed; see etcdctl rollout status"
+        ))
     }
-}
-
-pub(super) fn add_note(mut exit: Exit, note: &str) -> Exit {
-    exit.message += &format!("\n{note}");
-    exit
 }
 
 /// Adds a note if the job's change has succeeded, so that `exit` is about the other keys of its file.
 fn note_success(observer: &Observer<'_>, exit: Exit) -> Exit {
     match find_decisive_change(&observer.seen) {
-        Some(id) => add_note(
-            exit,
-            &format!("change {id} has succeeded, and was not undone"),
-        ),
+        Some(id) => exit.with_note(&format!("change {id} has succeeded, and was not undone")),
         None => exit,
     }
 }

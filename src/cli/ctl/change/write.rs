@@ -75,7 +75,7 @@ impl PendingWrite<'_> {
             match sent {
                 Ok(change) => {
                     if let Some(passed) = &passed {
-                        queue.report(session, passed, report)?;
+                        queue.report(session, passed, report);
                     }
                     return Ok(Some(change));
                 }

@@ -25,38 +25,16 @@ pub(crate) struct AppliedFile<'a> {
     pub(crate) plan: &'a PlannedChange,
     /// The index at which the keys equalled the file.
     pub(crate) index: u64,
-    pub(crate) policy: ReportPolicy,
-}
-
-/// The policy for reporting a result, which differs between a keys file and a site.
-#[derive(Clone, Copy)]
-pub(crate) struct ReportPolicy {
-    /// The word for what was applied.
-    pub(crate) noun: &'static str,
-    /// The statement that the write has succeeded.
-    pub(crate) stored: &'static str,
-    /// Whether a success has a summary of its own, in place of the state of each hook.
-    pub(crate) has_host_summary: bool,
-    /// Whether a failure is undone without `--undo-on-failure`, unless that would be harmful.
-    pub(crate) undoes_by_default: bool,
-}
-
-impl ReportPolicy {
-    pub(crate) const KEYS: Self = Self {
-        noun: "file",
-        stored: "the keys are applied",
-        has_host_summary: false,
-        undoes_by_default: false,
-    };
-    pub(crate) const SITE: Self = Self {
-        noun: "site",
-        stored: "the site is stored",
-        has_host_summary: true,
-        undoes_by_default: true,
-    };
+    /// Whether the file is a site, and not a keys file.
+    pub(crate) is_site: bool,
 }
 
 impl AppliedFile<'_> {
+    /// Returns the word for the file in messages.
+    pub(crate) fn noun(&self) -> &'static str {
+        if self.is_site { "site" } else { "file" }
+    }
+
     /// Returns whether change `id` has written a key of the file that the job has left as it was.
     pub(super) async fn has_value_of(
         &self,
@@ -125,30 +103,17 @@ impl AppliedFile<'_> {
 
     /// Lists the changes below `prefix` since the job's write, newest first.
     async fn list_later_changes(&self, prefix: &str) -> Result<Vec<HistoryEntry>, RecordError> {
-        let mut later: Vec<HistoryEntry> = Vec::new();
-
-        loop {
-            let query = HistoryQuery {
-                key: Some(prefix.to_owned()),
-                api: Some(self.wanted.api),
-                before: later.last().map(|change| change.id),
-                limit: Some(PAGE_SIZE),
-                // Without the values, the history lists only the first keys of each change.
-                values: true,
-                ..HistoryQuery::default()
-            };
-            let page = self.session.client.fetch_history(&query).await?;
-
-            for change in page.changes {
-                if change.index <= self.index {
-                    return Ok(later);
-                }
-                later.push(change);
-            }
-            if !page.more {
-                return Ok(later);
-            }
-        }
+        let query = HistoryQuery {
+            key: Some(prefix.to_owned()),
+            api: Some(self.wanted.api),
+            limit: Some(PAGE_SIZE),
+            // Without the values, the history lists only the first keys of each change.
+            values: true,
+            ..HistoryQuery::default()
+        };
+        let is_later = |change: &HistoryEntry| change.index > self.index;
+        let changes = read_history_until(self.session, query, |change| !is_later(change)).await?;
+        Ok(changes.into_iter().take_while(is_later).collect())
     }
 }
 
@@ -160,5 +125,23 @@ pub(crate) async fn fetch_queue(
     match session.client.fetch_change_queue(query).await {
         Err(error) if error.is_final() => estimate_queue(session, wanted).await,
         result => result,
+    }
+}
+
+/// Reads whole pages of the history, newest first, until one has a change that `is_old_enough`.
+pub(super) async fn read_history_until(
+    session: &Session,
+    mut query: HistoryQuery,
+    is_old_enough: impl Fn(&HistoryEntry) -> bool,
+) -> Result<Vec<HistoryEntry>, RecordError> {
+    let mut changes = Vec::new();
+    loop {
+        let page = session.client.fetch_history(&query).await?;
+        let is_last = !page.more || page.changes.iter().any(&is_old_enough);
+        query.before = page.changes.last().map(|change| change.id);
+        changes.extend(page.changes);
+        if is_last || query.before.is_none() {
+            return Ok(changes);
+        }
     }
 }

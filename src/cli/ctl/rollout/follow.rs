@@ -30,6 +30,9 @@ const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The first interval between polls for a site, whose change can end within the usual one.
+const SITE_FIRST_PAUSE: Duration = Duration::from_millis(50);
+
 /// The minimum time to wait for hosts to confirm that they have reread their keys and hook files.
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
@@ -46,31 +49,8 @@ pub(crate) struct AwaitedHooks {
     groups: Vec<Group>,
     /// The state of the hooks when this command started.
     pub(crate) start: ChangeProgress,
-    pub(crate) policy: HookPolicy,
-}
-
-/// The policy for following a change, which differs between hand-written hooks and a site's services.
-#[derive(Clone, Copy)]
-pub(crate) struct HookPolicy {
-    /// Whether there may be no hook, because a change creates and retires the hooks themselves.
-    pub(crate) allows_no_hooks: bool,
-    /// Whether some keys are meant for no hook, such as the list of a site's hosts.
-    pub(crate) allows_unwatched_keys: bool,
-    /// The first interval between polls, if a change can end within the usual one.
-    first_pause: Option<Duration>,
-}
-
-impl HookPolicy {
-    const HAND_WRITTEN: Self = Self {
-        allows_no_hooks: false,
-        allows_unwatched_keys: false,
-        first_pause: None,
-    };
-    const SITE: Self = Self {
-        allows_no_hooks: true,
-        allows_unwatched_keys: true,
-        first_pause: Some(Duration::from_millis(50)),
-    };
+    /// Whether these are a site's services. There may then be none, because a change creates and retires them.
+    pub(crate) is_site: bool,
 }
 
 /// The last state of one change, and the progress lines that were printed for it.
@@ -90,7 +70,7 @@ impl AwaitedHooks {
             query: ProgressQuery::default(),
             groups: Vec::new(),
             start: ChangeProgress::default(),
-            policy: HookPolicy::HAND_WRITTEN,
+            is_site: false,
         }
     }
 
@@ -106,7 +86,7 @@ impl AwaitedHooks {
     ) -> Result<Self, Exit> {
         let overview = session.client.fetch_rollouts().await?;
         if overview.has_coordinator {
-            return Self::discover(session, api, prefixes, HookPolicy::HAND_WRITTEN).await;
+            return Self::discover(session, api, prefixes, false).await;
         }
 
         let prefixes = prefixes.to_vec();
@@ -119,20 +99,15 @@ impl AwaitedHooks {
 
     /// Finds the hooks of a site. There may be none yet, because the change itself creates them.
     pub(crate) async fn find_in_site(session: &Session, site: &str) -> Result<Self, Exit> {
-        Box::pin(Self::discover(
-            session,
-            Api::V2,
-            &layout::list_prefixes(site),
-            HookPolicy::SITE,
-        ))
-        .await
+        let prefixes = layout::list_prefixes(site);
+        Box::pin(Self::discover(session, Api::V2, &prefixes, true)).await
     }
 
     async fn discover(
         session: &Session,
         api: Api,
         prefixes: &[String],
-        policy: HookPolicy,
+        is_site: bool,
     ) -> Result<Self, Exit> {
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
         let query = ProgressQuery {
@@ -154,7 +129,7 @@ impl AwaitedHooks {
             }
 
             if !progress.lacks_reports || deadline.remaining().is_zero() {
-                if policy.allows_no_hooks {
+                if is_site {
                     break progress;
                 }
                 return Err(refuse_unwatched(session, query, &progress).await);
@@ -172,7 +147,7 @@ impl AwaitedHooks {
             query,
             groups: Vec::new(),
             start: progress,
-            policy,
+            is_site,
         };
         let selected = hooks.fetch_selected(session, &deadline).await?.rollouts;
         hooks.groups = selected.into_iter().map(|rollout| rollout.group).collect();
@@ -246,32 +221,14 @@ impl AwaitedHooks {
         deadline.retry(session, read).await
     }
 
-    /// Does the same as [`Self::fetch_present`] after a success, even if `--timeout` has run out since.
-    pub(crate) async fn fetch_effects(
-        &self,
-        session: &Session,
-    ) -> Result<ChangeProgress, RecordError> {
-        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
-        self.fetch_present(session, &deadline).await
-    }
-
-    /// Fetches each hook's result for change `id`, which has ended.
+    /// Reads the results of an ended change, or else the present state. The wait may have used up its deadline, so this has its own.
     pub(crate) async fn fetch_results(
         &self,
         session: &Session,
-        id: u64,
-    ) -> Result<Vec<HookResult>, RecordError> {
-        Ok(self.fetch_ended(session, id).await?.hooks)
-    }
-
-    /// Fetches the progress of change `id`, which has ended.
-    pub(crate) async fn fetch_ended(
-        &self,
-        session: &Session,
-        id: u64,
+        change: Option<u64>,
     ) -> Result<ChangeProgress, RecordError> {
         let query = ProgressQuery {
-            change: Some(id),
+            change,
             ..self.query.clone()
         };
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
@@ -338,10 +295,10 @@ impl ChangePoller {
         }
 
         let usual = choose_pause(overview, waited, deadline.remaining());
-        Ok(Some(match hooks.policy.first_pause {
-            Some(first) => usual.min(first.max(waited / 10)),
-            None => usual,
-        }))
+        if hooks.is_site {
+            return Ok(Some(usual.min(SITE_FIRST_PAUSE.max(waited / 10))));
+        }
+        Ok(Some(usual))
     }
 }
 

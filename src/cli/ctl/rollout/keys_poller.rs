@@ -8,11 +8,12 @@ use tokio::time::timeout;
 use oxetcd_agent::hook::read_state;
 use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
-use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
+use oxetcd_fleet::history::HistoryQuery;
 use oxetcd_fleet::rollout::{ChangeProgress, KeyScope, Overview, ProgressQuery};
 use oxetcd_rollout::verdict::{AwaitedKeys, JobObservations, KeysProgress, KeysVersion, Question};
 use oxetcd_template::watched::subject::Subject;
 
+use super::applied_file::read_history_until;
 use super::compat::backdate_versions;
 use super::deadline::WaitDeadline;
 use super::explain::RESPONSE_TIMEOUT;
@@ -95,7 +96,7 @@ impl<'a> KeysPoller<'a> {
             overview, present, ..
         } = &self.keys;
         let has_no_hooks = overview.rollouts.is_empty() && present.hooks.is_empty();
-        if has_no_hooks && !present.lacks_reports && !self.hooks.policy.allows_no_hooks {
+        if has_no_hooks && !present.lacks_reports && !self.hooks.is_site {
             return Err(Exit::refused("no state hook watches the keys any more"));
         }
         if self
@@ -139,7 +140,12 @@ impl<'a> KeysPoller<'a> {
                 && let Some(&oldest) = start.in_progress.iter().min()
             {
                 open.extend_from_slice(&start.in_progress);
-                history.extend(list_changes_since(self.session, api, oldest).await?);
+                let query = HistoryQuery {
+                    api: Some(api),
+                    ..HistoryQuery::default()
+                };
+                let paging = read_history_until(self.session, query, |change| change.id <= oldest);
+                history.extend(paging.await?);
             }
         }
 
@@ -215,27 +221,6 @@ impl<'a> KeysPoller<'a> {
             find_rollout(overview, &hook.group).is_some() || (has_all_hooks && !is_of_other_rollout)
         });
         Ok(selected)
-    }
-}
-
-async fn list_changes_since(
-    session: &Session,
-    api: Api,
-    oldest: u64,
-) -> Result<Vec<HistoryEntry>, RecordError> {
-    let mut changes = Vec::new();
-    let mut query = HistoryQuery {
-        api: Some(api),
-        ..HistoryQuery::default()
-    };
-
-    loop {
-        let page = session.client.fetch_history(&query).await?;
-        query.before = page.changes.last().map(|change| change.id);
-        changes.extend(page.changes);
-        if !page.more || query.before <= Some(oldest) {
-            return Ok(changes);
-        }
     }
 }
 

@@ -26,13 +26,13 @@ use clap::{Arg, ArgMatches, Command};
 use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
 
-pub(crate) use self::applied_file::{AppliedFile, ReportPolicy, fetch_queue};
+pub(crate) use self::applied_file::{AppliedFile, fetch_queue};
 pub(crate) use self::deadline::WaitDeadline;
 pub(crate) use self::follow::{AwaitedHooks, POLL_INTERVAL, explain_lagging};
 pub(crate) use self::followed::FollowedChange;
 pub(crate) use self::keys_report::KeysReport;
 pub(crate) use self::observer::{Observer, await_keys, describe_down};
-pub(crate) use self::progress::print_progress;
+pub(crate) use self::progress::{print_progress, print_warning};
 use self::selection::RolloutSelection;
 pub(crate) use self::status::explain_host;
 pub(crate) use self::suspects::name_suspects;

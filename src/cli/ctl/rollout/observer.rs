@@ -138,7 +138,7 @@ impl<'a> Observer<'a> {
             }
 
             Question::Effects => {
-                let present = self.hooks.fetch_effects(self.session).await;
+                let present = self.hooks.fetch_results(self.session, None).await;
                 let present = present.map_err(|error| explain("its hosts", "listed", &error))?;
                 self.seen.record_effects(&present);
             }
@@ -177,7 +177,7 @@ impl<'a> Observer<'a> {
             ChangeRole::Adopted => Some("is still in progress".to_owned()),
             ChangeRole::OtherKeys => self
                 .file
-                .map(|file| format!("has written other keys of the {}", file.policy.noun)),
+                .map(|file| format!("has written other keys of the {}", file.noun())),
         };
         if let Some(reason) = reason {
             let line = format!("following change {id}, which {reason}");
@@ -190,10 +190,10 @@ impl<'a> Observer<'a> {
     }
 
     async fn read_leftovers(&mut self, id: u64) {
-        let reading = timeout(RESPONSE_TIMEOUT, self.hooks.fetch_ended(self.session, id));
+        let reading = self.hooks.fetch_results(self.session, Some(id));
 
         // The outcome of the undo stands either way, and its report warns of the missing leftovers.
-        if let Ok(Ok(present)) = reading.await
+        if let Ok(Ok(present)) = timeout(RESPONSE_TIMEOUT, reading).await
             && let Some(poller) = self.pollers.get_mut(&id)
         {
             let progress = &mut poller.followed.progress;

@@ -1,5 +1,6 @@
 //! `etcdctl rollout pause`, `unpause`, `resume`, `release` and `override`: the commands that steer a rollout.
 
+use oxetcd_client::RecordError;
 use oxetcd_fleet::rollout::advice::{format_resume, format_undo, format_unpause};
 use oxetcd_fleet::rollout::{Group, ListedRollout, OperatorCommand, Overview, Phase};
 
@@ -23,11 +24,7 @@ pub(super) async fn set_pause(
     for rollout in &overview.rollouts {
         let group = &rollout.group;
         if let Err(error) = session.client.set_pause(group, is_paused).await {
-            let mut exit = Exit::from(error);
-            if exit.is_unauthorized {
-                let key = to_line(&group.label());
-                exit.message += &format!(": this needs write permission for {key}");
-            }
+            let mut exit = explain_refusal(error, group);
 
             // List the rollouts that were already updated. The command can partly succeed, because
             // the caller may have permission for only some rollouts.
@@ -228,4 +225,14 @@ fn refuse_host(name: &str) -> Exit {
     Exit::refused(format!(
         "the host {name} is in no such rollout: see etcdctl rollout status"
     ))
+}
+
+/// Names the permission that a refused command for the rollout of `group` lacks.
+pub(super) fn explain_refusal(error: RecordError, group: &Group) -> Exit {
+    let mut exit = Exit::from(error);
+    if exit.is_unauthorized {
+        let key = to_line(&group.label());
+        exit.message += &format!(": this needs write permission for {key}");
+    }
+    exit
 }

@@ -9,7 +9,7 @@ use oxetcd_rollout::verdict::AwaitedKeys;
 use oxetcd_system::host::stderr;
 
 use super::blockers::{describe_absent_followers, list_waiting_hooks};
-use super::explain::{SilentHosts, describe, name_phase};
+use super::explain::{SilentHosts, describe, name_phase, to_line};
 use super::hooks::{HookLine, format_label, name_stage};
 use crate::Output;
 use crate::session::Session;
@@ -90,7 +90,7 @@ impl WaitProgress {
             }
         }
         for warning in self.take_due_warnings(stuck, Instant::now()) {
-            print_progress(session, &format!("etcdctl: warning: {warning}"));
+            print_warning(session, &warning);
         }
 
         self.seen.len() > seen_before
@@ -200,6 +200,11 @@ pub(crate) fn print_progress(session: &Session, line: &str) {
     if session.output != Output::Json {
         print_above(|| stderr::line(line));
     }
+}
+
+/// Prints a warning as one line of progress.
+pub(crate) fn print_warning(session: &Session, text: &str) {
+    print_progress(session, &to_line(&format!("etcdctl: warning: {text}")));
 }
 
 /// Lists the current status line of each hook on each host. For hooks that take part in a rollout,

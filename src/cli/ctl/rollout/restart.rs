@@ -12,6 +12,7 @@ use oxetcd_fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
 use oxetcd_rollout::verdict::Fault;
 
 use super::explain::{describe, to_line};
+use super::operator::explain_refusal;
 use super::selection::RolloutSelection;
 use super::{AwaitedHooks, KeysReport, await_keys, timeout_option};
 use crate::session::{self, Session};
@@ -111,14 +112,8 @@ async fn request(session: &Session, group: &Group) -> Result<(), Exit> {
         id: format!("{key:.12}"),
     };
 
-    session.client.restart(&restart).await.map_err(|error| {
-        let mut exit = Exit::from(error);
-        if exit.is_unauthorized {
-            let key = to_line(&group.label());
-            exit.message += &format!(": this needs write permission for {key}");
-        }
-        exit
-    })
+    let sent = session.client.restart(&restart).await;
+    sent.map_err(|error| explain_refusal(error, group))
 }
 
 async fn wait(

@@ -6,10 +6,9 @@ use super::comparison::Comparison;
 use super::input::LoadedSite;
 use super::locate::format_diagnostic;
 use super::print::warning_to_json;
-use crate::Exit;
 use crate::change::ChangeReport;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::print_progress;
+use crate::rollout::{print_progress, print_warning};
 use crate::session::Session;
 
 /// Prints the warnings that the plan lacked, and adds them to `report`.
@@ -18,18 +17,18 @@ pub(super) async fn report_modes(
     site: &LoadedSite,
     comparison: &Comparison,
     report: &mut ChangeReport,
-) -> Result<(), Exit> {
+) {
     let plan = &comparison.plan;
     let mut files = plan.changes.iter().flat_map(|change| &change.effect.files);
     if !files.any(|file| file.action == Action::Add) {
-        return Ok(());
+        return;
     }
 
     let request = session.client.fetch_site_status(site.name());
     let Ok(Ok(status)) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await else {
-        let warning = "etcdctl: warning: cannot check the modes of adopted files; run etcdctl plan";
-        print_progress(session, warning);
-        return Ok(());
+        let warning = "cannot check the modes of adopted files; run etcdctl plan";
+        print_warning(session, warning);
+        return;
     };
 
     let mut warnings = warn_of_kept_modes(&PlanInput {
@@ -44,9 +43,8 @@ pub(super) async fn report_modes(
     for warning in &warnings {
         print_progress(session, &format_diagnostic(warning));
     }
-    report.add(
+    report.add_json(
         "adoptionFindings",
-        "",
         warnings.iter().map(warning_to_json).collect(),
-    )
+    );
 }

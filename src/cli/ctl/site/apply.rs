@@ -26,7 +26,7 @@ use crate::change::{
 };
 use crate::global::SHOW_OUTPUT;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AppliedFile, AwaitedHooks, ReportPolicy, print_progress};
+use crate::rollout::{AppliedFile, AwaitedHooks, print_progress};
 use crate::session::{self, Session};
 use crate::site_names::name_keys_in_error;
 use crate::steps::show_output_option;
@@ -304,10 +304,11 @@ impl<'a> SiteJob<'a> {
             wanted: &comparison.wanted,
             plan: &comparison.difference,
             index: change.index,
-            policy: ReportPolicy::SITE,
+            is_site: true,
         };
         let mut wait = ChangeWait {
             session: &session.with_secrecy(hides_output),
+            hooks,
             verb: self.queue.to_verb(comparison.allows_undo()),
             change,
             file: Some(&file),
@@ -315,7 +316,7 @@ impl<'a> SiteJob<'a> {
             report: &mut self.report,
         };
         let deadline = self.queue.deadline();
-        let following = Box::pin(wait.follow_site(self.site.name(), hooks, deadline.clone()));
+        let following = Box::pin(wait.follow_site(self.site.name(), deadline.clone()));
         let applied = match following.await {
             Ok(applied) => applied,
             Err(mut exit) => {
@@ -350,9 +351,9 @@ impl<'a> SiteJob<'a> {
             comparison,
             &mut self.report,
         ))
-        .await?;
+        .await;
         results::report_hosts(comparison, &applied.results, &mut self.report)?;
-        report_doubts(session, &applied.view, &mut self.report)?;
+        report_doubts(session, &applied.view, &mut self.report);
         applied.health
     }
 }

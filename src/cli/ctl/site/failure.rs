@@ -21,7 +21,7 @@ pub(super) async fn locate(
     hooks: &AwaitedHooks,
     id: u64,
 ) -> Option<String> {
-    let mut results = hooks.fetch_results(session, id).await.ok()?;
+    let mut results = hooks.fetch_results(session, Some(id)).await.ok()?.hooks;
     let overview = session.client.fetch_rollouts().await.ok()?;
     let find_halt = |result: &HookResult| {
         let reason = result.reason.as_deref().unwrap_or_default();

@@ -110,13 +110,13 @@ impl<'a> Login<'a> {
         let deadline = Instant::now() + FORMING_TIMEOUT;
         let mut is_first = true;
 
-        while let Err(mut exit) = create_roles(&holder.session, self.header).await {
+        while let Err(exit) = create_roles(&holder.session, self.header).await {
             if let standing @ (Standing::Dropped | Standing::Foreign) = holder.ask_members().await {
                 return Err(refuse_secret(standing, &self.credentials));
             }
             if Instant::now() >= deadline {
-                exit.message += "\nhint: check the addresses in `members`, and systemctl status etcd on each member";
-                return Err(exit);
+                let hint = "hint: check the addresses in `members`, and systemctl status etcd on each member";
+                return Err(exit.with_note(hint));
             }
 
             if is_first {

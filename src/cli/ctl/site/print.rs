@@ -49,17 +49,14 @@ pub(super) fn report_plan(
         .map(|note| json!({ "severity": "note", "check": null, "message": note, "file": null, "line": null }));
     let findings = plan.warnings.iter().map(warning_to_json).chain(notes);
 
-    report.add(
-        "changes",
-        "",
-        plan.changes.iter().map(change_to_json).collect(),
-    )?;
-    report.add("follows", "", follows.collect())?;
-    report.add("rights", "", rights.collect())?;
-    report.add("deletedSecrets", "", deleted_secrets.collect())?;
-    report.add("storedOnly", "", json!(plan.stored_only))?;
-    report.add("waits", "", json!(plan.waits))?;
-    report.add("findings", "", findings.collect())
+    report.add_json("changes", plan.changes.iter().map(change_to_json).collect());
+    report.add_json("follows", follows.collect());
+    report.add_json("rights", rights.collect());
+    report.add_json("deletedSecrets", deleted_secrets.collect());
+    report.add_json("storedOnly", json!(plan.stored_only));
+    report.add_json("waits", json!(plan.waits));
+    report.add_json("findings", findings.collect());
+    Ok(())
 }
 
 pub(super) fn format_plan(comparison: &Comparison) -> String {

@@ -67,12 +67,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     session::block_on(global.total_timeout, async {
         let (replacement, approver) = prepare(global, matches, &header, &credentials).await?;
-        let advise = |mut exit: Exit| {
-            exit.message += &format!(
-                "\nhint: keep {}, which has the new secret, and run this command again",
+        let advise = |exit: Exit| {
+            exit.with_note(&format!(
+                "hint: keep {}, which has the new secret, and run this command again",
                 credentials.pending_path().display()
-            );
-            exit
+            ))
         };
 
         replacement.add(&approver).await.map_err(advise)?;

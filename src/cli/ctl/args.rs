@@ -5,7 +5,7 @@ use std::io::{Read, stdin};
 use std::os::unix::ffi::OsStrExt;
 
 use clap::builder::{BoolishValueParser, ValueParser};
-use clap::{Arg, ArgAction, ArgMatches, ValueHint};
+use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, ValueHint};
 
 use oxetcd_client::Put;
 
@@ -68,6 +68,23 @@ pub(crate) fn ttl() -> Arg {
 /// The key. clap does not require it, since an unreachable cluster is reported before a missing key.
 pub(crate) fn key(help: &'static str) -> Arg {
     Arg::new("key").value_name("KEY").help(help)
+}
+
+/// Returns a positional argument that must be given.
+pub(crate) fn required(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
+    Arg::new(name)
+        .value_name(placeholder)
+        .required(true)
+        .help(help)
+}
+
+/// Returns the positional argument `file`, which is a path.
+pub(crate) fn file(help: &'static str) -> Arg {
+    Arg::new("file")
+        .value_name("FILE")
+        .value_parser(ValueParser::path_buf())
+        .value_hint(ValueHint::FilePath)
+        .help(help)
 }
 
 /// The value, any bytes; read from stdin if it is omitted.
@@ -167,6 +184,18 @@ pub(super) fn variable(name: &str) -> Option<String> {
 /// The string of an argument.
 pub(crate) fn text<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
     matches.get_one::<String>(name).map(String::as_str)
+}
+
+/// Reads the flags of a command that derives its parser.
+pub(crate) fn parse<T: FromArgMatches>(matches: &ArgMatches) -> Result<T, Exit> {
+    T::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))
+}
+
+/// Returns the subcommand of a command that requires one.
+pub(crate) fn subcommand(matches: &ArgMatches) -> Result<(&str, &ArgMatches), Exit> {
+    matches
+        .subcommand()
+        .ok_or_else(|| Exit::usage("expected a command"))
 }
 
 /// The number of an argument; none for 0, as in 0.4.

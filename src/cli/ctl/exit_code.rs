@@ -167,6 +167,14 @@ impl Exit {
         .unauthorized_if(answer.status == 401)
     }
 
+    /// Fails with the error of a response that is not a success.
+    pub(super) fn unless_success(answer: &Answer) -> Result<(), Self> {
+        if answer.is_success() {
+            return Ok(());
+        }
+        Err(Self::from_answer(answer))
+    }
+
     fn error(code: u8, message: impl Into<String>) -> Self {
         Self::plain(code, format!("{PREFIX}{}", message.into()))
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgMatches, Command, CommandFactory, Parser};
 use serde_json::json;
 
 use oxetcd_base::access::site_layout as layout;
@@ -22,7 +22,7 @@ use super::site_history::{add_public_values, format_site_diff};
 use super::site_names::{abbreviate_commit, find_site, name_rollout};
 use super::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use super::terminal::table;
-use super::{Exit, GlobalOptions};
+use super::{Exit, GlobalOptions, args};
 
 /// The maximum number of keys listed in one row of the history table.
 const NAMED_MAX: usize = 3;
@@ -102,8 +102,7 @@ pub(crate) fn command() -> Command {
 
 /// Lists changes, shows one change, or manages the tracked prefixes, depending on the flags.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let args =
-        HistoryArgs::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let args: HistoryArgs = args::parse(matches)?;
 
     let given = [&args.key, &args.track, &args.untrack];
     let given = given.into_iter().find_map(Option::as_deref);
@@ -159,7 +158,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                     .map(|prefix| label(prefix) + "\n")
                     .collect();
                 let json = json!({ "tracked": page.tracked });
-                return Ok(session.output.print_result(&text, &json)?);
+                return session.output.print_result(&text, &json);
             }
             list(session, &page, key, site)
         }
@@ -196,7 +195,7 @@ async fn track(session: &Session, api: Api, prefix: &str, is_tracked: bool) -> R
     };
     let text = format!("{} is {state}\n", label(&tracked));
     let json = json!({ "api": api, "prefix": tracked.prefix, "tracked": is_tracked });
-    Ok(session.output.print_result(&text, &json)?)
+    session.output.print_result(&text, &json)
 }
 
 /// Fetches the changes of a site's service, whose keys are below three prefixes.
@@ -408,7 +407,7 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
     if change.is_partial {
         text += "not all keys and values are kept: they were too large, or their prefix was untracked\n";
     }
-    Ok(session.output.print_result(&text, &json!(change))?)
+    session.output.print_result(&text, &json!(change))
 }
 
 fn format_diff(site: Option<&str>, diff: &KeyDiff, values: DiffValues) -> String {

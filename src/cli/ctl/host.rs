@@ -64,9 +64,7 @@ pub(crate) fn command() -> Command {
 
 /// Runs a subcommand.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("host: expected a command, such as list"));
-    };
+    let (verb, matches) = args::subcommand(matches)?;
     let name = auth::read_name(matches);
     match verb {
         "drain" | "resume" => return drain::run(global, verb, matches),
@@ -97,12 +95,12 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 async fn print_list(session: &Session) -> Result<(), Exit> {
     let list = list(session).await?;
     let text = host_print::format_hosts(&list.hosts, &list.revoked_tokens);
-    Ok(session.output.print_result(&text, &json!(list))?)
+    session.output.print_result(&text, &json!(list))
 }
 
 async fn print_ca(session: &Session) -> Result<(), Exit> {
     let issued: Issued = auth::parse(&send(session, Method::GET, "ca", None).await?)?;
-    Ok(session.output.print_result(&issued.ca, &json!(issued))?)
+    session.output.print_result(&issued.ca, &json!(issued))
 }
 
 /// Prints a host, or else a client, which has no daemon that reports.
@@ -115,9 +113,9 @@ async fn show(session: &Session, name: &str) -> Result<(), Exit> {
     let client = list.as_ref().and_then(|list| list.get(name));
     let client = client
         .ok_or_else(|| Exit::refused(format!("there is no host {name}: see etcdctl host list")))?;
-    Ok(session
+    session
         .output
-        .print_result(&host_print::format_client(client), &json!(client))?)
+        .print_result(&host_print::format_client(client), &json!(client))
 }
 
 async fn revoke(session: &Session, name: &str) -> Result<(), Exit> {

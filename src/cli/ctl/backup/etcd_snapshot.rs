@@ -123,5 +123,5 @@ pub(super) fn print_summary(backup: &Backup, origin: &Origin, format: Output) ->
         "bytes": bytes,
         "v3": { "revision": v3.revision, "keys": v3.keys, "leases": v3.leases },
     });
-    Ok(format.print_result(&table::aligned(head, &[row]), &json)?)
+    format.print_result(&table::aligned(head, &[row]), &json)
 }

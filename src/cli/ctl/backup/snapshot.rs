@@ -102,9 +102,7 @@ pub(crate) fn command() -> Command {
 
 /// Save, check or restore a backup.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("snapshot: expected save, status or restore"));
-    };
+    let (verb, matches) = args::subcommand(matches)?;
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Err(Exit::usage("snapshot: expected a file"));
     };
@@ -323,7 +321,7 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     let (text, json) = restore_as(file, data_dir, &name, matches, |path| {
         Ok((read(path, open(path)?)?, None))
     })?;
-    Ok(format.print_result(&text, &json)?)
+    format.print_result(&text, &json)
 }
 
 pub(crate) fn is_valid_name(name: &str) -> bool {
@@ -462,5 +460,5 @@ fn print_status(file: &Path, format: Output) -> Result<(), Exit> {
             table::aligned(["REVISION", "V3 KEYS", "LEASES"], &[row])
         );
     }
-    Ok(format.print_result(&text, &to_json(&backup))?)
+    format.print_result(&text, &to_json(&backup))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgMatches, Command, CommandFactory, Parser};
 use tokio::time::timeout;
 
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest};
@@ -18,7 +18,7 @@ use super::write::PendingWrite;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
 use crate::rollout::{AppliedFile, AwaitedHooks, print_progress};
 use crate::session::{self, Session};
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 const FILE_HELP: &str = "\
 Examples:
@@ -76,8 +76,7 @@ pub(crate) fn command() -> Command {
 
 /// Applies a keys file and, with `--wait`, waits for the hooks that watch its keys.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let mut flags =
-        ApplyFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let mut flags: ApplyFlags = args::parse(matches)?;
     flags.change.wait |= flags.undo_on_failure;
 
     let mut keys = flags.input.load(global)?;

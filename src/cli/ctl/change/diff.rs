@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHint};
+use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 
 use super::check::check_change;
 use super::file::{KeysFileFlags, list_new_values};
 use super::report::ChangeReport;
 use crate::hook::{DIRECTORY, render_changes};
-use crate::{Exit, GlobalOptions, session};
+use crate::{Exit, GlobalOptions, args, session};
 
 #[derive(Parser)]
 #[command(
@@ -43,8 +43,7 @@ pub(crate) fn command() -> Command {
 
 /// Runs `etcdctl diff`, which prints how the cluster's keys differ from those in a keys file.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let flags =
-        DiffFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let flags: DiffFlags = args::parse(matches)?;
     let mut keys = flags.input.load(global)?;
     let global = GlobalOptions {
         hides_values: keys.hides_values(),

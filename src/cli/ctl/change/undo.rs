@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgMatches, Command, CommandFactory, Parser};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
@@ -20,7 +20,7 @@ use crate::rollout::{AwaitedHooks, WaitDeadline};
 use crate::session::{self, Session};
 use crate::site_names::{find_site, name_keys_in_error};
 use crate::steps::show_output_option;
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 /// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
 /// hooks.
@@ -57,8 +57,7 @@ pub(crate) fn command() -> Command {
 
 /// Undoes a change and, with `--wait`, waits for the hooks that watch its keys.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let UndoFlags { id, change, force } =
-        UndoFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let UndoFlags { id, change, force } = args::parse(matches)?;
     let (global, limit) = change.split_timeout(global);
     let request = UndoRequest {
         id,

@@ -58,9 +58,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             ..Request::page(PAGE)
         };
         let answer = session.client.send(&request).await?;
-        if !answer.is_success() {
-            return Err(Exit::from_answer(&answer));
-        }
+        Exit::unless_success(&answer)?;
         if session.output == Output::Json {
             return Ok(output::print(&String::from_utf8_lossy(&answer.body))?);
         }

@@ -75,9 +75,7 @@ fn parse_number(text: &str) -> Result<Number, String> {
 /// Print or change settings.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
-        let Some((verb, matches)) = matches.subcommand() else {
-            return Err(Exit::usage("config: expected get or set"));
-        };
+        let (verb, matches) = args::subcommand(matches)?;
         let page = PeerPage::settings_path();
         let setting = args::text(matches, "setting");
         if verb == "get" {
@@ -110,9 +108,7 @@ async fn send(session: &Session, request: &Request, setting: Option<&str>) -> Re
             "the cluster does not support settings; only etcd 0.4 and oxetcd do",
         ));
     }
-    if !answer.is_success() {
-        return Err(Exit::from_answer(&answer));
-    }
+    Exit::unless_success(&answer)?;
     let text = String::from_utf8_lossy(&answer.body);
     let Ok(settings) = serde_json::from_str::<Map<String, Value>>(&text) else {
         return Err(Exit::refused(format!(

@@ -32,9 +32,7 @@ pub(crate) fn command() -> Command {
 
 /// Create a token.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((_, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("discovery: expected new"));
-    };
+    let (_, matches) = args::subcommand(matches)?;
     let url = args::text(matches, "url").unwrap_or_default();
     let (service, path) = parse_url(url)?;
     let query =
@@ -46,9 +44,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             .send(&request)
             .await
             .map_err(|error| Exit::unreachable(format!("{url}: {error}")))?;
-        if !answer.is_success() {
-            return Err(Exit::from_answer(&answer));
-        }
+        Exit::unless_success(&answer)?;
         let token = String::from_utf8_lossy(&answer.body);
         if !token.contains("://") {
             return Err(Exit::refused(format!(
@@ -57,7 +53,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         let url = token.trim();
         let json = json!({ "url": url });
-        Ok(global.output.print_result(&format!("{url}\n"), &json)?)
+        global.output.print_result(&format!("{url}\n"), &json)
     })
 }
 

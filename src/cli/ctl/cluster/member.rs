@@ -1,6 +1,6 @@
 //! `etcdctl member list` and `etcdctl member remove`.
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -13,8 +13,8 @@ use oxetcd_system::host::stderr;
 use crate::health::survey::{self, Answered, Survey};
 use crate::members::{self, Member};
 use crate::session::{self, Session};
-use crate::terminal::{output, table};
-use crate::{Exit, GlobalOptions, Output, args};
+use crate::terminal::table;
+use crate::{Exit, GlobalOptions, args};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -31,10 +31,11 @@ pub(crate) fn command() -> Command {
                 .override_usage("etcdctl member remove NAME")
                 .after_help("Example: etcdctl member remove n3")
                 .args([
-                    Arg::new("name")
-                        .value_name("NAME")
-                        .required(true)
-                        .help("Name or ID of the member, as printed by member list."),
+                    args::required(
+                        "name",
+                        "NAME",
+                        "Name or ID of the member, as printed by member list.",
+                    ),
                     args::rest(),
                 ]),
         ])
@@ -86,30 +87,20 @@ async fn list(session: &Session) -> Result<(), Exit> {
         client_urls: &member.client_urls,
         peer_urls: &member.peer_urls,
     });
-    match session.output {
-        Output::Json => {
-            let rows: Vec<Row<'_>> = rows.collect();
-            // Strings always have a JSON form.
-            let text = serde_json::to_string(&rows).unwrap_or_default();
-            output::print(&format!("{text}\n"))?;
-        }
-        Output::Simple | Output::Extended => {
-            let rows: Vec<[String; 5]> = rows
-                .map(|row| {
-                    let urls = |urls: &[String]| urls.join(",");
-                    [
-                        String::from(row.name),
-                        String::from(row.state),
-                        urls(row.client_urls),
-                        urls(row.peer_urls),
-                        String::from(row.id),
-                    ]
-                })
-                .collect();
-            let head = ["NAME", "STATE", "CLIENT", "PEER", "ID"];
-            output::print(&table::aligned(head, &rows))?;
-        }
-    }
+    let rows = Vec::from_iter(rows);
+
+    let cells = rows.iter().map(|row| {
+        [
+            String::from(row.name),
+            String::from(row.state),
+            row.client_urls.join(","),
+            row.peer_urls.join(","),
+            String::from(row.id),
+        ]
+    });
+    let head = ["NAME", "STATE", "CLIENT", "PEER", "ID"];
+    let text = table::aligned(head, &Vec::from_iter(cells));
+    session.output.print_result(&text, &rows)?;
     survey::refuse_split(&survey.conflicts)
 }
 
@@ -132,9 +123,7 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     } else {
         send_removal_by_id(session, member).await?
     };
-    if !answer.is_success() {
-        return Err(Exit::from_answer(&answer));
-    }
+    Exit::unless_success(&answer)?;
     let text = format!("Removed member {} from cluster\n", name_or_id(member));
     let json = json!({ "removed": { "name": member.name, "id": member.id } });
     session.output.print_result(&text, &json)?;

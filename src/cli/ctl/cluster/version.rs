@@ -47,9 +47,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 response.member
             )));
         }
-        if !response.is_success() {
-            return Err(Exit::from_answer(&response));
-        }
+        Exit::unless_success(&response)?;
         if session.output == Output::Json {
             return Ok(output::print(&String::from_utf8_lossy(&response.body))?);
         }

@@ -80,9 +80,7 @@ async fn check_member(client: &Client) -> Result<(), Exit> {
                 answer.member
             )));
         }
-        if !answer.is_success() {
-            return Err(Exit::from_answer(&answer));
-        }
+        Exit::unless_success(&answer)?;
     }
     Ok(())
 }

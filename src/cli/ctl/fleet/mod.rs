@@ -68,7 +68,7 @@ pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
 pub(super) async fn list(session: &Session) -> Result<(), Exit> {
     let view = read(session).await?;
     let text = print::format_hosts(&view.hosts);
-    Ok(session.output.print_result(&text, &json!(view))?)
+    session.output.print_result(&text, &json!(view))
 }
 
 /// Prints one host. Returns false if there is none with this name.

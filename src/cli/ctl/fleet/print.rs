@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use oxetcd_fleet::report::view::{Check, Host, Presence, format_age};
 use oxetcd_fleet::report::{ANNOUNCED, HOLDING, Item, Level};
 
-use crate::terminal::table;
+use crate::terminal::table::{self, or_dash};
 
 /// The number of items that a cell names; it counts the others.
 const NAMED_MAX: usize = 3;
@@ -183,8 +183,4 @@ fn format_seen(host: &Host) -> String {
         Some(0) => "now".to_owned(),
         Some(seconds) => format_age(seconds),
     }
-}
-
-fn or_dash(text: Option<&str>) -> String {
-    text.unwrap_or("-").to_owned()
 }

@@ -65,7 +65,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         Ok(None) => {
             let text = "all members have every CA; only root can check the enrolled hosts";
             if findings.is_empty() {
-                findings.push(finding(Level::Good, CHECK, text, ""));
+                findings.push(finding(Level::Ok, CHECK, text, ""));
             }
             return findings;
         }
@@ -149,7 +149,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
             hosts.len(),
             all.len()
         );
-        findings.push(finding(Level::Good, CHECK, text, ""));
+        findings.push(finding(Level::Ok, CHECK, text, ""));
     }
     findings.extend(expiries);
     findings.extend(check_tokens(&hosts, &list.tokens.unwrap_or_default()));

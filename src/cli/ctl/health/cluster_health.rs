@@ -8,8 +8,8 @@ use oxetcd_client::Get;
 
 use super::survey::{self, Answered, Route, Survey};
 use crate::session::{self, Session};
-use crate::terminal::{output, table};
-use crate::{Exit, GlobalOptions, Output};
+use crate::terminal::table;
+use crate::{Exit, GlobalOptions};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -42,17 +42,8 @@ pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
         let survey = Survey::take(session).await?;
         let all = join_all(survey.members.iter().map(|one| check(session, one))).await;
         let healthy = all.iter().filter(|health| health.healthy).count();
-        let text = match session.output {
-            Output::Json => {
-                // Strings always have a JSON form.
-                let text = serde_json::to_string(&all).unwrap_or_default();
-                format!("{text}\n")
-            }
-            Output::Simple | Output::Extended => {
-                format_table(&all, healthy, !survey.conflicts.is_empty())
-            }
-        };
-        output::print(&text)?;
+        let text = format_table(&all, healthy, !survey.conflicts.is_empty());
+        session.output.print_result(&text, &all)?;
         survey::refuse_split(&survey.conflicts)?;
         Exit::unless_healthy(healthy == all.len() && healthy > 0)
     })

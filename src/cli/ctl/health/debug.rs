@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command as Process;
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command};
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -19,7 +19,7 @@ use crate::hook::STATE_DIRECTORY;
 use crate::session::{self, Session};
 use crate::terminal::output;
 use crate::terminal::progress::Progress;
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 /// The endpoints requested from each member.
 const PAGES: [&str; 7] = [
@@ -55,12 +55,7 @@ pub(crate) fn command() -> Command {
              are left out. Review it before you publish it: it contains host names and addresses.",
         )
         .arg(
-            Arg::new("file")
-                .value_name("FILE")
-                .required(true)
-                .value_parser(value_parser!(PathBuf))
-                .value_hint(ValueHint::FilePath)
-                .help("Output file; - for stdout."),
+            args::file("Output file; - for stdout.").required(true),
         )
 }
 
@@ -83,7 +78,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             .map_err(|error| Exit::usage(format!("cannot write {}: {error}", file.display())))?;
         let text = format!("written to {}\n", file.display());
         let json = json!({ "file": file });
-        Ok(session.output.print_result(&text, &json)?)
+        session.output.print_result(&text, &json)
     })
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: boo
     findings.extend(joining(&members));
     if !has_expiry {
         findings.push(finding(
-            Level::Good,
+            Level::Ok,
             expiry::CHECK,
             "no certificate expires within 30 days",
             "",
@@ -94,7 +94,7 @@ pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: boo
             }
         }
         if findings.len() == before {
-            findings.push(finding(Level::Good, check, good, ""));
+            findings.push(finding(Level::Ok, check, good, ""));
         }
     }
     findings
@@ -107,7 +107,7 @@ fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
     });
     let silent: Vec<String> = silent.collect();
     if silent.is_empty() {
-        finding(Level::Good, "members", "all members answer", "")
+        finding(Level::Ok, "members", "all members answer", "")
     } else {
         let advice = if answered.iter().any(expiry::is_cause) {
             "renew the expired certificates, and remove no member: it may be running"
@@ -180,7 +180,7 @@ fn quorum(answered: &[Answered], members: &[Member<'_>], has_quorum: bool) -> Fi
         _ => "",
     };
     let level = if advice.is_empty() {
-        Level::Good
+        Level::Ok
     } else {
         Level::Warning
     };
@@ -218,12 +218,9 @@ fn leaders(members: &[Member<'_>]) -> Finding {
     names.sort();
     names.dedup();
     match names.as_slice() {
-        [leader] if !leader.is_empty() => finding(
-            Level::Good,
-            check,
-            format!("all members follow {leader}"),
-            "",
-        ),
+        [leader] if !leader.is_empty() => {
+            finding(Level::Ok, check, format!("all members follow {leader}"), "")
+        }
         [_] | [] => finding(
             Level::Problem,
             check,
@@ -257,7 +254,7 @@ fn lag(members: &[Member<'_>]) -> Finding {
         .filter(|(_, report)| last - applied(report) > LAG_MAX);
     let behind: Vec<&str> = behind.map(|(name, _)| *name).collect();
     if behind.is_empty() {
-        finding(Level::Good, "replication", "all members are up to date", "")
+        finding(Level::Ok, "replication", "all members are up to date", "")
     } else {
         finding(
             Level::Warning,
@@ -281,7 +278,7 @@ fn clocks(members: &[Member<'_>]) -> Finding {
             "synchronize them (chrony, systemd-timesyncd); TTLs do not depend on them, certificates do",
         )
     } else {
-        finding(Level::Good, "clocks", "the clocks of the members agree", "")
+        finding(Level::Ok, "clocks", "the clocks of the members agree", "")
     }
 }
 
@@ -295,7 +292,7 @@ fn versions(members: &[Member<'_>]) -> Finding {
     if releases.len() <= 1 {
         let version: String = releases.into_keys().collect();
         return finding(
-            Level::Good,
+            Level::Ok,
             "versions",
             format!("all members run {version}"),
             "",
@@ -321,7 +318,7 @@ fn cluster_version(members: &[Member<'_>]) -> Finding {
     let (current, available) = (highest("oxetcd_cluster_version"), highest(supported));
     let text = format!("the cluster version is {current}");
     if current >= available {
-        return finding(Level::Good, "upgrade", text, "");
+        return finding(Level::Ok, "upgrade", text, "");
     }
     let older = members
         .iter()

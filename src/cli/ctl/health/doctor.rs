@@ -3,16 +3,15 @@
 use std::path::Path;
 
 use clap::{ArgMatches, Command};
-use serde::Serialize;
 
 use super::diagnosis::diagnose;
-use super::finding::{Finding, Level, finding};
+use super::finding::{Finding, Level, finding, name_level};
 use super::rollouts::{HaltDetails, RolloutSurvey};
 use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
 use super::{cas, expiry, exposure, fleet, host};
 use crate::hook::STATE_DIRECTORY;
 use crate::session::{self, Session};
-use crate::terminal::{output, table};
+use crate::terminal::table;
 use crate::{Exit, GlobalOptions, Output, args, members};
 
 /// The command line.
@@ -28,15 +27,6 @@ pub(crate) fn command() -> Command {
             args::option("state-dir", "DIRECTORY", "State directory of the hooks.")
                 .default_value(STATE_DIRECTORY),
         )
-}
-
-#[derive(Serialize)]
-struct FindingJson<'a> {
-    level: &'static str,
-    check: &'static str,
-    finding: &'a str,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    advice: &'a str,
 }
 
 /// Runs all checks.
@@ -105,31 +95,14 @@ pub(super) async fn examine(
 }
 
 fn print(format: Output, findings: &[Finding]) -> Result<(), Exit> {
-    let text = match format {
-        Output::Json => {
-            let all: Vec<_> = findings.iter().map(to_json).collect();
-            // Strings always have a JSON form.
-            format!("{}\n", serde_json::to_string(&all).unwrap_or_default())
-        }
-        Output::Simple | Output::Extended => format_findings(findings),
-    };
-    Ok(output::print(&text)?)
-}
-
-fn to_json(finding: &Finding) -> FindingJson<'_> {
-    FindingJson {
-        level: finding.level.name(),
-        check: finding.check,
-        finding: &finding.text,
-        advice: &finding.advice,
-    }
+    format.print_result(&format_findings(findings), &findings)
 }
 
 /// Formats a table, with the advice below each finding.
 pub(crate) fn format_findings(findings: &[Finding]) -> String {
     let mut rows = Vec::new();
     for finding in findings {
-        let level = finding.level.name().to_owned();
+        let level = name_level(finding.level).to_owned();
         rows.push([level, finding.check.to_owned(), finding.text.clone()]);
         for line in finding.advice.lines() {
             let advice = format!("  {line}");

@@ -1,37 +1,21 @@
 //! The results of the checks of `doctor`.
 
-/// The severity of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Level {
-    /// Nothing is wrong.
-    Good,
-    /// It will, or may, become a problem.
-    Warning,
-    /// It needs an operator now.
-    Problem,
-}
+use serde::Serialize;
 
-impl Level {
-    /// Its name in the output.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Good => "ok",
-            Self::Warning => "warning",
-            Self::Problem => "problem",
-        }
-    }
-}
+pub(crate) use oxetcd_fleet::report::Level;
 
 /// The result of a check.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     /// The severity.
     pub(crate) level: Level,
     /// The name of the check.
     pub(crate) check: &'static str,
     /// The observation.
+    #[serde(rename = "finding")]
     pub(crate) text: String,
     /// The remedy; empty if none is needed.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) advice: String,
 }
 
@@ -47,5 +31,14 @@ pub(super) fn finding(
         check,
         text: text.into(),
         advice: advice.into(),
+    }
+}
+
+/// Returns the name of a severity in the output.
+pub(super) fn name_level(level: Level) -> &'static str {
+    match level {
+        Level::Ok => "ok",
+        Level::Warning => "warning",
+        Level::Problem => "problem",
     }
 }

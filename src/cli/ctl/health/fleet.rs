@@ -97,7 +97,7 @@ pub(super) async fn diagnose(
             .count();
         let hosts = counted(count, "host reports", "hosts report");
         let text = format!("{hosts} no failing hook, service or backup");
-        findings.push(finding(Level::Good, CHECK, text, ""));
+        findings.push(finding(Level::Ok, CHECK, text, ""));
     }
     findings.extend(holders);
 
@@ -120,17 +120,12 @@ fn diagnose_own(own: &Report) -> Vec<Finding> {
     if findings.is_empty() {
         let text =
             "this host reports no failing service; only root on a member can check the other hosts";
-        findings.push(finding(Level::Good, CHECK, text, ""));
+        findings.push(finding(Level::Ok, CHECK, text, ""));
     }
     findings
 }
 
 fn to_finding(host: &Host, problem: &Problem) -> Finding {
-    let level = match problem.level {
-        report::Level::Ok => Level::Good,
-        report::Level::Warning => Level::Warning,
-        report::Level::Problem => Level::Problem,
-    };
     let name = &host.name;
     let advice = match problem.check {
         Check::Silent if host.role.is_member() => {
@@ -157,5 +152,6 @@ fn to_finding(host: &Host, problem: &Problem) -> Finding {
         Check::Report if host.state == Presence::Unknown => format!("upgrade {name}"),
         Check::Lock | Check::Report => format!("see {}", format_host_command("show", name)),
     };
-    finding(level, CHECK, format!("{name}: {}", problem.text), advice)
+    let text = format!("{name}: {}", problem.text);
+    finding(problem.level, CHECK, text, advice)
 }

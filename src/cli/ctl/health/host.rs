@@ -19,7 +19,7 @@ pub(super) fn diagnose(state: &Path, rollouts: &RolloutSurvey) -> impl Iterator<
         .into_iter()
         .filter_map(|(check, result)| match result {
             Ok(found) => found.map(|(level, text, advice)| {
-                let advice = if level == Level::Good {
+                let advice = if level == Level::Ok {
                     String::new()
                 } else {
                     advice
@@ -90,7 +90,7 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
             "a change has failed on another host: see etcdctl rollout status",
         ),
         Condition::Held => return (Level::Problem, None),
-        Condition::Queued => return (Level::Good, None),
+        Condition::Queued => return (Level::Ok, None),
         Condition::NotRunning if hook.is_dead() => (
             Level::Problem,
             "the process of a hook has died: see journalctl -u etcd-hooks, then systemctl start etcd-hooks",
@@ -108,7 +108,7 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
         {
             return (Level::Warning, None);
         }
-        Condition::Running | Condition::UpToDate => return (Level::Good, None),
+        Condition::Running | Condition::UpToDate => return (Level::Ok, None),
     };
     (level, Some(remedy))
 }
@@ -117,7 +117,7 @@ fn backups() -> Checked {
     let advice = "see journalctl -u etcd-backup, then: systemctl start etcd-backup";
     Ok(BackupStatus::read()?.map(|status| {
         let is_bad = status.failure.is_some() || status.is_overdue;
-        let level = if is_bad { Level::Problem } else { Level::Good };
+        let level = if is_bad { Level::Problem } else { Level::Ok };
         (level, status.to_string(), advice.to_owned())
     }))
 }

@@ -55,11 +55,7 @@ pub(super) fn describe(answered: Vec<Answered>, format: Output) -> String {
         .into_iter()
         .map(|one| to_status(one, last))
         .collect();
-    match format {
-        // Numbers and strings always have a JSON form.
-        Output::Json => format!("{}\n", serde_json::to_string(&all).unwrap_or_default()),
-        Output::Simple | Output::Extended => format_table(&all),
-    }
+    format.format_result(&format_table(&all), &all)
 }
 
 fn to_status(answered: Answered, last: u64) -> MemberStatus {

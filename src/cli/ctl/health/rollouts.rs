@@ -196,6 +196,6 @@ fn rate(waiters: &Waiters<'_>) -> Level {
     } else if waiters.may_need_operator() {
         Level::Warning
     } else {
-        Level::Good
+        Level::Ok
     }
 }

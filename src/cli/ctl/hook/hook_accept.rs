@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use clap::{ArgMatches, Command, CommandFactory, Parser};
 use serde_json::json;
 
 use oxetcd_agent::hook::accept_cluster;
 
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 #[derive(Parser)]
 #[command(
@@ -37,8 +37,7 @@ pub(crate) fn run(
     matches: &ArgMatches,
     directory: &Path,
 ) -> Result<(), Exit> {
-    let Accept { names } =
-        Accept::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let Accept { names } = args::parse(matches)?;
     let names = accept_cluster(directory, &names)
         .map_err(|error| Exit::usage(format!("hook accept: {error}")))?;
 
@@ -50,7 +49,7 @@ pub(crate) fn run(
             names.join(", ")
         )
     };
-    Ok(global
+    global
         .output
-        .print_result(&text, &json!({ "names": names }))?)
+        .print_result(&text, &json!({ "names": names }))
 }

@@ -25,11 +25,7 @@ pub(crate) fn command() -> Command {
         )
         .after_help("Example: etcdctl hook convert /etc/confd/conf.d/nginx.toml >/etc/etcd/hooks.d/nginx.yaml")
         .args([
-            path("file")
-                .value_name("FILE")
-                .value_hint(ValueHint::FilePath)
-                .required(true)
-                .help("Template resource."),
+            args::file("Template resource.").required(true),
             path("templates")
                 .long("templates")
                 .value_name("DIRECTORY")

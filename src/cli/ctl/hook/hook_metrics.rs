@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command};
 
 use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::status::{self, Condition, HookStatus, Statuses};
@@ -10,8 +10,8 @@ use oxetcd_base::metrics::{Format, HOOK_TABLE, Sample};
 use oxetcd_system::host::atomic_file;
 
 use super::hook_status;
-use crate::Exit;
 use crate::terminal::output;
+use crate::{Exit, args};
 
 pub(crate) fn command() -> Command {
     Command::new("metrics")
@@ -22,11 +22,7 @@ pub(crate) fn command() -> Command {
         )
         .after_help("Example: etcdctl hook metrics /var/lib/prometheus/node-exporter/etcd-hooks.prom")
         .arg(
-            Arg::new("file")
-                .value_name("FILE")
-                .value_parser(value_parser!(PathBuf))
-                .value_hint(ValueHint::FilePath)
-                .help("File to replace (default: print to stdout)."),
+            args::file("File to replace (default: print to stdout)."),
         )
 }
 

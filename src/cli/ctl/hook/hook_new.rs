@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use oxetcd_base::api::Api;
@@ -80,10 +80,7 @@ pub(crate) fn command() -> Command {
         .about("Create a hook file from a commented example.")
         .after_help("Example: etcdctl hook new proxy")
         .args([
-            Arg::new("name")
-                .value_name("NAME")
-                .required(true)
-                .help("Name of the hook."),
+            args::required("name", "NAME", "Name of the hook."),
             args::switch("print", "Print the file instead of writing it."),
             api_option("Keyspace that the hook watches (default: that of etcdctl get).")
                 .hide_default_value(true),
@@ -132,7 +129,7 @@ pub(crate) fn run(
 
     let json = json!({ "file": path });
     let text = format!("{}\n", path.display());
-    Ok(global.output.print_result(&text, &json)?)
+    global.output.print_result(&text, &json)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use oxetcd_agent::hook::request_retry;
@@ -13,12 +13,7 @@ pub(crate) fn command() -> Command {
     Command::new("retry")
         .about("Let a hook of this host try the state again that it has rolled back.")
         .after_help("Example: etcdctl hook retry app")
-        .arg(
-            Arg::new("name")
-                .value_name("NAME")
-                .required(true)
-                .help("Name of the hook."),
-        )
+        .arg(args::required("name", "NAME", "Name of the hook."))
 }
 
 /// Asks the named hook to try applying its keys again. `directory` is the state directory.
@@ -31,5 +26,5 @@ pub(crate) fn run(
     request_retry(directory, name).map_err(|error| Exit::usage(format!("hook retry: {error}")))?;
     let text = format!("{name} will try its keys again; see etcdctl hook status\n");
     let json = json!({ "name": name });
-    Ok(global.output.print_result(&text, &json)?)
+    global.output.print_result(&text, &json)
 }

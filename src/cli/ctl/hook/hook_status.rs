@@ -4,13 +4,13 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use clap::Command;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::status::{self, HookStatus, Statuses};
 
-use crate::terminal::{output, table};
-use crate::{Exit, GlobalOptions, Output};
+use crate::terminal::table;
+use crate::{Exit, GlobalOptions};
 
 pub(crate) fn command() -> Command {
     Command::new("status")
@@ -26,14 +26,12 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(global: &GlobalOptions, directory: &Path) -> Result<(), Exit> {
     let (hooks, backup) = read(directory)?;
     let now = status::now();
-    let text = match global.output {
-        Output::Json => to_json(&hooks, backup, now),
-        Output::Simple | Output::Extended => {
-            let backup = backup.map(|backup| format!("\nbackups: {backup}\n"));
-            to_table(&hooks, now) + &backup.unwrap_or_default()
-        }
-    };
-    Ok(output::print(&text)?)
+    let mut text = to_table(&hooks, now);
+    if let Some(backup) = &backup {
+        text += &format!("\nbackups: {backup}\n");
+    }
+    let json = to_json(&hooks, backup, now);
+    global.output.print_result(&text, &json)
 }
 
 /// Reads the hook statuses in the state `directory`. Also returns the backup status, if it exists and is readable.
@@ -57,14 +55,11 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     }
 
     let row = |(name, hook): (&String, &HookStatus)| {
-        let index = hook
-            .index
-            .map_or_else(|| String::from("-"), |index| index.to_string());
         let condition = String::from(hook.condition().name());
         [
             name.clone(),
             hook.key.clone(),
-            index,
+            table::or_dash(hook.index),
             condition,
             hook.detail(now),
         ]
@@ -89,7 +84,7 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     text
 }
 
-fn to_json(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
+fn to_json(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> Value {
     let hooks_json: serde_json::Map<_, _> = hooks
         .iter()
         .map(|(name, hook)| {
@@ -103,5 +98,5 @@ fn to_json(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
     if let Some(backup) = backup {
         report["backup"] = json!(backup);
     }
-    format!("{report}\n")
+    report
 }

@@ -372,7 +372,7 @@ fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         );
         table::aligned(["NAME", "KEY", "COMMAND"], &rows)
     };
-    Ok(global.output.print_result(&text, &json!(items))?)
+    global.output.print_result(&text, &json!(items))
 }
 
 fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {

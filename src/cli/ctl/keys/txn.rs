@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
 
@@ -10,7 +10,7 @@ use oxetcd_base::util::user_file;
 use oxetcd_client::{Answer, Body, Event, Request};
 
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions, Output, session};
+use crate::{Exit, GlobalOptions, Output, args, session};
 
 /// The size limit of a transaction, in bytes; no member accepts a larger request.
 const SIZE_MAX: u64 = 64 * user_file::MIB;
@@ -43,11 +43,7 @@ pub(crate) fn command() -> Command {
              line, empty for a removed key. The exit status is 4 if a comparison did not hold.",
         )
         .arg(
-            Arg::new("file")
-                .value_name("FILE")
-                .value_parser(value_parser!(PathBuf))
-                .value_hint(ValueHint::FilePath)
-                .help("File with the transaction, in JSON; - for stdin (the default)."),
+            args::file("File with the transaction, in JSON; - for stdin (the default)."),
         )
 }
 
@@ -74,9 +70,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 answer.member
             )));
         }
-        if !answer.is_success() {
-            return Err(Exit::from_answer(&answer));
-        }
+        Exit::unless_success(&answer)?;
         let transacted = parse(&answer)?;
         output::print(&match session.output {
             Output::Json => format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end()),

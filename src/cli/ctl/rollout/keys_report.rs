@@ -141,7 +141,7 @@ impl KeysReport {
         if !self.keys.overview.has_shared_queue {
             stderr::line(format_args!("etcdctl: warning: {}", explain::OLD_CLUSTER));
         }
-        Ok(session.output.print_result(&text, &json)?)
+        session.output.print_result(&text, &json)
     }
 
     async fn list_causes(&self, session: &Session, has_host_list: bool) -> Vec<String> {

@@ -55,12 +55,7 @@ pub(crate) fn command() -> Command {
         ])
     };
     let key = || args::key("Service of a site as [SITE.]SERVICE, or the key of a hook.");
-    let host = || {
-        Arg::new("host")
-            .value_name("HOST")
-            .required(true)
-            .help("Name of the host.")
-    };
+    let host = || args::required("host", "HOST", "Name of the host.");
 
     Command::new("rollout")
         .about("Show, wait for, pause or resume the changes that hosts apply in turns.")
@@ -130,11 +125,7 @@ fn timeout_option() -> Arg {
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage(
-            "rollout: expected status, wait, pause, unpause, resume, release or override",
-        ));
-    };
+    let (verb, matches) = args::subcommand(matches)?;
     let selection = RolloutSelection::read(matches);
 
     // For `rollout wait`, `--timeout` limits the whole wait. Remove it from the session options, so

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use oxetcd_base::api::Api;
@@ -29,7 +29,7 @@ pub(crate) fn command() -> Command {
              For a hook of your own, it needs the setting rollout, write permission for the hook's first key, and cluster version 7.",
         )
         .args([
-            Arg::new("hook").value_name("SERVICE").required(true).help("Name of a service of the site, or of a hook."),
+            args::required("hook", "SERVICE", "Name of a service of the site, or of a hook."),
             args::key("Key of the hook, if several hooks have that name."),
             args::option("api", "API", "Only a hook in this keyspace (default: both).")
                 .value_parser(Api::NAMES),
@@ -174,7 +174,7 @@ async fn conclude(
     let lines = Vec::from_iter(restarted.iter().map(|host| format!("{host}: restarted\n")));
     let printed = session.output.print_result(&lines.concat(), &json);
     result?;
-    Ok(printed?)
+    printed
 }
 
 fn to_result(group: &Group, report: &KeysReport, missing: &[String]) -> Result<(), Exit> {

@@ -36,7 +36,7 @@ pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Ex
         "reboots": overview.reboots,
         "instances": overview.instances,
     });
-    Ok(session.output.print_result(&parts.join("\n"), &json)?)
+    session.output.print_result(&parts.join("\n"), &json)
 }
 
 /// Formats the rollout problems of host `name`: halts, faults, what blocks the host, and which hosts it blocks.
@@ -185,7 +185,7 @@ fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) 
         to_line(&host.name),
         format!("{}{set_aside}{drained}{silent}", name_phase(rollout, host)),
         host.index.to_string(),
-        (host.applied_index).map_or_else(|| "-".to_owned(), |index| index.to_string()),
+        table::or_dash(host.applied_index),
         if host.has_turn { "yes" } else { "-" }.to_owned(),
         to_line(&name_keys_of(&rollout.group, reason.unwrap_or_default())),
     ]

@@ -131,7 +131,7 @@ pub(crate) fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, Exit> {
 ///
 /// The response is not JSON, or stdout cannot be written.
 pub(crate) fn print_answer(session: &Session, answer: &Answer, text: &str) -> Result<(), Exit> {
-    Ok(session.output.print_result(text, &parse(answer)?)?)
+    session.output.print_result(text, &parse::<Value>(answer)?)
 }
 
 /// Print that a change was made.
@@ -141,7 +141,7 @@ pub(crate) fn print_answer(session: &Session, answer: &Answer, text: &str) -> Re
 /// Stdout cannot be written.
 pub(crate) fn print_done(session: &Session, done: &str) -> Result<(), Exit> {
     let json = json!({ "message": done });
-    Ok(session.output.print_result(&format!("{done}\n"), &json)?)
+    session.output.print_result(&format!("{done}\n"), &json)
 }
 
 /// A message, as etcdctl 2.3 prints it.

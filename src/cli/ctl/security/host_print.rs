@@ -6,7 +6,7 @@ use oxetcd_base::access::hosts::Hosts;
 use oxetcd_lifecycle::membership::enrolment::{ListedHost, ListedToken, TokenState};
 use oxetcd_system::host::stderr;
 
-use crate::terminal::table;
+use crate::terminal::table::{self, or_dash};
 
 /// Lists the hosts of a backup that is being restored, on stderr.
 pub(crate) fn warn_of_restored(hosts: &Hosts) {
@@ -28,17 +28,17 @@ pub(crate) fn format_hosts(hosts: &[ListedHost], revoked_tokens: &[String]) -> S
     let rows = hosts.iter().map(|host| {
         let token = match &host.token {
             Some(id) if revoked_tokens.contains(id) => format!("{id} (revoked)"),
-            id => or_dash(id),
+            id => or_dash(id.as_ref()),
         };
         [
             host.name.clone(),
             host.role.clone(),
             name_state(host).to_owned(),
             token,
-            format!("{:.16}", or_dash(&host.key_digest)),
-            or_dash(&host.enrolled),
-            or_dash(&host.last_used),
-            or_dash(&host.expiry),
+            format!("{:.16}", or_dash(host.key_digest.as_ref())),
+            or_dash(host.enrolled),
+            or_dash(host.last_used),
+            or_dash(host.expiry),
         ]
     });
     let head = [
@@ -53,10 +53,10 @@ pub(crate) fn format_client(client: &ListedHost) -> String {
         ("Name:", client.name.clone()),
         ("Role:", client.role.clone()),
         ("State:", name_state(client).to_owned()),
-        ("Key:", or_dash(&client.key_digest)),
-        ("Enrolled:", or_dash(&client.enrolled)),
-        ("Last used:", or_dash(&client.last_used)),
-        ("Expires:", or_dash(&client.expiry)),
+        ("Key:", or_dash(client.key_digest.as_ref())),
+        ("Enrolled:", or_dash(client.enrolled)),
+        ("Last used:", or_dash(client.last_used)),
+        ("Expires:", or_dash(client.expiry)),
         ("CAs:", client.cas.join(", ")),
     ];
     facts
@@ -76,9 +76,9 @@ pub(super) fn format_tokens(tokens: &[ListedToken]) -> String {
         };
         [
             token.id.clone(),
-            or_dash(&token.role),
+            or_dash(token.role.as_ref()),
             state.to_owned(),
-            or_dash(&token.expiry),
+            or_dash(token.expiry),
             token.hosts.join(", "),
         ]
     });
@@ -96,10 +96,4 @@ fn name_state(host: &ListedHost) -> &'static str {
     } else {
         "enrolled"
     }
-}
-
-fn or_dash(value: &Option<impl ToString>) -> String {
-    value
-        .as_ref()
-        .map_or_else(|| "-".to_owned(), ToString::to_string)
 }

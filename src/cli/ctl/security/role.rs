@@ -91,9 +91,7 @@ pub(crate) fn command() -> Command {
 /// Manage roles.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     session::run(global, async |session| {
-        let Some((verb, matches)) = matches.subcommand() else {
-            return Err(Exit::usage("role: expected a command"));
-        };
+        let (verb, matches) = args::subcommand(matches)?;
         let name = read_name(matches);
         let path = path("roles", name);
         match verb {
@@ -119,7 +117,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                     text.push_str(&sections);
                     fields.insert("v3".to_owned(), ranges);
                 }
-                Ok(session.output.print_result(&text, &json)?)
+                session.output.print_result(&text, &json)
             }
             "list" => {
                 let answer = send(session, Method::GET, "roles", None).await?;

@@ -33,7 +33,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
     let secret = generate()?;
     let json = json!({ "secret": secret });
-    Ok(global.output.print_result(&format!("{secret}\n"), &json)?)
+    global.output.print_result(&format!("{secret}\n"), &json)
 }
 
 /// Returns 256 random bits as hex digits.

@@ -14,7 +14,7 @@ use oxetcd_system::net::tls::{Connector, Trust};
 
 use super::browser;
 use super::certificates::{self, Authority, Error, Outcome, Subject};
-use crate::{Exit, GlobalOptions, Output, number};
+use crate::{Exit, GlobalOptions, Output, args, number};
 
 const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3
@@ -115,9 +115,7 @@ fn days() -> Arg {
 
 /// Creates or renews the certificates.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("tls: expected init or renew"));
-    };
+    let (verb, matches) = args::subcommand(matches)?;
     let directory = matches.get_one::<PathBuf>("directory");
     let directory = directory.map_or(Path::new("."), PathBuf::as_path);
     let days = matches.get_one::<u16>("days").copied().unwrap_or(365);
@@ -278,7 +276,7 @@ fn print(global: &GlobalOptions, files: &Files, has_dates: bool) -> Result<(), E
         }
         all.push(one);
     }
-    Ok(global.output.print_result(&lines.concat(), &all.into())?)
+    global.output.print_result(&lines.concat(), &all)
 }
 
 fn describe(outcome: &Outcome) -> &'static str {

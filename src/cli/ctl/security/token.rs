@@ -104,7 +104,7 @@ fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let claims = make_claims(&secret, role, args::read_number(matches, "ttl"))?;
     let token = claims.clone().sign(&secret).to_text();
     let json = json!({ "token": token, "id": claims.id.to_string(), "role": claims.role, "expiry": claims.expiry });
-    Ok(global.output.print_result(&format!("{token}\n"), &json)?)
+    global.output.print_result(&format!("{token}\n"), &json)
 }
 
 /// Returns the claims of a new token. `ttl` is in seconds.
@@ -150,9 +150,9 @@ fn list(global: &GlobalOptions) -> Result<(), Exit> {
         let tokens = host_api::list(session).await?.tokens;
         let tokens = tokens.ok_or_else(|| host_api::outdated("token list"))?;
         let text = host_print::format_tokens(&tokens);
-        Ok(session
+        session
             .output
-            .print_result(&text, &json!({ "tokens": tokens }))?)
+            .print_result(&text, &json!({ "tokens": tokens }))
     })
 }
 

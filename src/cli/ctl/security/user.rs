@@ -84,9 +84,7 @@ pub(crate) fn command() -> Command {
 
 /// Manage users.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some((verb, matches)) = matches.subcommand() else {
-        return Err(Exit::usage("user: expected a command"));
-    };
+    let (verb, matches) = args::subcommand(matches)?;
     let name = read_name(matches);
     match verb {
         "add" if matches.get_flag("no-password") => add(global, name, Some(secret::generate()?)),

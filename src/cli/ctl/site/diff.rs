@@ -1,6 +1,6 @@
 //! `etcdctl site diff`: shows the files that a host has refused to overwrite.
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use crate::terminal::diff::to_safe_line;
@@ -12,12 +12,7 @@ pub(super) fn command() -> Command {
         .after_help(
             "Example: etcdctl site diff h2\nNeeds the role root. The output may contain secrets.",
         )
-        .arg(
-            Arg::new("host")
-                .value_name("HOST")
-                .required(true)
-                .help("Name of the host."),
-        )
+        .arg(args::required("host", "HOST", "Name of the host."))
 }
 
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
@@ -32,8 +27,8 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
         let lines = diff.split_terminator('\n');
         let text = String::from_iter(lines.map(|line| to_safe_line(line.as_bytes()) + "\n"));
-        Ok(session
+        session
             .output
-            .print_result(&text, &json!({ "host": host, "diff": diff }))?)
+            .print_result(&text, &json!({ "host": host, "diff": diff }))
     })
 }

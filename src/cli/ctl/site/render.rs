@@ -88,7 +88,7 @@ fn render(global: &GlobalOptions, site: &LoadedSite, matches: &ArgMatches) -> Re
 
     let findings = Vec::from_iter(warnings.iter().map(warning_to_json));
     let json = json!({ "site": site.name(), "files": files, "findings": findings });
-    Ok(global.output.print_result(&text, &json)?)
+    global.output.print_result(&text, &json)
 }
 
 /// Creates `paths` below `out`, and returns their names there.

@@ -313,7 +313,7 @@ impl Replacement<'_> {
              Then run etcdctl site replace-secret, to drop the old secret.\n"
         );
         let json = json!({ "isComplete": false, "ca": self.ca, "secretFile": file });
-        Ok(self.session.output.print_result(&text, &json)?)
+        self.session.output.print_result(&text, &json)
     }
 
     /// Waits for the running workers, and says what is left to do.

@@ -19,7 +19,7 @@ use crate::rollout::explain::to_line;
 use crate::session::Session;
 use crate::terminal::repeats::fold_repeats;
 use crate::terminal::table;
-use crate::{Exit, GlobalOptions, Output};
+use crate::{Exit, GlobalOptions};
 
 /// The number of lines that are printed from the end of a failed step's output.
 const OUTPUT_LINES_MAX: usize = 12;
@@ -95,10 +95,8 @@ impl SiteScreen {
             }
         }
 
-        let text = match session.output {
-            Output::Json => serde_json::to_string(&view).unwrap_or_default() + "\n",
-            Output::Simple | Output::Extended => format_view(site, &view),
-        };
+        let text = format_view(site, &view);
+        let text = session.output.format_result(&text, &view);
         let has_problem = view.services.iter().any(is_faulty);
         Ok((
             text,
@@ -154,10 +152,7 @@ fn to_row(service: &ListedService) -> [String; 5] {
         0 => "-".to_owned(),
         expected => format!("{}/{expected}", service.healthy),
     };
-    let applied = service
-        .applied
-        .as_ref()
-        .map_or_else(|| "-".to_owned(), Version::describe);
+    let applied = table::or_dash(service.applied.as_ref().map(Version::describe));
 
     let cells = [
         service.name.clone(),

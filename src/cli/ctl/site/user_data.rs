@@ -93,9 +93,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     credentials.keep_secret(&secret)?;
 
     let text = config.format();
-    Ok(global
+    global
         .output
-        .print_result(&text, &json!({ "userData": text }))?)
+        .print_result(&text, &json!({ "userData": text }))
 }
 
 /// Returns the user-data of a host. A worker keeps its `present` token if that is still the right one.

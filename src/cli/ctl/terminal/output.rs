@@ -3,8 +3,12 @@
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
+use serde::Serialize;
+
 use oxetcd_base::util::escape::escape_controls;
 use oxetcd_client::{Answer, Event};
+
+use crate::exit_code::Exit;
 
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,10 +57,16 @@ impl Output {
     /// # Errors
     ///
     /// Stdout cannot be written.
-    pub(crate) fn print_result(self, text: &str, json: &serde_json::Value) -> io::Result<()> {
+    pub(crate) fn print_result(self, text: &str, json: &impl Serialize) -> Result<(), Exit> {
+        Ok(print(&self.format_result(text, json))?)
+    }
+
+    /// Returns the output of [`Self::print_result`].
+    pub(crate) fn format_result(self, text: &str, json: &impl Serialize) -> String {
         match self {
-            Self::Json => print(&format!("{json}\n")),
-            Self::Simple | Self::Extended => print(text),
+            // Results consist of numbers and strings, which always have a JSON form.
+            Self::Json => serde_json::to_string(json).unwrap_or_default() + "\n",
+            Self::Simple | Self::Extended => text.to_owned(),
         }
     }
 

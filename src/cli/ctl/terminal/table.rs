@@ -21,6 +21,11 @@ pub(crate) fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> 
     std::iter::once(line(head)).chain(rows).collect()
 }
 
+/// Formats a cell that may have no value.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
 /// A size for people, such as `1.5 MB`.
 pub(crate) fn format_bytes(bytes: u64) -> String {
     let units = ["kB", "MB", "GB", "TB"];

@@ -1,6 +1,6 @@
 //! `etcdctl v3 downgrade`, for a cluster of etcd.
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use tonic::Code;
 
 use oxetcd_base::proto::{DowngradeAction, DowngradeRequest};
@@ -14,10 +14,11 @@ const NOT_SERVED: &str =
     "this server has no downgrade; to go from oxetcd to etcd, use etcdctl export and import";
 
 pub(super) fn command() -> Command {
-    let version = Arg::new("target")
-        .value_name("VERSION")
-        .required(true)
-        .help("Minor version of etcd before the cluster's.");
+    let version = args::required(
+        "target",
+        "VERSION",
+        "Minor version of etcd before the cluster's.",
+    );
     describe(
         "downgrade validate 3.5",
         "Prepare a cluster of etcd for its previous minor version.",

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::error::{ContextKind, ErrorKind};
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHint};
+use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 
 use oxetcd_system::config::{VERSION, argv};
 use oxetcd_system::host::stderr;
@@ -14,7 +14,7 @@ use super::failure::Failure;
 use super::{Context, Outcome, Printer, etcd, print_version_of, snapshot, subcommand};
 use crate::mode::Mode;
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions, Output, context, dash, global, ignored};
+use crate::{Exit, GlobalOptions, Output, args, context, dash, global, ignored};
 
 /// The name under which `etcdctl` is this program.
 pub(crate) const NAME: &str = "etcdutl";
@@ -115,12 +115,8 @@ fn dispatch(matches: &ArgMatches) -> Outcome {
             )
         }
         ("defrag", inner) => {
-            let flags = DefragFlags::from_arg_matches(inner);
-            Ok(defragment(
-                &flags
-                    .map_err(|error| Exit::usage(error.to_string()))?
-                    .data_dir,
-            )?)
+            let flags: DefragFlags = args::parse(inner)?;
+            Ok(defragment(&flags.data_dir)?)
         }
         _ => print_version_of(NAME),
     }

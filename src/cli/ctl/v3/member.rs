@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
                 1,
             )
             .args([
-                Arg::new("name").value_name("NAME").required(true).help("Name of the new member."),
+                args::required("name", "NAME", "Name of the new member."),
                 urls(),
                 args::switch("learner", "Give it no vote until it is promoted."),
             ]),

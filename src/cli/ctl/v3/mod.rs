@@ -35,6 +35,7 @@ use super::notation::{ZERO, format_lease, parse_lease};
 use super::policy::{self, ChoosePolicy, Policy};
 use super::terminal::output;
 use super::{Exit, GlobalOptions, args, global};
+use crate::args::subcommand;
 use context::{Context, Span};
 use failure::Outcome;
 use print::{Format, Printer};
@@ -150,12 +151,6 @@ fn dispatch(global: &GlobalOptions, matches: &ArgMatches) -> Outcome {
     let verb = verb.ok_or_else(|| Exit::usage(format!("unknown command {name}")))?;
     let context = Context::new(global, Printer::new(global.output, matches));
     (verb.run)(&context.with_span(verb.span), inner)
-}
-
-fn subcommand(matches: &ArgMatches) -> Result<(&str, &ArgMatches), Exit> {
-    matches
-        .subcommand()
-        .ok_or_else(|| Exit::usage("expected a command"))
 }
 
 /// Returns a command whose name is the word of `example` at `depth`.

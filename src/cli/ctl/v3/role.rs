@@ -18,10 +18,7 @@ use crate::args;
 use crate::notation::quote;
 
 pub(super) fn name_arg() -> Arg {
-    Arg::new("role")
-        .value_name("ROLE")
-        .required(true)
-        .help("Name of the role.")
+    args::required("role", "ROLE", "Name of the role.")
 }
 
 pub(super) fn command() -> Command {

@@ -26,14 +26,7 @@ pub(super) fn command() -> Command {
         arg.value_parser(value_parser!(PathBuf))
             .value_hint(ValueHint::AnyPath)
     };
-    let file = |help| {
-        path(
-            Arg::new("file")
-                .value_name("FILE")
-                .required(true)
-                .help(help),
-        )
-    };
+    let file = |help| path(args::required("file", "FILE", help));
     let unused = |name| args::option(name, "VALUE", "Has no effect.");
     describe("snapshot save etcd.snap", "Save, check or restore a backup.", 0)
         .subcommand_required(true)

@@ -2,7 +2,7 @@
 
 use std::io::stdin;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use oxetcd_base::proto::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest,
@@ -77,12 +77,7 @@ async fn enable(client: &Client) -> Outcome {
 }
 
 pub(super) fn command() -> Command {
-    let user = || {
-        Arg::new("user")
-            .value_name("USER")
-            .required(true)
-            .help("Name of the user.")
-    };
+    let user = || args::required("user", "USER", "Name of the user.");
     let interactive = || {
         args::boolean(
             "interactive",

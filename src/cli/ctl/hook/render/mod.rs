@@ -8,7 +8,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHint};
+use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 use serde::Serialize;
 use serde_json::json;
 
@@ -20,7 +20,7 @@ use self::site::{Hooks, SiteKeys};
 use super::DIRECTORY;
 use super::hook_service::print_line;
 use crate::terminal::diff::to_safe_line;
-use crate::{Exit, GlobalOptions, session};
+use crate::{Exit, GlobalOptions, args, session};
 
 const HELP: &str = "\
 Examples:
@@ -109,8 +109,7 @@ pub(crate) fn command() -> Command {
 
 /// Writes the files of all selected hooks, and prints their paths.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let flags =
-        RenderFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    let flags: RenderFlags = args::parse(matches)?;
     if !flags.host.as_deref().is_none_or(is_valid_name) {
         return Err(Exit::usage(
             "--host: expected a name as etcdctl host list shows it",
@@ -307,5 +306,5 @@ fn report(global: &GlobalOptions, results: &[HookResult]) -> Result<(), Exit> {
     if !errors.is_empty() {
         return Err(Exit::plain(1, errors.join("\n")));
     }
-    Ok(printed?)
+    printed
 }

@@ -286,10 +286,9 @@ impl Join<'_> {
         if let Some(message) = &login {
             text += &format!("{message}\n");
         }
-        Ok(self
-            .global
+        self.global
             .output
-            .print_result(&text, &json!({ "hosts": hosts, "login": login }))?)
+            .print_result(&text, &json!({ "hosts": hosts, "login": login }))
     }
 }
 

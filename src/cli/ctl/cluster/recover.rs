@@ -13,7 +13,7 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::host::systemd::{FOLLOWER, LEADER};
 
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions, args};
+use crate::{Exit, GlobalOptions, args, session};
 
 const EXAMPLE: &str = "\
 Examples:
@@ -164,10 +164,7 @@ fn describe_next(join: Option<&Address>) -> String {
 /// Asks the recovered member, which leads its new cluster, for its peer address.
 fn read_peer_address() -> Option<Address> {
     let client = Client::new(vec![LocalDaemon::packaged_socket()]);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .ok()?;
+    let runtime = session::runtime().ok()?;
     let response = runtime
         .block_on(client.send(&Request::page("/v2/leader")))
         .ok()?;

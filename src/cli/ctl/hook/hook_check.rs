@@ -22,7 +22,7 @@ use oxetcd_template::watched::subject::Subject;
 
 use super::hook_service::print_line;
 use crate::review::find_exposed;
-use crate::session::{self, Session};
+use crate::session::Session;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions};
 
@@ -32,7 +32,7 @@ use crate::{Exit, GlobalOptions};
 /// # Errors
 ///
 /// Fails with the errors of all hooks, plus any that the caller has passed in `errors`.
-pub(crate) fn check(
+pub(crate) async fn check(
     global: &GlobalOptions,
     hooks: &HookDirectory,
     names: &[String],
@@ -43,7 +43,7 @@ pub(crate) fn check(
     let mut subjects = Vec::new();
     for name in names {
         if let Ok(hook) = hooks.read(name) {
-            warn_of_settings(name, &hook)?;
+            warn_of_settings(name, &hook).await;
         }
 
         match HookPlan::read(hooks, name, Path::new("")) {
@@ -67,8 +67,8 @@ pub(crate) fn check(
     errors.extend(find_conflicts(hooks, &plans));
     errors.extend(find_cycles(hooks, names));
 
-    warn_of_unknown_services(global, &plans)?;
-    warn_of_keys_elsewhere(global, &subjects)?;
+    warn_of_unknown_services(global, &plans).await;
+    warn_of_keys_elsewhere(global, &subjects).await;
 
     let mut valid = Vec::new();
     for plan in plans {
@@ -77,10 +77,7 @@ pub(crate) fn check(
             Ok(warnings) => (true, warnings),
             Err(error) => (false, vec![format!("{}: error: {error}", plan.name)]),
         };
-        run(async || {
-            hide_secrets(global, &plan, &mut messages).await;
-            Ok(())
-        })?;
+        hide_secrets(global, &plan, &mut messages).await;
 
         if is_valid {
             warn(&plan, &messages);
@@ -93,10 +90,7 @@ pub(crate) fn check(
     valid.retain(|plan| plan.has_templates() || plan.at_once.is_some());
     let mut skipped = Vec::new();
     if !valid.is_empty() {
-        run(async || {
-            skipped = render_each(global, &valid, &mut errors).await;
-            Ok(())
-        })?;
+        skipped = render_each(global, &valid, &mut errors).await;
     }
 
     for reason in skipped {
@@ -115,17 +109,14 @@ pub(crate) fn check(
     }
 }
 
-fn warn_of_settings(name: &str, hook: &Hook) -> Result<(), Exit> {
-    run(async || {
-        let mut warnings = hook.list_warnings();
-        warnings.extend(list_advice(hook).into_iter().map(|advice| advice.text));
-        warnings.extend(warn_of_units(hook).await);
+async fn warn_of_settings(name: &str, hook: &Hook) {
+    let mut warnings = hook.list_warnings();
+    warnings.extend(list_advice(hook).into_iter().map(|advice| advice.text));
+    warnings.extend(warn_of_units(hook).await);
 
-        for warning in warnings {
-            print_line(Some(name), &format!("warning: {warning}"));
-        }
-        Ok(())
-    })
+    for warning in warnings {
+        print_line(Some(name), &format!("warning: {warning}"));
+    }
 }
 
 /// Returns an error for each of the hooks `names` whose `after` forms a cycle on this host.
@@ -256,7 +247,7 @@ fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
 /// # Errors
 ///
 /// A hook file is invalid or unsafe, a template cannot be rendered, or no member is reachable.
-pub(crate) fn print_differences(
+pub(crate) async fn print_differences(
     global: &GlobalOptions,
     hooks: &HookDirectory,
     names: &[String],
@@ -276,56 +267,50 @@ pub(crate) fn print_differences(
         }
     }
 
-    warn_of_keys_elsewhere(global, &subjects)?;
+    warn_of_keys_elsewhere(global, &subjects).await;
     if plans.is_empty() {
         return Ok(());
     }
 
-    run(async || {
-        let client = open(global, &plans).await?.client;
-        let mut previewer = Previewer::default();
-        for plan in &plans {
-            let files = previewer
-                .preview(plan, &client, print_line)
-                .await
-                .map_err(|failure| failure.error)?;
-            let files =
-                files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
+    let client = open(global, &plans).await?.client;
+    let mut previewer = Previewer::default();
+    for plan in &plans {
+        let files = previewer
+            .preview(plan, &client, print_line)
+            .await
+            .map_err(|failure| failure.error)?;
+        let files =
+            files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
 
-            for file in files {
-                if file.diff.is_empty() {
-                    print_line(
-                        Some(&plan.name),
-                        &format!("{} is up to date", file.path.display()),
-                    );
-                }
-                output::print(&file.diff)?;
+        for file in files {
+            if file.diff.is_empty() {
+                print_line(
+                    Some(&plan.name),
+                    &format!("{} is up to date", file.path.display()),
+                );
             }
+            output::print(&file.diff)?;
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 /// Warns about each name in a hook's `services` setting that matches no service on this host.
-fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Result<(), Exit> {
+async fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) {
     if plans.iter().all(|plan| plan.named_services().is_empty()) {
-        return Ok(());
+        return;
     }
 
-    run(async || {
-        let report = read_own_report(&Session::new(global).client).await;
-        let announcers = report
-            .map(|report| report.items.services)
-            .unwrap_or_default();
+    let report = read_own_report(&Session::new(global).client).await;
+    let announcers = report
+        .map(|report| report.items.services)
+        .unwrap_or_default();
 
-        for plan in plans {
-            for warning in warn_of_unknown_names(&plan.list_expected_services(), &announcers).await
-            {
-                print_line(Some(&plan.name), &format!("warning: {warning}"));
-            }
+    for plan in plans {
+        for warning in warn_of_unknown_names(&plan.list_expected_services(), &announcers).await {
+            print_line(Some(&plan.name), &format!("warning: {warning}"));
         }
-        Ok(())
-    })
+    }
 }
 
 /// Warns about each hook that finds no keys because it seems to look in the wrong place. For
@@ -333,29 +318,23 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
 /// of keys below a key that is watched without `recursive`.
 ///
 /// Prints nothing if the cluster is unreachable.
-fn warn_of_keys_elsewhere(
-    global: &GlobalOptions,
-    subjects: &[(&String, Subject)],
-) -> Result<(), Exit> {
-    run(async || {
-        let client = Session::new(global).client;
-        // Request /version first, so that the client selects a reachable member.
-        if subjects.is_empty() || client.send(&Request::page("/version")).await.is_err() {
-            return Ok(());
-        }
+async fn warn_of_keys_elsewhere(global: &GlobalOptions, subjects: &[(&String, Subject)]) {
+    let client = Session::new(global).client;
+    // Request /version first, so that the client selects a reachable member.
+    if subjects.is_empty() || client.send(&Request::page("/version")).await.is_err() {
+        return;
+    }
 
-        for (name, subject) in subjects {
-            match find_if_empty(&client, subject).await {
-                Ok(Some(text)) => print_line(Some(name), &format!("warning: {text}")),
-                Ok(None) => {}
-                Err(_) => break,
-            }
-            if let Ok(Some(text)) = find_unwatched(&client, subject, "`recursive: true`").await {
-                print_line(Some(name), &format!("warning: {text}"));
-            }
+    for (name, subject) in subjects {
+        match find_if_empty(&client, subject).await {
+            Ok(Some(text)) => print_line(Some(name), &format!("warning: {text}")),
+            Ok(None) => {}
+            Err(_) => break,
         }
-        Ok(())
-    })
+        if let Ok(Some(text)) = find_unwatched(&client, subject, "`recursive: true`").await {
+            print_line(Some(name), &format!("warning: {text}"));
+        }
+    }
 }
 
 /// Opens a session for reading the keys of these hooks.
@@ -366,11 +345,4 @@ async fn open(global: &GlobalOptions, plans: &[StatePlan]) -> Result<Session, Ex
     // Do not fetch the member list. All hooks use v3, so the server might be an upstream etcd that
     // does not serve that list.
     Ok(Session::new(global))
-}
-
-fn run(work: impl AsyncFnOnce() -> Result<(), Exit>) -> Result<(), Exit> {
-    let runtime = session::runtime()?;
-    let outcome = runtime.block_on(work());
-    runtime.shutdown_timeout(std::time::Duration::ZERO);
-    outcome
 }

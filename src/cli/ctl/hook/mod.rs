@@ -34,7 +34,7 @@ use oxetcd_hookfile::schema::keys::{
 use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
 
 use super::terminal::{output, table};
-use super::{Exit, GlobalOptions, args};
+use super::{Exit, GlobalOptions, args, session};
 pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
 
@@ -212,13 +212,11 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(("new", matches)) => hook_new::run(global, matches, directory(matches)),
         Some(("retry", matches)) => hook_retry::run(global, matches, &state_directory(matches)),
         Some(("run", matches)) if matches.get_flag("once") => {
-            let hooks = open_all(matches, &state_directory(matches))?;
-            hook_check::print_differences(
-                global,
-                &hooks,
-                &names_or_all(&hooks, matches)?,
-                &state_directory(matches),
-            )
+            let state = state_directory(matches);
+            let hooks = open_all(matches, &state)?;
+            let names = names_or_all(&hooks, matches)?;
+            let printing = hook_check::print_differences(global, &hooks, &names, &state);
+            session::block_on(None, printing)
         }
         Some(("run", matches)) => run_until_stopped(global, matches),
         Some(("schema", _)) => {
@@ -269,7 +267,8 @@ fn check(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
                 Vec::new()
             };
             let names = names_or_all(&hooks, matches)?;
-            hook_check::check(global, &hooks, &names, must_render, errors)
+            let checking = hook_check::check(global, &hooks, &names, must_render, errors);
+            session::block_on(None, checking)
         }
     }
 }
@@ -278,7 +277,9 @@ fn check_paths(global: &GlobalOptions, paths: &[&String], must_render: bool) -> 
     let mut errors = Vec::new();
     for path in paths {
         let checked = draft::open(Path::new(path)).and_then(|hooks| {
-            hook_check::check(global, &hooks, hooks.names(), must_render, Vec::new())
+            let checking =
+                hook_check::check(global, &hooks, hooks.names(), must_render, Vec::new());
+            session::block_on(None, checking)
         });
         errors.extend(checked.err().map(|exit| exit.message));
     }

@@ -46,7 +46,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         _ => (Method::PUT, "Authentication Enabled"),
     };
     session::run(global, async |session| {
-        expect(&send(session, method, "enable", None).await?)?;
+        send(session, method, "enable", None).await?;
         print_done(session, done)
     })
 }
@@ -68,17 +68,25 @@ pub(crate) fn read_name(matches: &ArgMatches) -> &str {
 ///
 /// # Errors
 ///
-/// The errors of the client.
+/// The errors of the client, or the message of a response that is not a success.
 pub(crate) async fn send(
     session: &Session,
     method: Method,
     path: &str,
     json: Option<Value>,
 ) -> Result<Answer, Exit> {
-    request(session, method, &format!("auth/{path}"), json).await
+    let answer = request(session, method, &format!("auth/{path}"), json).await?;
+    expect(&answer)?;
+    Ok(answer)
 }
 
-/// Sends a request to `path` below `/v2`.
+/// Returns whether the user or the role at `path` can be read.
+pub(super) async fn exists(session: &Session, path: &str) -> Result<bool, Exit> {
+    let answer = request(session, Method::GET, &format!("auth/{path}"), None).await?;
+    Ok(answer.is_success())
+}
+
+/// Sends a request to `path` below `/v2`, and returns the response whatever its status.
 pub(super) async fn request(
     session: &Session,
     method: Method,
@@ -103,7 +111,7 @@ pub(crate) fn path(kind: &str, name: &str) -> String {
 /// # Errors
 ///
 /// The message in the response.
-pub(crate) fn expect(answer: &Answer) -> Result<(), Exit> {
+fn expect(answer: &Answer) -> Result<(), Exit> {
     if answer.is_success() {
         return Ok(());
     }

@@ -55,10 +55,7 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
         (Some(known), _) => {
             let key = choose_key(known, &files, role.is_some())?.map(|key| key.to_string());
             let role = role.unwrap_or(&known.role).to_owned();
-            let client = Some(json!(NewClient { role, key, ttl }));
-            auth::parse(
-                &host_api::send(session, Method::PUT, &format!("hosts/{name}"), client).await?,
-            )?
+            renew(session, name, NewClient { role, key, ttl }).await?
         }
         (None, Some(role)) => {
             check_unused(&list, &files)?;
@@ -111,8 +108,7 @@ pub(crate) async fn add_administrator(
     let ttl = Some(ttl);
     let issued: Issued = if current_name == Some(name) {
         let key = files.key.map(|key| key.to_string());
-        let client = Some(json!(NewClient { role, key, ttl }));
-        auth::parse(&host_api::send(session, Method::PUT, &format!("hosts/{name}"), client).await?)?
+        renew(session, name, NewClient { role, key, ttl }).await?
     } else if list.get(name).is_none() {
         enrol(session, name, role, ttl, &files).await?
     } else {
@@ -144,20 +140,24 @@ pub(crate) async fn refresh(
         return Ok(None);
     };
 
-    let client = json!(NewClient {
+    let client = NewClient {
         role: host.role.clone(),
         key: Some(key.to_string()),
         ttl: None,
-    });
-    let path = format!("hosts/{}", host.name);
-    let issued: Issued =
-        auth::parse(&host_api::send(session, Method::PUT, &path, Some(client)).await?)?;
+    };
+    let issued = renew(session, &host.name, client).await?;
 
     if let Some(certificate) = &issued.certificate {
         files.write(CERTIFICATE, certificate)?;
     }
     files.write(CA, &issued.ca)?;
     Ok(Some(host.name.clone()))
+}
+
+/// Requests a new certificate for an enrolled client.
+async fn renew(session: &Session, name: &str, client: NewClient) -> Result<Issued, Exit> {
+    let path = format!("hosts/{name}");
+    auth::parse(&host_api::send(session, Method::PUT, &path, Some(json!(client))).await?)
 }
 
 /// Returns the public key for a renewal; none for the one that the cluster has recorded.

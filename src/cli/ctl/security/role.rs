@@ -10,7 +10,7 @@ use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_client::clean_key_with_slash;
 use oxetcd_system::host::stderr;
 
-use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use super::auth::{exists, fail, name, parse, path, print_answer, print_done, read_name, send};
 use super::{host_api, role_ranges};
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions, args};
@@ -96,11 +96,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let path = path("roles", name);
         match verb {
             "add" => {
-                if send(session, Method::GET, &path, None).await?.is_success() {
+                if exists(session, &path).await? {
                     return Err(fail(format!("Role {name} already exists")));
                 }
                 let role = json!({"role": name});
-                expect(&send(session, Method::PUT, &path, Some(role)).await?)?;
+                send(session, Method::PUT, &path, Some(role)).await?;
                 print_done(session, &format!("Role {name} created"))
             }
             "get" => {
@@ -127,7 +127,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 print_answer(session, &answer, &lines.collect::<String>())
             }
             "remove" => {
-                expect(&send(session, Method::DELETE, &path, None).await?)?;
+                send(session, Method::DELETE, &path, None).await?;
                 warn_of_hosts(session, name).await;
                 print_done(session, &format!("Role {name} removed"))
             }
@@ -214,7 +214,6 @@ async fn change(
     };
     let change = json!({"role": name, verb: {"kv": permissions}});
     let answer = send(session, Method::PUT, path, Some(change)).await?;
-    expect(&answer)?;
     if verb == "revoke" && answer.is_oxetcd {
         role_ranges::complete_revocation(session, name, pattern, read_rights(matches)?).await?;
     }

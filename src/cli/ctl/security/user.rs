@@ -5,7 +5,7 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::auth::{expect, fail, name, parse, path, print_answer, print_done, read_name, send};
+use super::auth::{exists, fail, name, parse, path, print_answer, print_done, read_name, send};
 use super::secret;
 use crate::session::{self, Session};
 use crate::terminal::password;
@@ -94,7 +94,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         },
         "passwd" => {
             session::run(global, async |session| {
-                expect(&send(session, Method::GET, &path("users", name), None).await?)?;
+                send(session, Method::GET, &path("users", name), None).await?;
                 Ok(())
             })?;
             set_password(global, name, None, "Password updated")
@@ -118,14 +118,14 @@ fn manage(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> Result<()
                 print_answer(session, &answer, &text)
             }
             "remove" => {
-                expect(&send(session, Method::DELETE, &path, None).await?)?;
+                send(session, Method::DELETE, &path, None).await?;
                 print_done(session, &format!("User {name} removed"))
             }
             verb => {
                 let roles = matches.get_many::<String>("roles");
                 let roles: Vec<&String> = roles.into_iter().flatten().collect();
                 let change = json!({"user": name, verb: roles});
-                expect(&send(session, Method::PUT, &path, Some(change)).await?)?;
+                send(session, Method::PUT, &path, Some(change)).await?;
                 print_done(session, &format!("User {name} updated"))
             }
         }
@@ -137,10 +137,7 @@ fn add(global: &GlobalOptions, name: &str, password: Option<String>) -> Result<(
         return Err(fail("No user name before the colon"));
     }
     session::run(global, async |session| {
-        if send(session, Method::GET, &path("users", name), None)
-            .await?
-            .is_success()
-        {
+        if exists(session, &path("users", name)).await? {
             return Err(fail(format!("User {name} already exists")));
         }
         Ok(())
@@ -158,7 +155,7 @@ fn set_password(
     let password = password.map_or_else(|| password::ask("New password: "), Ok)?;
     let user = json!({"user": name, "password": password});
     session::run(global, async |session| {
-        expect(&send(session, Method::PUT, &path("users", name), Some(user)).await?)?;
+        send(session, Method::PUT, &path("users", name), Some(user)).await?;
         print_done(session, done)
     })
 }

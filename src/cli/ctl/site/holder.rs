@@ -29,6 +29,7 @@ const GONE: u16 = 410;
 /// A session with the rights of a secret.
 pub(super) struct Holder {
     pub(super) session: Session,
+    pub(super) secret: Secret,
     tls: Arc<MemberTls>,
 }
 
@@ -68,7 +69,11 @@ impl Holder {
         let mut session = Session::new(&options);
         let client = session::client(&options, options.members.clone());
         session.client = Arc::new(client.with_patience(true).with_host_rights());
-        Ok(Self { session, tls })
+        Ok(Self {
+            session,
+            secret: secret.clone(),
+            tls,
+        })
     }
 
     /// Asks all members at once whether they accept the secret.

@@ -8,7 +8,6 @@ use nix::unistd::{User, gethostname, getuid};
 use serde_json::json;
 
 use oxetcd_base::access::hosts::check_name;
-use oxetcd_base::cluster::secret::Secret;
 use oxetcd_site::{Header, read_header};
 use oxetcd_system::host::stderr;
 
@@ -30,7 +29,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 pub(super) struct Login<'a> {
     pub(super) header: &'a Header,
     pub(super) credentials: Credentials,
-    pub(super) secret: Secret,
     pub(super) holder: Holder,
     given_name: Option<&'a str>,
 }
@@ -78,7 +76,6 @@ impl<'a> Login<'a> {
         Ok(Self {
             header,
             credentials,
-            secret,
             holder,
             given_name,
         })
@@ -129,7 +126,7 @@ impl<'a> Login<'a> {
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        self.credentials.replace_secret(&self.secret)
+        self.credentials.replace_secret(&holder.secret)
     }
 }
 
@@ -142,15 +139,8 @@ async fn create_roles(session: &Session, header: &Header) -> Result<(), Exit> {
         if !existing.contains(&name) {
             let patterns = json!({ "read": permissions.read, "write": permissions.write });
             let role = json!({ "role": name, "permissions": { "kv": patterns } });
-            auth::expect(
-                &auth::send(
-                    session,
-                    Method::PUT,
-                    &auth::path("roles", &name),
-                    Some(role),
-                )
-                .await?,
-            )?;
+            let path = auth::path("roles", &name);
+            auth::send(session, Method::PUT, &path, Some(role)).await?;
         }
     }
     Ok(())

@@ -104,19 +104,13 @@ fn lock(credentials: &Credentials) -> Result<File, Exit> {
     }
 }
 
-/// A secret that the members accept, and a session with it.
-struct Approver {
-    secret: Secret,
-    holder: Holder,
-}
-
 /// Checks the cluster, asks for consent, and saves the new secret. The cluster does not change.
 async fn prepare<'a>(
     global: &GlobalOptions,
     matches: &ArgMatches,
     header: &Header,
     credentials: &'a Credentials,
-) -> Result<(Replacement<'a>, Approver), Exit> {
+) -> Result<(Replacement<'a>, Holder), Exit> {
     let old = credentials.read_saved_secret()?.ok_or_else(|| {
         Exit::usage(format!(
             "{} is missing: give the fleet's secret to etcdctl site login as --secret-file",
@@ -130,7 +124,7 @@ async fn prepare<'a>(
     }
 
     let approver = connect(global, header, &old, pending.as_ref()).await?;
-    let trusted = Trusted::fetch(&approver.holder.session).await?;
+    let trusted = Trusted::fetch(&approver.session).await?;
     let obstacles = trusted.secrets.list_obstacles();
     if !obstacles.is_empty() {
         let why = obstacles.join("; ");
@@ -170,7 +164,7 @@ async fn connect(
     header: &Header,
     old: &Secret,
     pending: Option<&Secret>,
-) -> Result<Approver, Exit> {
+) -> Result<Holder, Exit> {
     let mut refusal = Standing::Foreign;
     for secret in [old].into_iter().chain(pending) {
         let holder = Holder::open(global, header, secret)?;
@@ -178,8 +172,7 @@ async fn connect(
 
         if matches!(standing, Standing::Accepted | Standing::Unknown) {
             holder.session.sync().await?;
-            let secret = secret.clone();
-            return Ok(Approver { secret, holder });
+            return Ok(holder);
         }
 
         // One dropped secret shows that these are the right members, and that someone else has completed a replacement.
@@ -216,18 +209,12 @@ async fn ask(
 
 impl Replacement<'_> {
     /// Has all members accept the new secret too, and has this user's clients trust both CAs.
-    async fn add(&self, approver: &Approver) -> Result<(), Exit> {
+    async fn add(&self, approver: &Holder) -> Result<(), Exit> {
         let next = json!(NextSecret {
             secret: self.new.to_hex(),
             approval: approver.secret.approve(&self.new),
         });
-        host_api::send(
-            &approver.holder.session,
-            Method::PUT,
-            "secrets/next",
-            Some(next),
-        )
-        .await?;
+        host_api::send(&approver.session, Method::PUT, "secrets/next", Some(next)).await?;
         stderr::line("All members have the new secret.");
 
         self.session.sync().await?;

@@ -96,7 +96,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ..global.clone()
     };
     let login = Login::new(global, &header, matches)?;
-    check_is_current(global, matches, &header, &login.secret)?;
+    check_is_current(global, matches, &header, &login.holder.secret)?;
     let join = Join {
         global,
         matches,
@@ -188,7 +188,7 @@ impl Join<'_> {
         };
         let planner = Planner {
             header: self.login.header,
-            secret: &self.login.secret,
+            secret: &self.login.holder.secret,
             cluster: &cluster,
             packages: &self.packages,
             allows_older: self.matches.get_flag("allow-older"),

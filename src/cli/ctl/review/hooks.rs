@@ -54,21 +54,16 @@ pub(super) struct CheckedTemplate {
 
 impl CheckedHook {
     fn new(hook: RenderingHook, definition: Option<Arc<Definition>>) -> Self {
-        let RenderingHook {
-            name,
-            inputs,
-            hosts,
-        } = hook;
         let templates = match &definition {
-            Some(definition) => list_defined_templates(&name, definition),
-            None => list_stored_templates(&inputs),
+            Some(definition) => list_defined_templates(&hook.name, definition),
+            None => list_stored_templates(&hook.inputs),
         };
 
         Self {
-            name,
-            subjects: to_subjects(&inputs),
-            inputs,
-            hosts,
+            name: hook.name,
+            subjects: to_subjects(&hook.inputs),
+            inputs: hook.inputs,
+            hosts: hook.hosts,
             templates,
             definition,
             is_changed: false,
@@ -78,12 +73,7 @@ impl CheckedHook {
 
     fn from_change(change: &HookChange<'_>) -> Option<Self> {
         let trusted = change.hosts.iter().filter(|host| host.is_trusted);
-        let hosts = trusted.map(|host| RenderingHost {
-            name: host.name.clone(),
-            address: host.address.clone(),
-            warnings: Vec::new(),
-            is_pending: false,
-        });
+        let hosts = trusted.map(|host| to_host(&host.name, host.address.clone()));
         Self::from_definition(
             to_hook_name(&change.key),
             change.definition.clone()?,
@@ -385,6 +375,16 @@ fn to_subjects(inputs: &TemplateInputs) -> Vec<Subject> {
     inputs.keys.iter().map(to_subject).collect()
 }
 
+/// Describes a host that has reported nothing about a hook.
+pub(super) fn to_host(name: &str, address: Option<String>) -> RenderingHost {
+    RenderingHost {
+        name: name.to_owned(),
+        address,
+        warnings: Vec::new(),
+        is_pending: false,
+    }
+}
+
 /// Guesses the settings of the hook whose template is stored in `used.key`, so that the template
 /// can be checked even if no host has reported those settings.
 ///
@@ -413,11 +413,6 @@ fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> 
             }],
             ..TemplateInputs::default()
         },
-        hosts: vec![RenderingHost {
-            name: used.host.clone(),
-            address: None,
-            warnings: Vec::new(),
-            is_pending: false,
-        }],
+        hosts: vec![to_host(&used.host, None)],
     })
 }

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use oxetcd_client::Client;
 use oxetcd_fleet::history::{HistoryQuery, PlannedChange, WantedKeys};
 use oxetcd_fleet::hook_keys::{HookGroup, to_hook_name};
-use oxetcd_fleet::report::inputs::RenderingHost;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::watched::tree::{clean, is_within};
 
 use super::definitions::Definition;
 use super::finding::{Finding, Place};
-use super::hooks::CheckedHook;
+use super::hooks::{CheckedHook, to_host};
 use super::keys::HookKeys;
 use super::{Checker, Proposal};
 
@@ -121,12 +120,7 @@ impl Checker<'_> {
     }
 
     async fn check_present_modes(&mut self, name: &str, definition: Definition, hosts: &[&str]) {
-        let hosts = hosts.iter().map(|&name| RenderingHost {
-            name: name.to_owned(),
-            address: None,
-            warnings: Vec::new(),
-            is_pending: false,
-        });
+        let hosts = hosts.iter().map(|name| to_host(name, None));
         if let Some(mut hook) =
             CheckedHook::from_definition(name, definition.into(), hosts.collect())
         {

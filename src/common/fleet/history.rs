@@ -44,7 +44,7 @@ pub struct ByteString(pub Bytes);
 
 /// The keys and values that should exist below a set of prefixes after `etcdctl apply`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct WantedKeys {
     #[serde(default)]
     pub api: Api,
@@ -60,11 +60,7 @@ pub struct WantedKeys {
     ///
     /// Hosts run a definition only if its author was authenticated. An authenticated `apply`
     /// therefore rewrites any definition that has no such author, even if the value is unchanged.
-    #[serde(
-        default,
-        rename = "hookPrefixes",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hook_prefixes: Vec<String>,
 }
 
@@ -249,6 +245,7 @@ pub struct HistoryQuery {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct HistoryPage {
     /// The records, newest first.
     pub changes: Vec<HistoryEntry>,
@@ -256,11 +253,7 @@ pub struct HistoryPage {
     pub more: bool,
     /// Whether a change that is newer than the listed ones may have written the queried key. Its
     /// record had too many keys to list them all.
-    #[serde(
-        default,
-        rename = "mayOmitNewer",
-        skip_serializing_if = "std::ops::Not::not"
-    )]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_omit_newer: bool,
     /// The prefixes whose changes the history records. A prefix is listed if the caller may read
     /// it, or if it contains the queried key.
@@ -269,10 +262,10 @@ pub struct HistoryPage {
     pub caller: String,
     /// Whether the queried key is secret. Absent unless the query names a keyspace and a key that
     /// the caller may read, and at members before 0.5.0.
-    #[serde(default, rename = "isSecret", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_secret: Option<bool>,
     /// The secret keys and prefixes at or below the queried key, as far as the caller may read them.
-    #[serde(default, rename = "secretBelow", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_below: Vec<String>,
 }
 

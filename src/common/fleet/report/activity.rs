@@ -4,7 +4,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NAME_BYTES_MAX, clean};
+use super::{NAME_BYTES_MAX, clean_all};
 use crate::rollout::{Group, TurnStep};
 
 /// The endpoint that lists the present steps of the hooks on all hosts.
@@ -67,9 +67,7 @@ impl Activity {
         let excess = self.steps.len().saturating_sub(STEPS_MAX);
         self.steps.drain(..excess);
 
-        if let Some(output) = &mut self.output {
-            clean(output, NAME_BYTES_MAX);
-        }
+        clean_all(&mut self.output, NAME_BYTES_MAX);
     }
 }
 

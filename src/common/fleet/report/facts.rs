@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 
-use super::{HealthRedirect, NAME_BYTES_MAX, clean};
+use super::{HealthRedirect, NAME_BYTES_MAX, clean, clean_all};
 use crate::rollout::progress::HookProgress;
 
 /// The maximum number of units that one announcer reports.
@@ -197,15 +197,10 @@ impl FollowerFacts {
 pub(super) fn bound_progress(progress: &mut HookProgress) {
     let reason = progress.failure.as_mut().map(|failure| &mut failure.reason);
     let wait = progress.order.wait.as_mut().map(|wait| &mut wait.reason);
-    for text in progress
-        .inability
-        .iter_mut()
-        .chain(reason)
-        .chain(wait)
-        .chain(&mut progress.cluster)
-    {
-        clean(text, NAME_BYTES_MAX);
-    }
+    clean_all(reason, NAME_BYTES_MAX);
+    clean_all(wait, NAME_BYTES_MAX);
+    clean_all(&mut progress.inability, NAME_BYTES_MAX);
+    clean_all(&mut progress.cluster, NAME_BYTES_MAX);
 
     if let Some(follower) = &mut progress.postponed_by {
         clean(&mut follower.host, NAME_BYTES_MAX);

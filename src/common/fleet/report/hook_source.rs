@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 
 use oxetcd_base::util::escape::escape_controls;
 
-use super::{DETAIL_BYTES_MAX, Item, Level, NAME_BYTES_MAX, UP_TO_DATE, clean};
+use super::{DETAIL_BYTES_MAX, Item, Level, NAME_BYTES_MAX, UP_TO_DATE, clean, clean_all};
 use crate::hook_keys::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 use crate::hook_source::SiteSource;
 
@@ -83,12 +83,8 @@ impl HookSource {
             clean(&mut hook.key, KEY_BYTES_MAX);
             clean(&mut hook.reason, DETAIL_BYTES_MAX);
         }
-        for prefix in &mut self.prefixes {
-            clean(prefix, KEY_BYTES_MAX);
-        }
-        if let Some(fault) = &mut self.fault {
-            clean(fault, DETAIL_BYTES_MAX);
-        }
+        clean_all(&mut self.prefixes, KEY_BYTES_MAX);
+        clean_all(&mut self.fault, DETAIL_BYTES_MAX);
         self.site.iter_mut().for_each(SiteSource::bound);
     }
 }
@@ -96,9 +92,7 @@ impl HookSource {
 impl SiteSource {
     fn bound(&mut self) {
         clean(&mut self.name, NAME_BYTES_MAX);
-        if let Some(fault) = &mut self.fault {
-            clean(fault, DETAIL_BYTES_MAX);
-        }
+        clean_all(&mut self.fault, DETAIL_BYTES_MAX);
 
         let units = std::mem::take(&mut self.running_units);
         for (mut service, mut unit) in units.into_iter().take(RUNNING_UNITS_MAX) {

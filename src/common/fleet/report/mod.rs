@@ -129,16 +129,18 @@ const DETAIL_BYTES_MAX: usize = 400;
 /// admission. At the limit, the oldest refusal is evicted.
 const REFUSED_MAX: usize = 16;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
+    #[default]
     Ok,
     Warning,
     Problem,
 }
 
 /// The status of a hook, a service, a lock or the backups.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Item {
     pub name: String,
     /// The state in a few words, such as `up to date`.
@@ -158,25 +160,21 @@ pub struct Item {
     pub source: Option<String>,
     /// The status of loading hook definitions from keys. Set only on the special item named
     /// `hooks-from`.
-    #[serde(default, rename = "hooksFrom", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hooks_from: Option<HookSource>,
     /// The keys that store a hook's templates. A v3 key is prefixed with `v3:`.
-    #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub source_keys: Vec<String>,
     /// The settings that determine how a hook renders its templates. Releases older than 0.4.0 omit
     /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<inputs::TemplateInputs>,
     /// Whether `inputs` did not fit into the report. Releases older than 0.5.0 do not say so.
-    #[serde(
-        default,
-        rename = "lacksInputs",
-        skip_serializing_if = "std::ops::Not::not"
-    )]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_inputs: bool,
     /// Whether the service's health check is failing. Set only while the service is drained or
     /// withdrawn.
-    #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_failing: Option<bool>,
     /// The keyspace (v2 or v3) of a service's key. `None` if the announcer or the daemon runs
     /// release 0.2.0.
@@ -184,15 +182,11 @@ pub struct Item {
     pub api: Option<Api>,
     /// The minimum time that load balancers get to apply a change of the service's key
     /// (`--stop-delay`), in seconds.
-    #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_delay: Option<u64>,
     /// Whether load balancers could still be unaware that the service's key was written or removed.
     /// True during `stop_delay`, and while the announcer waits for their hooks.
-    #[serde(
-        default,
-        rename = "isSettling",
-        skip_serializing_if = "std::ops::Not::not"
-    )]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_settling: bool,
     /// The details that a service's announcer reports. Announcers and daemons older than 0.4.0 omit
     /// them.
@@ -213,11 +207,7 @@ pub struct Item {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<StepFailure>,
     /// In the item of `hooks-from`, the hooks that were removed after a failure, latest first.
-    #[serde(
-        default,
-        rename = "removedHooks",
-        skip_serializing_if = "Vec::is_empty"
-    )]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_hooks: Vec<RemovedHook>,
     #[serde(flatten)]
     pub notices: Notices,
@@ -330,25 +320,7 @@ impl Item {
             name: name.into(),
             state: state.into(),
             level,
-            detail: String::new(),
-            key: None,
-            index: None,
-            source: None,
-            hooks_from: None,
-            source_keys: Vec::new(),
-            inputs: None,
-            lacks_inputs: false,
-            is_failing: None,
-            api: None,
-            stop_delay: None,
-            is_settling: false,
-            announcer: None,
-            follower: None,
-            progress: None,
-            activity: None,
-            failure: None,
-            removed_hooks: Vec::new(),
-            notices: Notices::default(),
+            ..Self::default()
         }
     }
 
@@ -421,15 +393,11 @@ impl Item {
 
     /// Truncates the item's text fields to their size limits.
     fn bound(&mut self, detail_bytes_max: usize) {
-        let names = [&mut self.name, &mut self.state].into_iter();
-        for name in names.chain(&mut self.key) {
-            clean(name, NAME_BYTES_MAX);
-        }
+        clean_all([&mut self.name, &mut self.state], NAME_BYTES_MAX);
+        clean_all(&mut self.key, NAME_BYTES_MAX);
         clean(&mut self.detail, detail_bytes_max);
 
-        if let Some(source) = &mut self.source {
-            clean(source, hook_source::KEY_BYTES_MAX);
-        }
+        clean_all(&mut self.source, hook_source::KEY_BYTES_MAX);
         self.hooks_from.iter_mut().for_each(HookSource::bound);
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
         self.progress.iter_mut().for_each(facts::bound_progress);
@@ -628,5 +596,12 @@ fn clean(text: &mut String, bytes_max: usize) {
     }
     if text.contains(is_control) {
         *text = text.replace(is_control, " ");
+    }
+}
+
+/// Applies [`clean`] to each text of a list, or to an optional text.
+fn clean_all<'a>(texts: impl IntoIterator<Item = &'a mut String>, bytes_max: usize) {
+    for text in texts {
+        clean(text, bytes_max);
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Not;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
+use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, clean_all, format_time};
 
 /// The maximum number of warnings of a hook.
 const NOTICES_MAX: usize = 8;
@@ -114,17 +114,13 @@ impl Notices {
             let more = self.warnings.split_off(NOTICES_MAX - 1).len();
             self.warnings.push(format!("{more} more warnings"));
         }
-        for warning in &mut self.warnings {
-            clean(warning, DETAIL_BYTES_MAX);
-        }
+        clean_all(&mut self.warnings, DETAIL_BYTES_MAX);
 
         self.drift.sort_by_key(|drift| Reverse(drift.time));
         self.drift.truncate(DRIFT_MAX);
         for drift in &mut self.drift {
             clean(&mut drift.path, NAME_BYTES_MAX);
-            if let Some(copy) = &mut drift.copy {
-                clean(copy, DETAIL_BYTES_MAX);
-            }
+            clean_all(&mut drift.copy, DETAIL_BYTES_MAX);
         }
 
         self.kept_modes.truncate(KEPT_MODES_MAX);
@@ -137,9 +133,7 @@ impl Notices {
         for leftover in &mut self.leftovers {
             clean(&mut leftover.hook, NAME_BYTES_MAX);
             clean(&mut leftover.path, DETAIL_BYTES_MAX);
-            if let Some(original) = &mut leftover.original {
-                clean(original, DETAIL_BYTES_MAX);
-            }
+            clean_all(&mut leftover.original, DETAIL_BYTES_MAX);
         }
     }
 }

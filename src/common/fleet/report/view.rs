@@ -56,7 +56,7 @@ pub struct RebootHolder {
 }
 
 /// The status of one host, combined from the cluster's records and the host's last report.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Host {
     pub name: String,
@@ -86,7 +86,7 @@ pub struct Host {
     changing: Vec<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     Leader,
@@ -95,15 +95,17 @@ pub enum Role {
     Standby,
     Worker,
     /// The host has no report, and is known only from a record such as a drain or a rollout.
+    #[default]
     Unknown,
 }
 
 /// Whether a host is sending status reports and, if not, why.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Presence {
     Reporting,
     /// This member knows of no recent report from the host.
+    #[default]
     Silent,
     /// The host is a member whose release is too old to send reports.
     Unknown,
@@ -238,20 +240,7 @@ impl Host {
         Self {
             name: name.to_owned(),
             role,
-            state: Presence::Silent,
-            level: Level::Ok,
-            seen: None,
-            hostname: None,
-            address: None,
-            version: None,
-            certificate_expiry: None,
-            items: Items::default(),
-            enrolment: None,
-            drain: None,
-            rollouts: Vec::new(),
-            problems: Vec::new(),
-            machine: None,
-            changing: Vec::new(),
+            ..Self::default()
         }
     }
 

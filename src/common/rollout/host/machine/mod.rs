@@ -130,7 +130,7 @@ pub enum Outcome {
 
 /// The state machine that decides when a hook on this host requests a turn, applies a change or
 /// rolls back.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Machine {
     options: Options,
     target: Option<Target>,
@@ -240,31 +240,9 @@ impl Machine {
 
         Self {
             options,
-            target: None,
             progress,
             saved: Some(saved),
-            save_error: None,
-            before: None,
-            passed: None,
-            is_retry_ordered: false,
-            is_deferred: false,
-            inability: None,
-            has_own_fault: false,
-            is_failure_in_doubt: false,
-            facts: HookFacts::default(),
-            confirmed: 0,
-            queue_status: None,
-            seen: 0,
-            sent: None,
-            reported: None,
-            obstacle: None,
-            blocker: None,
-            error: None,
-            saving: Timer::default(),
-            sending: Timer::default(),
-            asking: Timer::default(),
-            applying: Timer::default(),
-            rolling_back: Timer::default(),
+            ..Self::default()
         }
     }
 

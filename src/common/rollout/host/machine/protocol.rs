@@ -147,7 +147,7 @@ impl Machine {
             Progress::Failed {
                 attempt, reason, ..
             } => {
-                let phase = if attempt.can_roll_back && self.rolling_back.failures == 0 {
+                let phase = if self.owes_rollback() {
                     Phase::RollingBack
                 } else {
                     Phase::Failed

@@ -99,15 +99,12 @@ impl Machine {
 
     /// Returns the failure of the last change, if any. Returns `None` once another change has begun.
     pub(crate) fn find_failure(&self) -> Option<HookFailure> {
-        let (view, reason, is_rolling_back) = match &self.progress {
+        let (view, reason) = match &self.progress {
             Progress::Settled | Progress::Changing(_) => return None,
-            Progress::Undone { view, reason, .. } => (view, reason, false),
+            Progress::Undone { view, reason, .. } => (view, reason),
             Progress::Failed {
                 attempt, reason, ..
-            } => {
-                let is_rolling_back = attempt.can_roll_back && self.rolling_back.failures == 0;
-                (&attempt.view, reason, is_rolling_back)
-            }
+            } => (&attempt.view, reason),
         };
 
         // Report the failure at the index of the latest keys if applying them would fail in the
@@ -120,7 +117,7 @@ impl Machine {
             first_index: view.index.min(index),
             index,
             reason: reason.clone(),
-            is_rolling_back,
+            is_rolling_back: self.owes_rollback(),
             seen: self.seen(),
         })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use oxetcd_base::access::site_layout;
 use oxetcd_base::api::Api;
 
 use super::KeyScope;
@@ -72,5 +73,11 @@ impl KeyChange {
                 .take_while(|(key, _)| key.starts_with(start))
                 .any(|(key, _)| scope.watches(self.api, key))
         })
+    }
+
+    /// Returns whether any of the changed keys belongs to `service` of `site`.
+    pub fn concerns_service(&self, site: &str, service: &str) -> bool {
+        let mut keys = self.keys.keys();
+        keys.any(|key| site_layout::parse_key(key) == Some((site, Some(service))))
     }
 }

@@ -136,6 +136,17 @@ pub struct OrderedHook {
 #[derive(Clone, Debug, Default)]
 pub struct OrderGraph<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 
+impl OrderWait {
+    /// Returns a wait that ends by itself, of a hook that has rendered the keys at `index`.
+    pub fn new(index: u64, reason: String) -> Self {
+        Self {
+            index,
+            reason,
+            ..Self::default()
+        }
+    }
+}
+
 impl HookOrder {
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()

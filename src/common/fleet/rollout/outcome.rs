@@ -286,6 +286,11 @@ impl HookStage {
         matches!(self, Self::Failed | Self::Halted | Self::Unable)
     }
 
+    /// Returns whether a hook at this stage counts for the change, and has not applied it.
+    pub fn is_unfinished(self) -> bool {
+        self.is_pending() || self.is_failure()
+    }
+
     /// Returns whether a hook at this stage is ignored when the change's outcome is decided.
     pub fn is_left_out(self) -> bool {
         matches!(

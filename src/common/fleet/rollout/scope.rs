@@ -15,6 +15,24 @@ pub struct KeyScope {
 }
 
 impl KeyScope {
+    /// Returns the scope of `key` alone.
+    pub fn of_key(api: Api, key: &str) -> Self {
+        Self {
+            api,
+            keys: vec![key.to_owned()],
+            recursive: false,
+        }
+    }
+
+    /// Returns the scope of all keys at or below `prefixes`.
+    pub fn below(api: Api, prefixes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            api,
+            keys: prefixes.into_iter().map(Into::into).collect(),
+            recursive: true,
+        }
+    }
+
     /// Returns whether a change to `key` in the keyspace `api` triggers the hook.
     pub fn watches(&self, api: Api, key: &str) -> bool {
         let covers = |watched: &String| api.watches(watched, self.recursive, key);

@@ -15,6 +15,14 @@ pub struct Group {
 }
 
 impl Group {
+    pub fn new(api: Api, key: &str, hook: &str) -> Self {
+        Self {
+            api,
+            key: key.to_owned(),
+            hook: hook.to_owned(),
+        }
+    }
+
     /// Returns the rollout of a site's service.
     pub fn of_service(site: &str, service: &str) -> Self {
         Self {

@@ -470,7 +470,7 @@ fn explain_progress(service: &ServiceFacts) -> Option<Finding> {
 }
 
 impl Finding {
-    pub(super) fn new(level: Level, text: String) -> Self {
+    pub fn new(level: Level, text: String) -> Self {
         Self {
             services: Vec::new(),
             level,

@@ -28,10 +28,9 @@ pub(super) fn read_facts(
     }
 
     let has_crashed = if matches!(request.step, RolloutStep::Ask { .. }) {
-        let report = evidence.observed.hosts.get(host);
         state
             .affected_instances(host, &participant.hook)
-            .filter_map(|(key, _)| report?.service(key))
+            .filter_map(|(key, _)| evidence.find_announcer(host, key))
             .any(|announcer| announcer.is_recovering)
     } else {
         // Go by the grant, because the change may have caused any later crash.

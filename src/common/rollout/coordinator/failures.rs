@@ -195,22 +195,25 @@ pub(super) fn count_failing_peers(
         return count;
     };
 
-    for peer in list_members(state, service)
-        .iter()
-        .filter(|peer| peer.host != host)
-    {
+    let is_peer = |peer: &Member<'_>| {
+        peer.host != host
+            && peer.key.starts_with(service.directory)
+            && ServicePattern::of(peer.key, peer.host) == Some(service)
+    };
+
+    for peer in list_members(state).filter(is_peer) {
         // Skip instances that a drain or a hook's change might have affected. Their failure would
         // not show that the outage has an external cause.
-        let is_absent = state
-            .hosts
-            .get(peer.host)
-            .is_some_and(|record| record.absence.is_some());
+        let is_absent = state.is_absent(peer.host);
         let is_untrusted_outsider =
             peer.instance.is_unproven && state.participant(peer.host, group).is_none();
         let is_touched = state
             .hooks_of(peer.host)
-            .any(|(_, participant)| may_have_harmed(participant, peer));
-        if is_absent || is_untrusted_outsider || is_touched || fails_with_change(state, group, peer)
+            .any(|(_, participant)| may_have_harmed(participant, &peer));
+        if is_absent
+            || is_untrusted_outsider
+            || is_touched
+            || fails_with_change(state, group, &peer)
         {
             continue;
         }
@@ -395,11 +398,10 @@ pub(super) fn had_own_crash_loop(
     let has_succeeded =
         |view: &View| view.index <= rollout.succeeded_index() || rollout.is_known_good(view);
     let is_steady = |(name, other): (&String, &Participant)| {
-        let report = evidence.observed.hosts.get(name);
         let mut announcers = state
             .affected_instances(name, &other.hook)
             .filter(|(_, instance)| instance.health.is_passing() || other.is_running())
-            .filter_map(|(key, _)| report?.service(key));
+            .filter_map(|(key, _)| evidence.find_announcer(name, key));
         other.state.failure().is_none() && announcers.any(|announcer| !announcer.is_recovering)
     };
 

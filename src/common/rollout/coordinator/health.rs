@@ -273,8 +273,7 @@ fn observe_instance(
     (host, key): (&str, &str),
     before: &ServiceInstance,
 ) -> Option<ServiceInstance> {
-    let report = evidence.observed.hosts.get(host);
-    let announcer = report.and_then(|report| report.service(key));
+    let announcer = evidence.find_announcer(host, key);
     let mut instance = before.clone();
 
     if let Some(announcer) = announcer {
@@ -304,16 +303,7 @@ fn observe_instance(
         is_failing.then(|| before.failing_since.unwrap_or(evidence.observed.unix_time));
     instance.failing_follower = (evidence.observed.find_failing_follower)(key);
 
-    let is_in_turn_or_reboot = || {
-        let is_absent = state
-            .hosts
-            .get(host)
-            .is_some_and(|record| record.absence.is_some());
-        is_absent
-            || state
-                .hooks_of(host)
-                .any(|(_, participant)| participant.has_turn())
-    };
+    let is_in_turn_or_reboot = || state.is_absent(host) || state.has_turn(host);
     let is_forgotten = if evidence.observed.hook_reports.is_retired(host, key) {
         !evidence.is_announced(key)
     } else if instance.health == Health::Released {

@@ -1,6 +1,6 @@
-//! Finds changes of keys that the history has not recorded.
+//! Pairs changes of keys with their undos, and finds changes that the history has not recorded.
 
-use oxetcd_fleet::rollout::history::ChangeHistory;
+use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{KeyScope, is_same_service};
 
@@ -21,9 +21,25 @@ pub(super) fn has_unrecorded_change(
 /// Returns whether `key` is below `services/`, or belongs to a service that a trusted host announces.
 fn is_announcement(state: &FleetState, key: &str) -> bool {
     key.starts_with("services/")
-        || state.hosts.iter().any(|(host, record)| {
-            let mut instances = record.instances.iter();
-            instances
-                .any(|(known, instance)| !instance.is_unproven && is_same_service(known, host, key))
+        || state.list_instances().any(|(host, known, instance)| {
+            !instance.is_unproven && is_same_service(known, host, key)
         })
+}
+
+/// Splits `changes`, which begin with the newest, into those that still stand and pairs of a change
+/// and its undo. Both lists begin with the oldest. The undo of a paired undo stands as a new change.
+pub(super) fn split_undone(
+    changes: Vec<KeyChange>,
+) -> (Vec<KeyChange>, Vec<(KeyChange, KeyChange)>) {
+    let mut standing = Vec::new();
+    let mut undone = Vec::new();
+
+    for change in changes.into_iter().rev() {
+        let is_undone = |earlier: &KeyChange| Some(earlier.id) == change.undoes;
+        match standing.iter().position(is_undone) {
+            Some(position) => undone.push((standing.remove(position), change)),
+            None => standing.push(change),
+        }
+    }
+    (standing, undone)
 }

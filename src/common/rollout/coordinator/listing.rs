@@ -48,19 +48,17 @@ impl Queue<'_> {
                     blocker: self.explain(host, None),
                 });
             }
+        }
 
-            let remembered = record
-                .instances
-                .iter()
-                .filter(|(_, instance)| instance.health.is_remembered());
-            overview
-                .instances
-                .extend(remembered.map(|(key, instance)| ListedInstance {
+        for (host, key, instance) in state.list_instances() {
+            if instance.health.is_remembered() {
+                overview.instances.push(ListedInstance {
                     host: host.clone(),
                     key: format!("/{key}"),
                     health: instance.health.name().to_owned(),
                     is_redundant: instance.redundancy == Redundancy::Redundant,
-                }));
+                });
+            }
         }
         overview
     }

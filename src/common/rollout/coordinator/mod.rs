@@ -279,9 +279,10 @@ fn carry_out_change(
                 host,
                 daemon: *instance,
                 request,
+                evidence,
                 trust,
             };
-            return steps::take_step(state, evidence, &step);
+            return steps::take_step(state, &step);
         }
 
         Change::Drain {

@@ -125,6 +125,11 @@ impl<'a> Evidence<'a> {
         self.listing(directory).keys().cloned().collect()
     }
 
+    /// Returns the announcer of `key` in the last report of `host`.
+    pub(super) fn find_announcer(&self, host: &str, key: &str) -> Option<&'a ObservedService> {
+        self.observed.hosts.get(host)?.service(key)
+    }
+
     /// Returns the expiry deadline of an announced key, or `None` if the key is not announced.
     pub(super) fn find_deadline(&self, key: &str) -> Option<u64> {
         let directory = &key[..=key.rfind('/')?];

@@ -53,9 +53,7 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
     });
 
-    let has_other_turn = state
-        .hooks_of(host)
-        .any(|(_, participant)| participant.has_turn());
+    let has_other_turn = state.has_turn(host);
     let is_at_work = !state.is_silent(host)
         && state.hooks_of(host).any(|(_, participant)| {
             participant.state.phase() == Phase::Changing || participant.is_broken()

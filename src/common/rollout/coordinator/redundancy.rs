@@ -35,39 +35,21 @@ pub(super) type Services<'a> = BTreeMap<ServicePattern<'a>, Vec<Member<'a>>>;
 
 pub(super) fn group_by_service(state: &FleetState) -> Services<'_> {
     let mut services = Services::new();
-    for (host, record) in &state.hosts {
-        for (key, instance) in &record.instances {
-            if let Some(service) = ServicePattern::of(key, host) {
-                services.entry(service).or_default().push(Member {
-                    host,
-                    key,
-                    instance,
-                });
-            }
+    for member in list_members(state) {
+        if let Some(service) = ServicePattern::of(member.key, member.host) {
+            services.entry(service).or_default().push(member);
         }
     }
     services
 }
 
-/// Lists the recorded instances of one service across all hosts.
-pub(super) fn list_members<'a>(
-    state: &'a FleetState,
-    service: ServicePattern<'a>,
-) -> Vec<Member<'a>> {
-    let mut members = Vec::new();
-    for (host, record) in &state.hosts {
-        for (key, instance) in &record.instances {
-            if key.starts_with(service.directory) && ServicePattern::of(key, host) == Some(service)
-            {
-                members.push(Member {
-                    host,
-                    key,
-                    instance,
-                });
-            }
-        }
-    }
-    members
+/// Lists the recorded instances of all services.
+pub(super) fn list_members(state: &FleetState) -> impl Iterator<Item = Member<'_>> {
+    state.list_instances().map(|(host, key, instance)| Member {
+        host,
+        key,
+        instance,
+    })
 }
 
 /// Updates whether each instance counts as redundant, based on the other instances of its service.
@@ -233,7 +215,7 @@ fn rate_overlap(
     }
 
     let report = evidence.observed.hosts.get(member.host);
-    let announcer = report.and_then(|report| report.service(member.key));
+    let announcer = evidence.find_announcer(member.host, member.key);
     let check_period = announcer
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
@@ -266,21 +248,16 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
 
     // Count the instance as down if its announcer reports so, even though its key still exists.
     // After a crash, the key remains until it expires.
-    let report = evidence.observed.hosts.get(member.host);
+    let announcer = evidence.find_announcer(member.host, member.key);
     let has_stale_key = health == Health::Suspect
-        && report
-            .and_then(|report| report.service(member.key))
-            .is_some_and(|announcer| announcer.state == AnnouncerState::Down);
+        && announcer.is_some_and(|announcer| announcer.state == AnnouncerState::Down);
     has_stale_key && has_peer(member, members, Health::is_passing)
 }
 
 /// Returns whether a service instance is expected to come back after the turn or drain that took it
 /// down.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
-    let is_absent = state
-        .hosts
-        .get(member.host)
-        .is_some_and(|record| record.absence.is_some());
+    let is_absent = state.is_absent(member.host);
     let is_in_rollout = state.hooks_of(member.host).any(|(_, participant)| {
         let is_observed = participant
             .watch

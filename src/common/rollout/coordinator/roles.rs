@@ -146,10 +146,8 @@ impl Role<'_> {
 
     fn instances(&self) -> impl Iterator<Item = &ServiceInstance> {
         self.state
-            .hosts
-            .values()
-            .flat_map(|record| &record.instances)
-            .filter(|(key, _)| is_same_service(self.key, self.host, key))
-            .map(|(_, instance)| instance)
+            .list_instances()
+            .filter(|(_, key, _)| is_same_service(self.key, self.host, key))
+            .map(|(_, _, instance)| instance)
     }
 }

@@ -25,16 +25,14 @@ pub(super) struct HostRequest<'a> {
     /// The ID of the daemon process that sent the request.
     pub(super) daemon: Option<u64>,
     pub(super) request: &'a Request,
+    /// The leader's observations at the time of the request.
+    pub(super) evidence: &'a Evidence<'a>,
     /// The sender's authentication level, or `None` if a member is acting on the host's behalf.
     pub(super) trust: Option<StepTrust>,
 }
 
 /// Validates and records a hook's rollout request, and grants a turn if one is requested and allowed.
-pub(super) fn take_step(
-    state: &mut FleetState,
-    evidence: &Evidence<'_>,
-    step: &HostRequest<'_>,
-) -> Result<Answer, Refusal> {
+pub(super) fn take_step(state: &mut FleetState, step: &HostRequest<'_>) -> Result<Answer, Refusal> {
     let &HostRequest {
         group,
         host,
@@ -55,21 +53,21 @@ pub(super) fn take_step(
         unregister(state, group, host);
         return Ok(Answer::accepted());
     };
-    let facts = read_facts(state, evidence, (host, group), request);
+    let facts = read_facts(state, step.evidence, (host, group), request);
     if let Some(answer) = follow_stage(state, step, facts.stage) {
         return Ok(answer);
     }
     register(state, step, &facts, view);
-    record(state, evidence, step, &facts);
+    record(state, step, &facts);
     if let Some(rollout) = state.rollouts.get_mut(group) {
         rollout.end_halt_of_replaced_file();
     }
 
     let mut answer = Answer::accepted();
     if let RolloutStep::Ask { is_overdue, .. } = request.step {
-        answer = admit(state, evidence, (host, Some(group)), is_overdue);
+        answer = admit(state, step.evidence, (host, Some(group)), is_overdue);
         if answer.verdict == Verdict::Accepted {
-            grant(state, evidence, step, view, &facts);
+            grant(state, step, view, &facts);
             set_first_stage(state, step, &facts);
         }
     }
@@ -265,15 +263,10 @@ fn register(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts, v
 
 /// Updates `state` for a hook's rollout message. A success or failure is recorded. A request for a
 /// turn is queued, but not yet granted.
-fn record(
-    state: &mut FleetState,
-    evidence: &Evidence<'_>,
-    step: &HostRequest<'_>,
-    facts: &HookFacts,
-) {
+fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
     let &HostRequest { group, host, .. } = step;
     match &step.request.step {
-        RolloutStep::Applied { view } => record_pass(state, evidence, step, view, facts),
+        RolloutStep::Applied { view } => record_pass(state, step, view, facts),
 
         RolloutStep::Ask {
             view,
@@ -307,7 +300,7 @@ fn record(
         } => {
             record_failure(
                 state,
-                evidence,
+                step.evidence,
                 &FailureReport {
                     group,
                     host,
@@ -381,13 +374,7 @@ fn enqueue(
 
 /// Lets a host begin the change that it has requested. The host gets a turn, unless it has no
 /// running service to disrupt.
-fn grant(
-    state: &mut FleetState,
-    evidence: &Evidence<'_>,
-    step: &HostRequest<'_>,
-    view: &View,
-    facts: &HookFacts,
-) {
+fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &HookFacts) {
     let &HostRequest { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
         return;
@@ -398,11 +385,7 @@ fn grant(
     let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
         || participant.has_failed_with(view);
     let is_edit = participant.is_edit(view);
-    let turn = if participant
-        .request
-        .as_ref()
-        .is_some_and(|request| request.is_idle)
-    {
+    let turn = if participant.is_idle() {
         None
     } else if participant.has_turn() && continues_turn {
         participant.state.turn().map(|turn| Turn {
@@ -410,11 +393,11 @@ fn grant(
             ..turn.clone()
         })
     } else {
-        note_peers(state, evidence, host);
+        note_peers(state, step.evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
         let is_repair = is_repair(state, &state.rollouts[group], host, &participant);
         let may_be_crashing = lacks_baseline(step.request)
-            && had_own_crash_loop(state, evidence, (host, group), facts);
+            && had_own_crash_loop(state, step.evidence, (host, group), facts);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
@@ -434,7 +417,7 @@ fn grant(
     };
 
     participant.begin(view, turn);
-    participant.began_at = evidence.observed.unix_time;
+    participant.began_at = step.evidence.observed.unix_time;
     // Bump the revision on every grant, so that any request that the host sent before this grant is
     // rejected as outdated.
     participant.revision = state.next_revision();
@@ -499,13 +482,7 @@ fn rate_before_turn(
 
 /// Records that a host has successfully applied the keys in `view`. If this completes a change that
 /// the host had begun, starts monitoring its services for later failures.
-fn record_pass(
-    state: &mut FleetState,
-    evidence: &Evidence<'_>,
-    step: &HostRequest<'_>,
-    view: &View,
-    facts: &HookFacts,
-) {
+fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &HookFacts) {
     let &HostRequest { group, host, .. } = step;
     let Some(before) = state.participant(host, group).cloned() else {
         return;
@@ -520,7 +497,7 @@ fn record_pass(
         && before.view.content == view.content;
     let turn = before.state.turn();
     let had_own_fault = turn.is_some_and(|turn| turn.is_repair)
-        || had_own_crash_loop(state, evidence, (host, group), facts);
+        || had_own_crash_loop(state, step.evidence, (host, group), facts);
     let had_halted_values = state.rollouts[group]
         .halts()
         .any(|halt| before.has_passed_with(&halt.view));

@@ -93,7 +93,7 @@ pub(super) fn list_unfinished(hooks: &[HookResult]) -> impl Iterator<Item = Hook
 }
 
 pub(super) fn is_unfinished(hook: &HookResult) -> bool {
-    hook.stage.is_pending() || hook.stage.is_failure()
+    hook.stage.is_unfinished()
 }
 
 /// Returns whether the hook counts only if its host returns.

@@ -80,13 +80,10 @@ impl FleetState {
 
     /// Lists the directories in which the remembered services are announced.
     pub fn list_service_directories(&self) -> BTreeSet<&str> {
-        let mut directories = BTreeSet::new();
-        for (host, record) in &self.hosts {
-            let keys = record.instances.keys();
-            let services = keys.filter_map(|key| ServicePattern::of(key, host));
-            directories.extend(services.map(|service| service.directory));
-        }
-        directories
+        self.list_instances()
+            .filter_map(|(host, key, _)| ServicePattern::of(key, host))
+            .map(|service| service.directory)
+            .collect()
     }
 
     /// Returns whether an absent `follower` depends on the working instance `key`: the service has

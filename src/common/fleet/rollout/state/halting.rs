@@ -84,16 +84,12 @@ impl Rollout {
         let is_last_good = self
             .find_last_good(participant)
             .is_some_and(|good| good.has_values_of(wanted));
-        let is_idle = participant
-            .request
-            .as_ref()
-            .is_some_and(|request| request.is_idle);
         let is_running = || {
             self.participants
                 .values()
                 .any(|other| other.has_passed_with(wanted))
         };
-        is_last_good || is_idle && self.is_known_good(wanted) && is_running()
+        is_last_good || participant.is_idle() && self.is_known_good(wanted) && is_running()
     }
 
     /// Returns the last good version of the keys, which a newly added host applies while the
@@ -425,13 +421,7 @@ impl Rollout {
     }
 
     fn list_edited_files(&self, except: &str) -> Vec<String> {
-        let edited = self
-            .others(except)
-            .filter(|(_, other)| other.has_edited_file());
-        let files: BTreeSet<String> = edited
-            .filter_map(|(_, other)| other.hook.file.clone())
-            .collect();
-        files.into_iter().collect()
+        self.list_files(except, Participant::has_edited_file)
     }
 
     /// Lists the digests of new hook files that are waiting for a turn and have not succeeded on
@@ -441,19 +431,21 @@ impl Rollout {
     /// that could have the same mistake.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
-            let needs_turn = other
-                .request
-                .as_ref()
-                .is_some_and(|request| !request.is_idle);
+            let needs_turn = other.request.is_some() && !other.is_idle();
             other.hook.is_new
                 && needs_turn
                 && other.state.failure().is_none()
                 && !self.has_passed_anywhere(&other.hook)
         };
 
+        self.list_files(except, is_untried)
+    }
+
+    /// Lists the distinct digests of the hook files on the selected hosts, apart from the host `except`.
+    fn list_files(&self, except: &str, is_selected: impl Fn(&Participant) -> bool) -> Vec<String> {
         let files: BTreeSet<String> = self
             .others(except)
-            .filter(|(_, other)| is_untried(other))
+            .filter(|(_, other)| is_selected(other))
             .filter_map(|(_, other)| other.hook.file.clone())
             .collect();
         files.into_iter().collect()

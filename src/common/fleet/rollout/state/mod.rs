@@ -112,6 +112,18 @@ impl FleetState {
         self.hosts.get(host).is_some_and(|record| record.is_silent)
     }
 
+    /// Returns whether a host is drained, or its services are not yet back from a drain.
+    pub fn is_absent(&self, host: &str) -> bool {
+        self.hosts
+            .get(host)
+            .is_some_and(|record| record.absence.is_some())
+    }
+
+    /// Returns whether a host holds a turn in any rollout.
+    pub fn has_turn(&self, host: &str) -> bool {
+        self.hooks_of(host).any(|(_, hook)| hook.has_turn())
+    }
+
     pub fn participant(&self, host: &str, group: &Group) -> Option<&Participant> {
         self.rollouts.get(group)?.participants.get(host)
     }
@@ -168,6 +180,14 @@ impl FleetState {
             .get(host)
             .into_iter()
             .flat_map(|record| &record.instances)
+    }
+
+    /// Lists the host, the announced key and the record of each service instance.
+    pub fn list_instances(&self) -> impl Iterator<Item = (&String, &String, &ServiceInstance)> {
+        self.hosts.iter().flat_map(|(host, record)| {
+            let instances = record.instances.iter();
+            instances.map(move |(key, instance)| (host, key, instance))
+        })
     }
 
     pub fn instance(&self, host: &str, key: &str) -> Option<&ServiceInstance> {

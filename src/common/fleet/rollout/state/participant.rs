@@ -487,6 +487,11 @@ impl Participant {
         self.request.as_ref()?.wanted.as_ref()
     }
 
+    /// Returns whether the host asks to apply a change without a turn, because no service runs there.
+    pub fn is_idle(&self) -> bool {
+        self.request.as_ref().is_some_and(|request| request.is_idle)
+    }
+
     /// Returns whether the hook file has changed since the hook last succeeded.
     pub fn has_edited_file(&self) -> bool {
         self.passed_file.is_some() && self.passed_file != self.hook.file
@@ -549,6 +554,16 @@ impl Participant {
     /// change. This can be true before the failure has halted the rollout.
     pub fn is_losing_service(&self) -> bool {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
+    }
+
+    /// Returns whether a service has just failed after the change, and also on hosts without it.
+    pub fn has_shared_loss(&self) -> bool {
+        matches!(self.watch, Some(Watch::Lost { is_shared, .. }) if is_shared)
+    }
+
+    /// Returns whether a service has just failed after the change, unlike on hosts without it.
+    pub fn has_own_loss(&self) -> bool {
+        matches!(self.watch, Some(Watch::Lost { is_shared, .. }) if !is_shared)
     }
 
     /// Records that the host cannot start applying `view`, a version of the keys. The host gives up

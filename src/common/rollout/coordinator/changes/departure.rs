@@ -9,7 +9,7 @@ use oxetcd_base::access::site_layout as layout;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::order::{OrderGraph, OrderWait};
 use oxetcd_fleet::rollout::placement::Placement;
-use oxetcd_fleet::rollout::{AutomaticUndo, Cause, ChangeOutcome, Group, HookStage};
+use oxetcd_fleet::rollout::{Cause, Group, HookStage};
 
 use super::hooks::FleetHooks;
 use super::sites::{find_last_changes, to_load};
@@ -76,7 +76,7 @@ impl<'a> Departure<'a> {
                     format!("{service} has failed to leave {host}; repair or drain that host");
                 return Some(to_wait(reason, true));
             }
-            if stage.is_pending() || stage.is_failure() {
+            if stage.is_unfinished() {
                 return Some(to_wait(format!("{service} leaves {host} first"), false));
             }
         }
@@ -87,11 +87,7 @@ impl<'a> Departure<'a> {
     pub fn find_undone_since(&self) -> Option<u64> {
         let (undo, _) = self.find_move()?;
         let failed = self.fleet.state.changes.get(&undo.undoes?)?;
-        if let ChangeOutcome::Failed {
-            undo: AutomaticUndo::Done,
-            ..
-        } = failed.outcome
-        {
+        if failed.outcome.is_undone_automatically() {
             return Some(failed.since + 1);
         }
         None

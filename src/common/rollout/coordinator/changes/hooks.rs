@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_fleet::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
+use oxetcd_fleet::rollout::order::{HookOrder, OrderWait};
 use oxetcd_fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use oxetcd_fleet::rollout::state::{
     Availability, ChangeRecord, FleetState, Halt, Health, Participant, ParticipantState, Rollout,
@@ -166,6 +167,16 @@ impl<'a> KnownHook<'a> {
         self.fleet.reports.hosts.get(self.host)
     }
 
+    pub(super) fn participant(&self) -> Option<&'a Participant> {
+        self.registered.map(|(_, participant)| participant)
+    }
+
+    /// Returns the active halt of the hook's rollout.
+    pub(super) fn halt(&self) -> Option<&'a Halt> {
+        self.registered
+            .and_then(|(rollout, _)| rollout.active_halt())
+    }
+
     /// Returns the status of the host's `hooks-from` loader, which reads hook definitions from
     /// keys.
     ///
@@ -186,7 +197,7 @@ impl<'a> KnownHook<'a> {
 
     /// Returns the hook's newest result, from its steps and its host's report.
     pub(super) fn result(&self) -> HostResult<'a> {
-        let steps = self.registered.map(|(_, participant)| participant);
+        let steps = self.participant();
         merge(steps, self.progress(), self.fleet.state.revision)
     }
 
@@ -219,8 +230,17 @@ impl<'a> KnownHook<'a> {
     }
 
     /// Returns the hook's entry in its host's report, which can be older than its steps.
-    fn progress(&self) -> Option<&'a HookProgress> {
+    pub fn progress(&self) -> Option<&'a HookProgress> {
         self.reported.map(|reported| &reported.progress)
+    }
+
+    pub(super) fn order(&self) -> Option<&'a HookOrder> {
+        Some(&self.progress()?.order)
+    }
+
+    /// Returns the hook's reported wait for other hooks.
+    pub(super) fn wait(&self) -> Option<&'a OrderWait> {
+        self.order()?.wait.as_ref()
     }
 
     /// Returns the index of the last version of the keys that the hook applied, or 0 if there is
@@ -290,7 +310,7 @@ impl<'a> KnownHook<'a> {
     }
 
     fn rate_report(&self, since: u64) -> HookResult {
-        let Some(report) = self.fleet.reports.hosts.get(self.host) else {
+        let Some(report) = self.report() else {
             return self.at(HookStage::Silent);
         };
         if let Some(source) = self.loading_source() {
@@ -432,7 +452,7 @@ impl<'a> KnownHook<'a> {
     /// One change can affect several hooks. This check covers the time when this hook's rollout has
     /// ended and stopped monitoring services, but other hooks are still applying the change.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
-        let (_, participant) = self.registered?;
+        let participant = self.participant()?;
 
         // Blame a failure on this change only if the host still has the change's files. The host
         // has them if it applied the change in its latest turn.
@@ -589,9 +609,8 @@ impl<'a> KnownHook<'a> {
     }
 
     pub(super) fn is_silent(&self) -> bool {
-        let report = self.fleet.reports.hosts.get(self.host);
         // Prefer the report. The record also counts the time in which the cluster could not listen.
-        report.map_or_else(
+        self.report().map_or_else(
             || self.fleet.state.is_silent(self.host),
             |report| report.is_silent,
         )
@@ -602,9 +621,7 @@ impl<'a> KnownHook<'a> {
             host: self.host.to_owned(),
             group: self.group.clone(),
             stage,
-            phase: self
-                .registered
-                .map(|(_, participant)| participant.state.phase()),
+            phase: self.participant().map(|known| known.state.phase()),
             reason: None,
             changed: None,
         }

@@ -35,8 +35,8 @@ mod trials;
 mod unreported;
 mod verdict;
 
+use oxetcd_fleet::rollout::Phase;
 use oxetcd_fleet::rollout::state::FleetState;
-use oxetcd_fleet::rollout::{AutomaticUndo, ChangeOutcome, Phase};
 
 pub use self::departure::Departure;
 pub use self::hooks::FleetHooks;
@@ -89,13 +89,7 @@ pub(super) fn observe(
                 change.awaiting_first.clear();
                 fleet.note_effects(&mut change);
             }
-            if matches!(
-                change.outcome,
-                ChangeOutcome::Failed {
-                    undo: AutomaticUndo::Done,
-                    ..
-                }
-            ) {
+            if change.outcome.is_undone_automatically() {
                 undo = Some(id);
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use oxetcd_fleet::hook_source::SOURCE_NAME;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::state::{ChangeRecord, Watch};
+use oxetcd_fleet::rollout::state::{ChangeRecord, Participant};
 use oxetcd_fleet::rollout::{
     ChangeOutcome, ChangeQueueQuery, Group, HookResult, HookStage, KeyScope, ListedBlocker,
     OpenChange, OpenState,
@@ -107,9 +107,10 @@ impl<'a> FleetHooks<'a> {
                 continue;
             };
 
-            let is_unapplied = self.rate_covered(record).iter().any(|hook| {
-                hook.group == *group && (hook.stage.is_failure() || hook.stage.is_pending())
-            });
+            let is_unapplied = self
+                .rate_covered(record)
+                .iter()
+                .any(|hook| hook.group == *group && hook.stage.is_unfinished());
             if is_unapplied && !suspects.is_empty() {
                 ids.insert(id);
             }
@@ -157,30 +158,15 @@ impl<'a> FleetHooks<'a> {
         };
 
         let has_died_in_turn = participant.has_turn() && self.state.is_silent(&hook.host);
-        let has_shared_loss = matches!(
-            participant.watch,
-            Some(Watch::Lost {
-                is_shared: true,
-                ..
-            })
-        );
         let blocker = turns.explain(&hook.host, Some(&hook.group));
         let is_blocked = blocker.is_some_and(|blocker| blocker.is_stuck);
-        if !has_died_in_turn && !has_shared_loss && !is_blocked {
+        if !has_died_in_turn && !participant.has_shared_loss() && !is_blocked {
             return false;
         }
 
         // The loss of a service on an updated host ends the change without an operator, because the
         // service returns or the rollout halts. Passing the change now would prevent its undo.
-        !rollout.participants.values().any(|updated| {
-            matches!(
-                updated.watch,
-                Some(Watch::Lost {
-                    is_shared: false,
-                    ..
-                })
-            )
-        })
+        !rollout.participants.values().any(Participant::has_own_loss)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oxetcd_base::api::Api;
 use oxetcd_fleet::hook_source::{SOURCE_NAME, to_hook_name};
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::{
@@ -42,7 +41,7 @@ impl ProgressRequest<'_> {
                     .keys
                     .is_empty()
             });
-            scopes.extend(removed.map(|hook| to_scope(hook.group.api, &hook.group.key)));
+            scopes.extend(removed.map(|hook| KeyScope::below(hook.group.api, [&hook.group.key])));
 
             // A success ends the client's wait, so include an undo that the leader has yet to process.
             if record.outcome == ChangeOutcome::Succeeded && record.undone_by.is_none() {
@@ -57,7 +56,7 @@ impl ProgressRequest<'_> {
         }
 
         for prefix in &self.query.prefixes {
-            let below = to_scope(change.api, prefix);
+            let below = KeyScope::below(change.api, [prefix]);
             let mut changed = change
                 .keys
                 .keys()
@@ -74,7 +73,7 @@ impl ProgressRequest<'_> {
 
     pub fn follow_prefixes(&self) -> ChangeProgress {
         let ProgressQuery { api, prefixes, .. } = self.query;
-        let is_selected = |scope: &KeyScope| self.selects(scope);
+        let queried = KeyScope::below(*api, prefixes);
         let scopes = self.list_scopes();
         let mut progress = ChangeProgress::default();
 
@@ -102,7 +101,7 @@ impl ProgressRequest<'_> {
                 })
         };
 
-        for hook in self.fleet.list().filter(|hook| is_selected(&hook.scope())) {
+        for hook in self.fleet.list().filter(|hook| self.selects(&hook.scope())) {
             let since = find_since(hook.scope());
             let mut result = hook.rate_present(since);
             if result.group.to_site().is_some() && hook.is_behind(since) {
@@ -118,9 +117,12 @@ impl ProgressRequest<'_> {
             }
             progress.hooks.push(result);
         }
-        progress
-            .hooks
-            .extend(self.fleet.rate_sources(is_selected, find_since));
+        for (host, load, scope) in self.fleet.list_loads() {
+            if self.selects(&scope) {
+                let result = self.fleet.find(&load, host).rate(find_since(scope));
+                progress.hooks.push(result);
+            }
+        }
         progress.is_rolling_back = progress
             .hooks
             .iter()
@@ -131,7 +133,7 @@ impl ProgressRequest<'_> {
             .filter(|hook| hook.phase.is_none() && hook.stage.is_pending())
             .map(|hook| self.fleet.find(&hook.group, &hook.host).applied_index())
             .min();
-        progress.lagging = Some(self.list_lagging(&progress.hooks));
+        progress.lagging = Some(self.list_lagging(&progress.hooks, &queried));
         progress
             .hooks
             .extend(self.fleet.rate_unreported(*api, prefixes));
@@ -151,11 +153,7 @@ impl ProgressRequest<'_> {
             .filter(|change| self.awaits_leader(change, &scopes));
         progress.in_progress = recorded
             .chain(new)
-            .filter(|change| {
-                prefixes
-                    .iter()
-                    .any(|prefix| change.is_watched_by(&to_scope(*api, prefix)))
-            })
+            .filter(|change| change.is_watched_by(&queried))
             .map(|change| change.id)
             .collect();
         progress.in_progress.sort_unstable();
@@ -164,12 +162,7 @@ impl ProgressRequest<'_> {
 
     /// Lists the unfinished hooks that may lack values below the queried prefixes. A hook that has
     /// applied those values can be unfinished because of other keys, or because it has stopped since.
-    fn list_lagging(&self, hooks: &[HookResult]) -> Vec<HookResult> {
-        let queried = KeyScope {
-            api: self.query.api,
-            keys: self.query.prefixes.clone(),
-            recursive: true,
-        };
+    fn list_lagging(&self, hooks: &[HookResult], queried: &KeyScope) -> Vec<HookResult> {
         let find_since = |scope: &KeyScope| {
             let last = self.history.list_changes(0).find(|change| {
                 let mut keys = change.keys.keys();
@@ -190,7 +183,7 @@ impl ProgressRequest<'_> {
         let mut last_changes = BTreeMap::new();
         let mut lagging = hooks.to_vec();
         lagging.retain(|result| !has_died_since(result));
-        lagging.retain(|result| result.stage.is_pending() || result.stage.is_failure());
+        lagging.retain(|result| result.stage.is_unfinished());
         lagging.retain(|result| {
             let hook = self.fleet.find(&result.group, &result.host);
             let since = *last_changes
@@ -237,12 +230,4 @@ fn hide_redundant_loads(results: &mut Vec<HookResult>) {
                 to_hook_name(&result.group.key).to_owned(),
             ))
     });
-}
-
-fn to_scope(api: Api, prefix: &str) -> KeyScope {
-    KeyScope {
-        api,
-        keys: vec![prefix.to_owned()],
-        recursive: true,
-    }
 }

@@ -99,12 +99,7 @@ impl FleetHooks<'_> {
         for (site, placement) in &self.reports.sites {
             for (service, hosts) in &placement.services {
                 let group = Group::of_service(site, service);
-                let scope = KeyScope {
-                    api: group.api,
-                    keys: vec![group.key.clone()],
-                    recursive: true,
-                };
-                if !change.is_watched_by(&scope) {
+                if !change.is_watched_by(&KeyScope::below(group.api, [&group.key])) {
                     continue;
                 }
 
@@ -115,31 +110,6 @@ impl FleetHooks<'_> {
                 }
             }
         }
-    }
-
-    /// Returns each host's progress in loading its services. The arguments are those of
-    /// [`Self::rate_sources`].
-    pub(super) fn rate_site_loads(
-        self,
-        is_selected: impl Fn(&KeyScope) -> bool,
-        mut find_since: impl FnMut(KeyScope) -> u64,
-    ) -> Vec<HookResult> {
-        let mut results = Vec::new();
-
-        for (site, placement) in &self.reports.sites {
-            for (service, host) in placement.list() {
-                let load = to_load(site, service);
-                let scope = KeyScope {
-                    api: load.api,
-                    keys: vec![load.key.clone()],
-                    recursive: false,
-                };
-                if is_selected(&scope) && self.reports.may_be_in_site(host, site) {
-                    results.push(self.find(&load, host).rate(find_since(scope)));
-                }
-            }
-        }
-        results
     }
 
     /// Records the rollouts in which the host that was chosen to go first has yet to try the change.
@@ -277,10 +247,9 @@ impl<'a> KnownHook<'a> {
         let Some(report) = self.report().filter(|report| !report.is_silent) else {
             return self.at(HookStage::Silent);
         };
-        let Some(reported) = self.reported else {
+        let Some(progress) = self.progress() else {
             return self.at(HookStage::Removed);
         };
-        let progress = &reported.progress;
 
         if progress.order.is_retiring {
             return match &progress.order.wait {
@@ -331,11 +300,7 @@ impl<'a> KnownHook<'a> {
 }
 
 pub(super) fn to_load(site: &str, service: &str) -> Group {
-    Group {
-        api: Api::V2,
-        key: layout::hook_key(site, service),
-        hook: SOURCE_NAME.to_owned(),
-    }
+    Group::new(Api::V2, &layout::hook_key(site, service), SOURCE_NAME)
 }
 
 /// Returns the store index just before the last recorded change of each service in `placement`.

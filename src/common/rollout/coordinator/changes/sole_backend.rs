@@ -49,11 +49,8 @@ impl OrderRequest<'_> {
                 && is_applying(&backend, &change, now)
                 && self.can_delay_edit(site, placement)
             {
-                return Some(OrderWait {
-                    index: query.index,
-                    reason: format!("its backend {service} is changing on its only host {host}"),
-                    ..OrderWait::default()
-                });
+                let reason = format!("its backend {service} is changing on its only host {host}");
+                return Some(OrderWait::new(query.index, reason));
             }
         }
         None
@@ -85,18 +82,16 @@ impl OrderRequest<'_> {
     }
 
     fn find_last_change(&self, site: &str, service: &str) -> Option<KeyChange> {
-        let is_of_service = |key: &String| layout::parse_key(key) == Some((site, Some(service)));
         let mut recent = self.history.list_changes(0).take(CHANGES_MAX);
-        recent.find(|change| change.api == Api::V2 && change.keys.keys().any(is_of_service))
+        recent.find(|change| change.api == Api::V2 && change.concerns_service(site, service))
     }
 }
 
 /// Returns whether `backend` has passed before, and has no known obstacle.
 fn can_proceed(backend: &KnownHook<'_>, turns: &Queue<'_>) -> bool {
-    let (Some((_, participant)), Some(reported)) = (backend.registered, backend.reported) else {
+    let (Some(participant), Some(order)) = (backend.participant(), backend.order()) else {
         return false;
     };
-    let order = &reported.progress.order;
     // A balancer is only reloaded. Skipping it also keeps balancers from waiting for each other.
     if !order.backends.is_empty() || backend.applied_index() == 0 {
         return false;

@@ -11,9 +11,10 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::hook_source::{HookSource, SOURCE_NAME};
 use oxetcd_fleet::rollout::history::KeyChange;
 use oxetcd_fleet::rollout::state::ChangeRecord;
-use oxetcd_fleet::rollout::{Group, HookResult, KeyScope};
+use oxetcd_fleet::rollout::{Group, KeyScope};
 
 use super::hooks::FleetHooks;
+use super::sites::to_load;
 
 /// The maximum number of keys that a change waits for each host to load, beside those that the host
 /// reports as hooks. The limit keeps the change's record small even if a `hooks-from` prefix holds
@@ -26,41 +27,38 @@ impl<'a> FleetHooks<'a> {
         let reports = self.reports.hosts.values();
         let sites = reports.filter_map(|report| Some(&report.site.as_ref()?.source));
         let sources = self.list_sources().map(|(_, source)| source).chain(sites);
-        sources.map(|source| to_scope(source, &source.prefixes))
+        sources.map(|source| KeyScope::below(source.api, &source.prefixes))
     }
 
-    /// Returns each host's progress in loading the current hook definitions. There is one result
-    /// for each of the host's `hooks-from` prefixes, and one for each definition that it rejected.
-    ///
-    /// - `is_selected` chooses which prefixes and definitions to include.
-    /// - `find_since` returns the store index just before the last change to a prefix or
-    ///   definition. A host must get past that index to be up to date.
-    pub(super) fn rate_sources(
-        self,
-        is_selected: impl Fn(&KeyScope) -> bool,
-        mut find_since: impl FnMut(KeyScope) -> u64,
-    ) -> Vec<HookResult> {
-        let mut results = Vec::new();
-
+    /// Lists the host, the identity and the keys of each load. A host has a load for each of its
+    /// `hooks-from` prefixes, each definition that it has rejected, and each service of its site.
+    pub(super) fn list_loads(self) -> Vec<(&'a String, Group, KeyScope)> {
+        let mut loads = Vec::new();
         for (host, source) in self.list_sources() {
             let rejected = source.rejected.iter().map(|hook| &hook.key);
             for key in source.prefixes.iter().chain(rejected) {
-                let scope = to_scope(source, std::slice::from_ref(key));
-                if is_selected(&scope) {
-                    let load = to_load(source, key);
-                    results.push(self.find(&load, host).rate(find_since(scope)));
+                let load = Group::new(source.api, key, SOURCE_NAME);
+                loads.push((host, load, KeyScope::below(source.api, [key])));
+            }
+        }
+
+        for (site, placement) in &self.reports.sites {
+            for (service, host) in placement.list() {
+                if self.reports.may_be_in_site(host, site) {
+                    let load = to_load(site, service);
+                    let scope = KeyScope::of_key(load.api, &load.key);
+                    loads.push((host, load, scope));
                 }
             }
         }
-        results.extend(self.rate_site_loads(is_selected, find_since));
-        results
+        loads
     }
 
     /// Adds a requirement to `record`: before `change` counts as successful, the hosts must load
     /// the hook definitions that the change modifies.
     pub(super) fn cover_loads(self, record: &mut ChangeRecord, change: &KeyChange) {
         for (host, source) in self.list_sources() {
-            let scope = to_scope(source, &source.prefixes);
+            let scope = KeyScope::below(source.api, &source.prefixes);
             if !change.is_watched_by(&scope) {
                 continue;
             }
@@ -75,7 +73,7 @@ impl<'a> FleetHooks<'a> {
 
             for (position, key) in keys.enumerate() {
                 if position < LOADS_MAX || definitions.contains(key) {
-                    record.cover(&to_load(source, key), host);
+                    record.cover(&Group::new(source.api, key, SOURCE_NAME), host);
                 }
             }
         }
@@ -130,20 +128,4 @@ pub(super) fn may_lack_loads(record: &ChangeRecord) -> bool {
         .iter()
         .filter(|covered| covered.group.hook == SOURCE_NAME);
     loads.count() >= LOADS_MAX
-}
-
-fn to_load(source: &HookSource, key: &str) -> Group {
-    Group {
-        api: source.api,
-        key: key.to_owned(),
-        hook: SOURCE_NAME.to_owned(),
-    }
-}
-
-fn to_scope(source: &HookSource, keys: &[String]) -> KeyScope {
-    KeyScope {
-        api: source.api,
-        keys: keys.to_vec(),
-        recursive: true,
-    }
 }

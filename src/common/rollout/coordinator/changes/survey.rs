@@ -54,10 +54,8 @@ impl<'a> Survey<'a> {
     /// Returns why the hook must not ask for a turn yet.
     pub fn find_wait(&self, fleet: FleetHooks<'_>) -> Option<OrderWait> {
         Some(OrderWait {
-            index: self.query.index,
-            reason: self.find_reason(fleet)?,
             is_for_survey: true,
-            ..OrderWait::default()
+            ..OrderWait::new(self.query.index, self.find_reason(fleet)?)
         })
     }
 
@@ -95,10 +93,8 @@ impl<'a> Survey<'a> {
     }
 
     fn concerns_sender(&self) -> bool {
-        let own = Some((self.site, Some(self.query.hook.as_str())));
-        let mut keys = self.change.keys.keys();
-        let is_changed =
-            self.query.has_never_passed || keys.any(|key| layout::parse_key(key) == own);
+        let is_changed = self.query.has_never_passed
+            || self.change.concerns_service(self.site, &self.query.hook);
         is_changed && !(self.extended.is_empty() && self.gains.is_empty())
     }
 
@@ -134,7 +130,7 @@ impl<'a> Survey<'a> {
             let stage = known.rate_files(since).stage;
             [HookStage::Silent, HookStage::Drained, HookStage::Unable].contains(&stage)
         });
-        let participant = hook.registered.map(|(_, participant)| participant);
+        let participant = hook.participant();
         let has_begun = participant
             .is_some_and(|participant| participant.has_turn() || participant.began_index > since);
         if is_away || has_begun {
@@ -146,10 +142,7 @@ impl<'a> Survey<'a> {
         let has_sent_step = participant.is_some_and(|participant| {
             participant.wanted().unwrap_or(&participant.view).index > since
         });
-        let wait = hook
-            .reported
-            .and_then(|reported| reported.progress.order.wait.as_ref());
-        let is_waiting = wait.is_some_and(|wait| wait.index > since);
+        let is_waiting = hook.wait().is_some_and(|wait| wait.index > since);
         has_refused || !has_sent_step && !is_waiting
     }
 }

@@ -8,7 +8,7 @@ use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Halt, Rollout};
 use oxetcd_fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 
 use super::hooks::{FleetHooks, KnownHook};
-use crate::coordinator::history::has_unrecorded_change;
+use crate::coordinator::history::{has_unrecorded_change, split_undone};
 
 /// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
 const CHANGES_MAX: usize = 64;
@@ -141,11 +141,7 @@ impl<'a> Incident<'a> {
             baseline: since,
             reason: rejected.explain(),
             is_trusted: hook.is_load_trusted(),
-            scope: KeyScope {
-                api: hook.group.api,
-                keys: vec![rejected.key.clone()],
-                recursive: false,
-            },
+            scope: KeyScope::of_key(hook.group.api, &rejected.key),
             is_edited: false,
             is_new: false,
         })
@@ -155,7 +151,7 @@ impl<'a> Incident<'a> {
     /// never passed with it. Such a failure halts nothing if other hosts run the same keys.
     pub(super) fn of_first_run(hook: KnownHook<'a>, change: &ChangeRecord) -> Option<Self> {
         let site = hook.group.to_site()?;
-        let (_, participant) = hook.registered?;
+        let participant = hook.participant()?;
         let failure = participant.state.failure()?;
         if !participant.hook.is_new || hook.is_leaving() || !hook.is_loaded_for(change) {
             return None;
@@ -187,19 +183,7 @@ impl<'a> Incident<'a> {
             .filter(|oldest| self.is_added_by(oldest))
             .map(|oldest| oldest.since);
 
-        // Drop each change that was undone, together with its undo. If the undo was itself undone,
-        // treat the second undo as a new change.
-        let mut standing: Vec<KeyChange> = Vec::new();
-        let mut undone = Vec::new();
-        for change in changes.into_iter().rev() {
-            match standing
-                .iter()
-                .position(|earlier| Some(earlier.id) == change.undoes)
-            {
-                Some(position) => undone.push((standing.remove(position), change)),
-                None => standing.push(change),
-            }
-        }
+        let (standing, undone) = split_undone(changes);
         let mut suspects = Vec::from_iter(
             standing
                 .iter()

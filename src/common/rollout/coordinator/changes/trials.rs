@@ -45,9 +45,7 @@ fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     if let Some(failure) = hook.result().failure {
         indices.extend([failure.first_index, failure.index]);
     }
-    if let Some((rollout, _)) = hook.registered {
-        indices.extend(rollout.active_halt().map(|halt| halt.view.index));
-    }
+    indices.extend(hook.halt().map(|halt| halt.view.index));
     indices.into_iter().filter(|index| *index <= since).max()
 }
 
@@ -129,18 +127,9 @@ fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> TrialState {
 /// Returns whether a service went down on the hook's host after the host had successfully applied `change`.
 fn has_lost_service(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
     hook.registered.is_some_and(|(_, participant)| {
-        let has_lost = matches!(
-            participant.watch,
-            Some(
-                Watch::Lost {
-                    is_shared: false,
-                    ..
-                } | Watch::Down {
-                    was_working: true,
-                    ..
-                }
-            )
-        );
+        let has_stayed_down =
+            matches!(participant.watch, Some(Watch::Down { was_working, .. }) if was_working);
+        let has_lost = participant.has_own_loss() || has_stayed_down;
         has_lost && change.has_values_at(hook.applied_index())
     })
 }

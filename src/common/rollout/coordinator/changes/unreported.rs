@@ -26,7 +26,7 @@ impl<'a> FleetHooks<'a> {
 
     /// Returns a result for each host whose unreported hooks may watch a key below `prefixes`.
     pub(super) fn rate_unreported(self, api: Api, prefixes: &[String]) -> Vec<HookResult> {
-        let group = to_group(api);
+        let group = Group::new(api, "/", UNREPORTED);
         self.list_incomplete_hosts()
             .filter(|(_, report)| prefixes.iter().any(|prefix| may_read(report, api, prefix)))
             .map(|(host, _)| self.find(&group, host).rate(0))
@@ -40,7 +40,7 @@ impl<'a> FleetHooks<'a> {
             return;
         }
 
-        let group = to_group(change.api);
+        let group = Group::new(change.api, "/", UNREPORTED);
         record.covered.retain(|covered| covered.group != group);
         for (host, report) in self.list_incomplete_hosts() {
             let mut keys = change.keys.keys();
@@ -78,12 +78,4 @@ pub(super) fn covers_unreported(record: &ChangeRecord) -> bool {
         .covered
         .iter()
         .any(|covered| covered.group.hook == UNREPORTED)
-}
-
-fn to_group(api: Api) -> Group {
-    Group {
-        api,
-        key: "/".to_owned(),
-        hook: UNREPORTED.to_owned(),
-    }
 }

@@ -272,11 +272,7 @@ impl<'a> Judge<'a> {
     /// Returns whether a hook has passed with the change, and then failed its deferred removals.
     fn is_failed_removal(&self, result: &HookResult) -> bool {
         let hook = self.fleet.find(&result.group, &result.host);
-        let owes_removals = hook
-            .reported
-            .is_some_and(|reported| reported.progress.order.owes_removals);
-
-        owes_removals
+        hook.order().is_some_and(|order| order.owes_removals)
             && result.stage == HookStage::Failed
             && hook.applied_index() > self.change.since
             && hook.result().failure.is_some()

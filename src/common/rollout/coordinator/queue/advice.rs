@@ -4,7 +4,7 @@
 use oxetcd_fleet::rollout::advice::{
     format_command, format_override, format_resume, format_unpause,
 };
-use oxetcd_fleet::rollout::state::{Health, Watch};
+use oxetcd_fleet::rollout::state::{Health, Participant, Watch};
 use oxetcd_fleet::rollout::{Cause, Group, ListedBlocker, Obstacle};
 
 use super::Queue;
@@ -190,15 +190,7 @@ impl Queue<'_> {
             Blocker::LostService { host, key, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 self.runs_halted_values(host, key)
-                    || updated.is_some_and(|updated| {
-                        matches!(
-                            updated.watch,
-                            Some(Watch::Lost {
-                                is_shared: true,
-                                ..
-                            })
-                        )
-                    })
+                    || updated.is_some_and(Participant::has_shared_loss)
             }
 
             Blocker::Obstacle(_)

@@ -2,7 +2,7 @@
 
 use oxetcd_fleet::rollout::state::{
     Availability, FleetState, Health, HostRecord, Participant, Priority, Rollout, ServiceInstance,
-    SetAside, Ticket, Watch,
+    SetAside, Ticket, TurnRequest,
 };
 use oxetcd_fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase, View};
 
@@ -77,11 +77,33 @@ pub(super) enum Rank {
     Last,
 }
 
-impl Hook<'_> {
+impl<'a> Hook<'a> {
+    /// Lists the hosts of a rollout, each with its hook.
+    pub(super) fn list(
+        group: &'a Group,
+        rollout: &'a Rollout,
+    ) -> impl Iterator<Item = (&'a String, Self)> {
+        rollout.participants.iter().map(move |(host, participant)| {
+            let hook = Self {
+                group,
+                rollout,
+                participant,
+            };
+            (host, hook)
+        })
+    }
+
     /// Returns whether `view` takes the host back to values that the fleet has run before.
     pub(super) fn is_reverting_to(&self, view: &View) -> bool {
         let passed = self.participant.passed.as_ref();
         self.rollout.is_known_good(view) && passed.is_some_and(|passed| !passed.has_values_of(view))
+    }
+
+    /// Returns why the hook on `host` may not apply the keys that it asks for, such as a halt.
+    pub(super) fn find_prohibition(&self, state: &FleetState, host: &str) -> Option<Obstacle> {
+        let availability = state.availability(host, &self.participant.hook);
+        self.rollout
+            .find_prohibition(host, self.participant, availability)
     }
 }
 
@@ -99,6 +121,25 @@ impl<'a> Disruption<'a> {
 
     pub(super) fn group(&self) -> Option<&'a Group> {
         self.hook.map(|hook| hook.group)
+    }
+
+    pub(super) fn participant(&self) -> Option<&'a Participant> {
+        self.hook.map(|hook| hook.participant)
+    }
+
+    /// Returns the hook's pending request for a turn.
+    pub(super) fn request(&self) -> Option<&'a TurnRequest> {
+        self.participant()?.request.as_ref()
+    }
+
+    /// Returns whether the hook has been granted a turn, which a planned turn may continue.
+    pub(super) fn has_turn(&self) -> bool {
+        self.participant().is_some_and(Participant::has_turn)
+    }
+
+    /// Returns whether the hook has a failed change that it has not rolled back.
+    pub(super) fn is_broken(&self) -> bool {
+        self.participant().is_some_and(Participant::is_broken)
     }
 
     pub(super) fn is_in_rollout_of(&self, other: &Self) -> bool {
@@ -142,36 +183,28 @@ impl<'a> Disruption<'a> {
             return false;
         }
 
-        let availability = state.availability(self.host, &participant.hook);
-        let prohibition = hook
-            .rollout
-            .find_prohibition(self.host, participant, availability);
+        let prohibition = hook.find_prohibition(state, self.host);
         matches!(prohibition, Some(Obstacle::Halted { .. }))
     }
 
     /// Returns whether this is a failed change on a host whose services were already down before the change.
     pub(super) fn is_failed_repair(&self) -> bool {
-        self.kind == DisruptionKind::Broken
-            && self
-                .hook
-                .is_some_and(|hook| hook.participant.set_aside() == Some(SetAside::WasDown))
+        let set_aside = self.participant().and_then(Participant::set_aside);
+        self.kind == DisruptionKind::Broken && set_aside == Some(SetAside::WasDown)
     }
 
     /// Returns whether this is a failed repair that runs no rollback, and so restarts nothing without a turn.
     pub(super) fn is_at_rest(&self) -> bool {
         self.kind == DisruptionKind::Broken
-            && self.hook.is_some_and(|Hook { participant, .. }| {
-                let request = participant.request.as_ref();
-                participant.has_failed_repair()
-                    && !participant.hook.is_new
-                    && request.is_some_and(|request| request.is_retry)
+            && self.request().is_some_and(|request| request.is_retry)
+            && self.participant().is_some_and(|participant| {
+                participant.has_failed_repair() && !participant.hook.is_new
             })
     }
 
     /// Returns whether the hook asks for a turn to continue a change that was interrupted.
     pub(super) fn is_unfinished(&self) -> bool {
-        let request = self.hook.and_then(|hook| hook.participant.request.as_ref());
-        request.is_some_and(|request| request.is_unfinished)
+        self.request().is_some_and(|request| request.is_unfinished)
     }
 
     /// Returns whether the hook asks to return to values that the fleet has run, without a restart.
@@ -181,8 +214,7 @@ impl<'a> Disruption<'a> {
         };
         let participant = hook.participant;
 
-        let request = participant.request.as_ref();
-        let only_reloads = request.is_some_and(|request| request.only_reloads)
+        let only_reloads = self.request().is_some_and(|request| request.only_reloads)
             && participant.owed_restart().is_none();
         let wanted = participant.wanted();
         only_reloads && wanted.is_some_and(|view| hook.is_reverting_to(view))
@@ -193,8 +225,7 @@ impl<'a> Disruption<'a> {
     }
 
     pub(super) fn holds_turn(&self) -> bool {
-        self.kind == DisruptionKind::RunningTurn
-            || self.hook.is_some_and(|hook| hook.participant.has_turn())
+        self.kind == DisruptionKind::RunningTurn || self.has_turn()
     }
 
     pub(super) fn affects(&self, key: &str, instance: &ServiceInstance) -> bool {
@@ -231,22 +262,12 @@ impl<'a> Waiter<'a> {
     /// Returns whether the host has no running service to disrupt. Such a host may apply the change
     /// without a turn.
     pub(super) fn is_idle(&self) -> bool {
-        let request = self
-            .planned
-            .hook
-            .and_then(|hook| hook.participant.request.as_ref());
-        request.is_some_and(|request| request.is_idle)
-    }
-
-    pub(super) fn has_turn(&self) -> bool {
-        self.planned
-            .hook
-            .is_some_and(|hook| hook.participant.has_turn())
+        self.planned.participant().is_some_and(Participant::is_idle)
     }
 
     /// Returns whether granting the request would take an additional host out of service.
     pub(super) fn needs_capacity(&self) -> bool {
-        !self.is_idle() && !self.has_turn()
+        !self.is_idle() && !self.planned.has_turn()
     }
 }
 
@@ -254,16 +275,8 @@ impl<'a> Waiter<'a> {
 pub(super) fn list_disruptions(state: &FleetState) -> Vec<Disruption<'_>> {
     let mut disruptions = Vec::new();
     for (group, rollout) in &state.rollouts {
-        for (host, participant) in &rollout.participants {
-            disruptions.extend(find_hook_disruption(
-                state,
-                host,
-                Hook {
-                    group,
-                    rollout,
-                    participant,
-                },
-            ));
+        for (host, hook) in Hook::list(group, rollout) {
+            disruptions.extend(find_hook_disruption(state, host, hook));
         }
     }
 
@@ -281,19 +294,12 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     let mut waiters = Vec::new();
     for (group, rollout) in &state.rollouts {
         let shared_limit = rollout.find_shared_limit();
-        for (host, participant) in &rollout.participants {
-            let limit = rollout.find_own_limit(participant).unwrap_or(shared_limit);
+        for (host, hook) in Hook::list(group, rollout) {
+            let limit = rollout
+                .find_own_limit(hook.participant)
+                .unwrap_or(shared_limit);
             let at_once = usize::try_from(limit).unwrap_or(usize::MAX);
-            waiters.extend(find_hook_waiter(
-                state,
-                host,
-                Hook {
-                    group,
-                    rollout,
-                    participant,
-                },
-                at_once,
-            ));
+            waiters.extend(find_hook_waiter(state, host, hook, at_once));
         }
     }
 
@@ -376,15 +382,11 @@ pub(super) fn is_faulty(
 /// - The hook names a site's service that is stopped on `host`.
 /// - One of those services has failed since `host` applied this rollout's change.
 pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Participant) -> bool {
-    let has_lost_service = matches!(
-        participant.watch,
-        Some(Watch::Lost { .. } | Watch::Down { .. })
-    );
     let is_down = state.availability(host, &participant.hook) == Availability::Down;
     let is_stopped = state
         .affected_instances(host, &participant.hook)
         .any(|(key, _)| participant.hook.services.is_some() && state.is_stopped_in_site(host, key));
-    Rule::DownHostsFirst.applies() && (is_down || is_stopped || has_lost_service)
+    Rule::DownHostsFirst.applies() && (is_down || is_stopped || participant.is_losing_service())
 }
 
 fn find_hook_disruption<'a>(

@@ -67,9 +67,7 @@ impl<'a> Safety<'a> {
         &self,
         planned: &Disruption<'a>,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> {
-        let is_in_turn = planned
-            .hook
-            .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
+        let is_in_turn = planned.has_turn() && !planned.is_broken();
 
         // To avoid a deadlock, skip an instance that has no healthy substitute. The load balancer's
         // hook could be failing because it has no backends left. It would then recover only after
@@ -92,16 +90,15 @@ impl<'a> Safety<'a> {
         key: &'a str,
         others: &[Disruption<'a>],
     ) -> Option<Blocker> {
+        let service = ServicePattern::of(key, planned.host)?;
         let (name, follower) = self.list_absent(planned, key).find(|(_, follower)| {
             let is_listed = |other: &str| follower.listed.contains(other);
-            self.find_substitute_among(planned, key, others, is_listed)
-                .is_none()
+            self.list_substitutes(planned, service, others, is_listed, 1)
+                .is_empty()
         })?;
 
         // Without any substitute, the rule of the last healthy instance decides.
         self.find_substitute(planned, key, others)?;
-
-        let service = ServicePattern::of(key, planned.host)?;
         Some(Blocker::LastListed {
             follower: name.clone(),
             service: service.name(),
@@ -123,18 +120,18 @@ impl<'a> Safety<'a> {
             let is_accepted = |other: &str| !follower.skipped.contains(other);
             let uses_instance =
                 follower.follows(key) && is_accepted(key) && !is_drained_too(name, planned);
-            if !uses_instance
-                || self
-                    .find_substitute_among(planned, key, others, is_accepted)
-                    .is_some()
-            {
+            if !uses_instance {
+                continue;
+            }
+
+            let service = ServicePattern::of(key, planned.host)?;
+            let accepted = self.list_substitutes(planned, service, others, is_accepted, 1);
+            if !accepted.is_empty() {
                 continue;
             }
 
             // Without any substitute, the rule of the last healthy instance decides.
             self.find_substitute(planned, key, others)?;
-
-            let service = ServicePattern::of(key, planned.host)?;
             return Some(Blocker::LastListed {
                 follower: name.clone(),
                 service: service.name(),

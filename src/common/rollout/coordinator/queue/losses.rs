@@ -18,7 +18,7 @@ impl<'a> Safety<'a> {
             rollout,
             participant,
         } = waiter.planned.hook?;
-        if waiter.planned.was_down || waiter.has_turn() {
+        if waiter.planned.was_down || waiter.planned.has_turn() {
             return None;
         }
         if waiter.rank == Rank::Down {

@@ -29,11 +29,8 @@ impl<'a> Safety<'a> {
         planned: &Disruption<'a>,
         service: ServicePattern<'a>,
     ) -> Option<Rc<Minimum<'a>>> {
-        let hooks = self
-            .minimums
-            .hooks
-            .get_or_init(|| list_settings(self.state));
-        let mut by_service = self.minimums.by_service.borrow_mut();
+        let hooks = self.minimum_hooks.get_or_init(|| list_settings(self.state));
+        let mut by_service = self.minimums.borrow_mut();
         let minimums = by_service.entry(service).or_insert_with(|| {
             let minimums = hooks.iter().filter_map(|hook| self.resolve(*hook, service));
             minimums.map(Rc::new).collect()
@@ -108,10 +105,11 @@ fn list_settings(state: &FleetState) -> Vec<Hook<'_>> {
     let mut hooks = Vec::new();
     for (group, rollout) in &state.rollouts {
         let mut distinct = Vec::new();
-        for (host, participant) in &rollout.participants {
-            let hook = &participant.hook;
-            let settings = (hook.min_healthy, &hook.services, hook.trust);
-            if hook.min_healthy.is_none() || distinct.contains(&settings) {
+        for (host, hook) in Hook::list(group, rollout) {
+            let participant = hook.participant;
+            let declared = &participant.hook;
+            let settings = (declared.min_healthy, &declared.services, declared.trust);
+            if declared.min_healthy.is_none() || distinct.contains(&settings) {
                 continue;
             }
 
@@ -122,11 +120,7 @@ fn list_settings(state: &FleetState) -> Vec<Hook<'_>> {
                 });
             if !may_be_outdated {
                 distinct.push(settings);
-                hooks.push(Hook {
-                    group,
-                    rollout,
-                    participant,
-                });
+                hooks.push(hook);
             }
         }
     }

@@ -22,7 +22,9 @@ pub(super) struct Safety<'a> {
     list_announced: ListAnnounced<'a>,
     /// The results of `list_announced`, by directory.
     listings: RefCell<BTreeMap<&'a str, Rc<[String]>>>,
-    pub(super) minimums: Minimums<'a>,
+    /// One hook for each distinct `min-healthy`.
+    pub(super) minimum_hooks: OnceCell<Vec<Hook<'a>>>,
+    pub(super) minimums: RefCell<BTreeMap<ServicePattern<'a>, Vec<Rc<Minimum<'a>>>>>,
     services: OnceCell<Services<'a>>,
     /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
     owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
@@ -44,20 +46,14 @@ pub(super) struct Minimum<'a> {
     pub(super) lacking: Vec<&'a str>,
 }
 
-/// The cached settings and minimums of one snapshot of the queue.
-#[derive(Default)]
-pub(super) struct Minimums<'a> {
-    pub(super) hooks: OnceCell<Vec<Hook<'a>>>,
-    pub(super) by_service: RefCell<BTreeMap<ServicePattern<'a>, Vec<Rc<Minimum<'a>>>>>,
-}
-
 impl<'a> Safety<'a> {
     pub(super) fn new(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
         Self {
             state,
             list_announced,
             listings: RefCell::default(),
-            minimums: Minimums::default(),
+            minimum_hooks: OnceCell::new(),
+            minimums: RefCell::default(),
             services: OnceCell::new(),
             owners: OnceCell::new(),
             absent_followers: OnceCell::new(),
@@ -70,23 +66,16 @@ impl<'a> Safety<'a> {
     /// that it has requested. Does not consider service health, which `check` does.
     pub(super) fn check_permission(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let host = waiter.planned.host;
-        let Hook {
-            rollout,
-            participant,
-            ..
-        } = waiter.planned.hook?;
+        let hook = waiter.planned.hook?;
+        let participant = hook.participant;
 
         if self.state.has_drain(host, Cause::Operator) {
             return Some(Blocker::Obstacle(Obstacle::Drained));
         }
-        if let Some(obstacle) = rollout.find_prohibition(
-            host,
-            participant,
-            self.state.availability(host, &participant.hook),
-        ) {
+        if let Some(obstacle) = hook.find_prohibition(self.state, host) {
             return Some(Blocker::Obstacle(obstacle));
         }
-        if rollout.is_paused_for(participant) {
+        if hook.rollout.is_paused_for(participant) {
             return Some(Blocker::Paused);
         }
         if self.state.has_drain(host, Cause::Reboot) && !waiter.is_idle() {
@@ -206,13 +195,12 @@ impl<'a> Safety<'a> {
                 .partition(|peer| peer.host == other.host);
             !own.is_empty() && rest.len() < self.count_required(other, service)
         };
-        let has_turn = planned.hook.is_some_and(|hook| hook.participant.has_turn());
         let mut failed_services = self
             .state
             .instances_of(planned.host)
             .filter(|(key, instance)| {
                 // After a failed or interrupted restart, only another turn brings the instance back.
-                let is_withheld = instance.health == Health::Withdrawn && !has_turn;
+                let is_withheld = instance.health == Health::Withdrawn && !planned.has_turn();
                 let has_failed = instance.health == Health::Failed
                     || is_withheld
                     || self.state.is_stopped_in_site(planned.host, key)
@@ -349,9 +337,8 @@ impl<'a> Safety<'a> {
         // service anyway, and making the host wait would only delay their return.
         let is_out = self.state.is_drained(planned.host)
             || planned.is_unfinished()
-            || planned
-                .hook
-                .is_some_and(|hook| hook.participant.has_turn() || hook.participant.is_broken());
+            || planned.has_turn()
+            || planned.is_broken();
 
         self.state
             .instances_of(planned.host)
@@ -369,19 +356,8 @@ impl<'a> Safety<'a> {
         key: &'a str,
         others: &[Disruption<'a>],
     ) -> Option<String> {
-        self.find_substitute_among(planned, key, others, |_| true)
-    }
-
-    /// Returns a substitute for the instance `key`, from the keys that `is_eligible` accepts.
-    pub(super) fn find_substitute_among(
-        &self,
-        planned: &Disruption<'a>,
-        key: &'a str,
-        others: &[Disruption<'a>],
-        is_eligible: impl Fn(&str) -> bool,
-    ) -> Option<String> {
         let service = ServicePattern::of(key, planned.host)?;
-        self.list_substitutes(planned, service, others, is_eligible, 1)
+        self.list_substitutes(planned, service, others, |_| true, 1)
             .pop()
     }
 
@@ -489,9 +465,7 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        let is_waiting = disruption
-            .hook
-            .is_some_and(|hook| hook.participant.request.is_some())
+        let is_waiting = disruption.request().is_some()
             && !disruption.is_running()
             && !disruption.is_about_to_roll_back(self.state);
         // Assume that `planned` runs before `disruption` if either of these holds:

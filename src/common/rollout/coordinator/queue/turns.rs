@@ -34,7 +34,7 @@ impl<'a> Safety<'a> {
         {
             return Some(to_busy(holder));
         }
-        if waiter.has_turn() {
+        if planned.has_turn() {
             return None;
         }
 
@@ -78,8 +78,7 @@ fn find_canary<'a>(
     } = hook;
     let wanted = participant.wanted()?;
     let is_starting = |turn: &Disruption<'_>| {
-        let stage = turn.hook.and_then(|hook| hook.participant.stage());
-        stage != Some(TurnStage::Started)
+        turn.participant().and_then(Participant::stage) != Some(TurnStage::Started)
     };
 
     // A down host has no service to lose, so it awaits only the steps that can damage shared data.
@@ -102,9 +101,7 @@ fn find_canary<'a>(
             return is_untried && can_damage && is_starting(other);
         }
         let tries_same_edit = || {
-            other
-                .hook
-                .is_some_and(|hook| has_same_files(hook.participant))
+            other.participant().is_some_and(has_same_files)
                 && rollout.may_be_second_edit(participant, wanted)
         };
         (can_damage || !other.was_down) && (is_untried || tries_same_edit())

@@ -193,7 +193,7 @@ impl AwaitedKeys {
     /// Returns whether one of [`Self::list_others`] keeps the wait from succeeding.
     pub fn is_awaited(&self, hook: &HookResult) -> bool {
         let is_missed = hook.stage == HookStage::Silent && !self.excuses_silence;
-        is_missed || hook.stage.is_pending() || hook.stage.is_failure()
+        is_missed || hook.stage.is_unfinished()
     }
 
     /// Lists the rollouts whose halt blocks the awaited keys.
@@ -227,8 +227,7 @@ impl AwaitedKeys {
 
     /// Returns whether `host` still has to apply the keys, or to become healthy.
     pub fn is_pending(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
-        let stage = self.rate(rollout, host);
-        stage.is_pending() || stage.is_failure()
+        self.rate(rollout, host).is_unfinished()
     }
 
     /// Returns whether `host` has yet to answer the probe, so that its phase may belong to earlier keys.

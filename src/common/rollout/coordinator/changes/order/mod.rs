@@ -30,7 +30,7 @@ use self::peer::Peer;
 use self::site::Site;
 use super::hooks::{FleetHooks, KnownHook};
 use crate::coordinator::Queue;
-use crate::coordinator::history::has_unrecorded_change;
+use crate::coordinator::history::{has_unrecorded_change, split_undone};
 
 /// The maximum number of a hook's unapplied changes that are examined, starting with the newest.
 const CHANGES_MAX: usize = 64;
@@ -176,7 +176,7 @@ impl<'a> Sequence<'a> {
 
         // A service that the undone change has left broken needs the undo of its predecessors.
         let newest = rendered.first().cloned();
-        let mut changes = drop_undone(rendered);
+        let (mut changes, _) = split_undone(rendered);
         if site.is_some() && changes.is_empty() {
             changes.extend(newest);
         }
@@ -299,11 +299,7 @@ impl<'a> Sequence<'a> {
     }
 
     fn wait_because(&self, reason: String) -> OrderWait {
-        OrderWait {
-            index: self.request.query.index,
-            reason,
-            ..OrderWait::default()
-        }
+        OrderWait::new(self.request.query.index, reason)
     }
 
     /// Returns whether the hook has more to apply than announcements and repairs of its files.
@@ -358,22 +354,6 @@ impl<'a> Sequence<'a> {
     }
 
     fn find_participant(&self) -> Option<&'a Participant> {
-        let (_, participant) = self.find_own()?.registered?;
-        Some(participant)
+        self.find_own()?.participant()
     }
-}
-
-/// Reverses a list of changes that begins with the newest, and drops each change together with its undo.
-fn drop_undone(changes: Vec<KeyChange>) -> Vec<KeyChange> {
-    let mut standing: Vec<KeyChange> = Vec::new();
-    for change in changes.into_iter().rev() {
-        let undone = standing
-            .iter()
-            .position(|earlier| Some(earlier.id) == change.undoes);
-        match undone {
-            Some(position) => drop(standing.remove(position)),
-            None => standing.push(change),
-        }
-    }
-    standing
 }

@@ -1,6 +1,5 @@
 //! Rates a hook on one host for another hook that may have to wait for it.
 
-use oxetcd_fleet::rollout::order::HookOrder;
 use oxetcd_fleet::rollout::{HookResult, HookStage};
 
 use crate::coordinator::changes::hooks::KnownHook;
@@ -30,9 +29,7 @@ impl<'a> Peer<'a> {
         let mut peer = Self::new(&hook.group.hook, hook.host, stage);
         let result = hook.result();
 
-        let is_halted = hook
-            .registered
-            .is_some_and(|(rollout, _)| rollout.active_halt().is_some());
+        let is_halted = hook.halt().is_some();
         // A service that was down before the change may need the waiting hook for its repair.
         let is_only_down = stage == HookStage::Failed && result.failure.is_none() && !is_halted;
         if result.applied > since && (stage.is_left_out() || is_only_down) {
@@ -95,18 +92,13 @@ pub(super) fn select_awaited<'a>(mut peers: Vec<Peer<'a>>, host: &str) -> Vec<Pe
     }
     peers.retain(|peer| {
         let is_excused = peer.host != host && peer.has_own_fault && (has_passed || may_pass);
-        let is_unfinished =
-            peer.stage.is_pending() || peer.stage.is_failure() || peer.stage == HookStage::Silent;
+        let is_unfinished = peer.stage.is_unfinished() || peer.stage == HookStage::Silent;
         is_unfinished && !is_excused
     });
     peers
 }
 
 impl<'a> KnownHook<'a> {
-    pub(super) fn order(&self) -> Option<&'a HookOrder> {
-        Some(&self.reported?.progress.order)
-    }
-
     pub(super) fn is_trusted(&self) -> bool {
         self.reported.is_some_and(|reported| reported.is_trusted)
             || self
@@ -120,10 +112,9 @@ impl<'a> KnownHook<'a> {
         mut result: HookResult,
         since: u64,
     ) -> HookResult {
-        let Some(reported) = self.reported else {
+        let Some(progress) = self.progress() else {
             return result;
         };
-        let progress = &reported.progress;
 
         if result.stage == HookStage::Applied && progress.order.owes_removals {
             result = self.rate_removals();
@@ -146,9 +137,6 @@ impl<'a> KnownHook<'a> {
 
     fn rate_removals(&self) -> HookResult {
         let result = self.result();
-        let is_halted = self
-            .registered
-            .is_some_and(|(rollout, _)| rollout.active_halt().is_some());
 
         match (&result.failure, result.inability) {
             _ if self.is_silent() => self.at(HookStage::Silent),
@@ -158,7 +146,7 @@ impl<'a> KnownHook<'a> {
             (Some(failure), _) => self.because(HookStage::Failed, &failure.reason),
             (None, Some(reason)) => self.because(HookStage::Unable, reason),
             (None, None) if result.attempt.is_some() => self.at(HookStage::Changing),
-            (None, None) if is_halted => self.at(HookStage::Halted),
+            (None, None) if self.halt().is_some() => self.at(HookStage::Halted),
             (None, None) => self.at(HookStage::Waiting),
         }
     }

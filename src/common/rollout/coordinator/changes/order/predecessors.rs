@@ -73,20 +73,11 @@ impl<'a> Sequence<'a> {
         let fleet = self.request.fleet;
         let mut peers = Vec::new();
         for (key, (change, _)) in definitions {
-            let load = Group {
-                api: change.api,
-                key: key.clone(),
-                hook: SOURCE_NAME.to_owned(),
-            };
+            let load = Group::new(change.api, key, SOURCE_NAME);
 
             for (host, report) in &fleet.reports.hosts {
                 let takes_key = report.source.as_ref().is_some_and(|source| {
-                    let prefixes = KeyScope {
-                        api: source.api,
-                        keys: source.prefixes.clone(),
-                        recursive: true,
-                    };
-                    prefixes.watches(change.api, key)
+                    KeyScope::below(source.api, &source.prefixes).watches(change.api, key)
                 });
                 if !takes_key
                     || !report.is_source_trusted
@@ -126,7 +117,7 @@ impl<'a> Sequence<'a> {
         }
         let since = since?;
 
-        let wait = hook.order().and_then(|order| order.wait.as_ref());
+        let wait = hook.wait();
         let stage = hook.rate_files(since).stage;
         let has_yielded = wait.is_some_and(|wait| wait.has_yielded && wait.index > since);
         if has_yielded && hook.applied_index() <= since {

@@ -54,10 +54,7 @@ impl<'a> Sequence<'a> {
         let OrderRequest { fleet, query, .. } = self.request;
         let started = self.list_named(name);
         let load = to_load(site.name, name);
-        let is_of_service = |change: &KeyChange| {
-            let mut keys = change.keys.keys();
-            keys.any(|key| layout::parse_key(key) == Some((site.name, Some(name))))
-        };
+        let is_of_service = |change: &KeyChange| change.concerns_service(site.name, name);
 
         let mut peers = Vec::new();
         for host in site.placement.services.get(name).into_iter().flatten() {

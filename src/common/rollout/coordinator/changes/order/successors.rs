@@ -141,7 +141,7 @@ fn has_unloaded_edit(hook: &KnownHook<'_>, changes: &[KeyChange]) -> bool {
     let (Some(key), Some(source)) = (hook.hook_key(), source) else {
         return false;
     };
-    let wait = hook.order().and_then(|order| order.wait.as_ref());
+    let wait = hook.wait();
     let loaded = source.index.max(wait.map_or(0, |wait| wait.index));
 
     changes.iter().any(|change| {

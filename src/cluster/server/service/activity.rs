@@ -1,13 +1,12 @@
 //! Lists the steps that hooks are running, from the reports of their hosts.
 
 use oxetcd_fleet::report::{Item, ListedActivity};
-use oxetcd_fleet::rollout::presence::SILENCE;
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_store::Store;
 
 use super::Service;
 use super::output_rights::{OutputReader, OutputSource, mask_secrets, to_group};
-use super::rollout_rights::{identify_sender, may_follow};
+use super::rollout_rights::{may_follow, select_trusted};
 
 impl Service {
     /// Lists the activity of each hook of which the caller may read a key.
@@ -19,15 +18,10 @@ impl Service {
         let store = self.applied().store.clone();
         let mut listed = Vec::new();
 
-        for heard in reports
-            .list_heard()
-            .iter()
-            .filter(|heard| heard.age < SILENCE)
-        {
-            let Some(sender) = identify_sender(&store, heard) else {
-                continue;
-            };
+        let mut current = reports.list_heard();
+        current.retain(|heard| !heard.is_silent());
 
+        for (heard, sender) in select_trusted(&store, &current) {
             let hooks = heard.report.items.hooks.iter();
             let visible =
                 hooks.filter_map(|hook| describe(&store, reader, &heard.report.name, hook));

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::report::table::HeardReport;
@@ -23,7 +22,9 @@ use oxetcd_rollout::coordinator::{
 use oxetcd_store::Store;
 
 use super::followers::{Follower, FollowerSurvey, find_unreported, list_followers};
-use super::rollout_rights::{identify_sender, list_readable_prefixes, may_announce, may_follow};
+use super::rollout_rights::{
+    has_key, identify_sender, list_readable_prefixes, may_announce, may_follow, select_trusted,
+};
 
 /// The state of the fleet according to the trusted host reports. The leader bases its rollout
 /// decisions on it.
@@ -40,11 +41,7 @@ pub(super) fn observe_fleet(store: &Store, state: &FleetState, reports: &Reports
     let mut hosts = BTreeMap::new();
     let mut failing_followers = Vec::new();
 
-    for heard in reports.list_heard() {
-        let Some(sender) = identify_sender(store, &heard) else {
-            continue;
-        };
-
+    for (heard, sender) in select_trusted(store, &reports.list_heard()) {
         if !heard.is_silent() {
             let failing = list_followers(store, &sender, &heard.report, |facts| facts.is_failing);
             failing_followers.extend(failing);
@@ -99,6 +96,11 @@ pub(super) fn observe_host_hooks(
     cluster: Option<&str>,
 ) -> ReportedHooks {
     let sender = identify_sender(store, heard);
+    let may_follow_all = |api: Api, keys: &[String]| {
+        let sender = sender.as_ref();
+        sender.is_some_and(|sender| keys.iter().all(|key| may_follow(store, sender, api, key)))
+    };
+
     let hooks = heard.report.items.hooks.iter().filter_map(|item| {
         let mut progress = item.progress.clone()?;
         if let Some(cluster) = cluster {
@@ -106,20 +108,11 @@ pub(super) fn observe_host_hooks(
         }
 
         let scope = &progress.scope;
-        let group = Group {
-            api: scope.api,
-            key: scope.keys.first()?.clone(),
-            hook: item.name.clone(),
-        };
+        let group = Group::new(scope.api, scope.keys.first()?, &item.name);
 
         // Trust only an authenticated sender with read access to the hook's keys. An untrusted
         // hook's failure is shown to waiting clients, but never triggers an automatic undo.
-        let is_trusted = sender.as_ref().is_some_and(|sender| {
-            scope
-                .keys
-                .iter()
-                .all(|key| may_follow(store, sender, scope.api, key))
-        });
+        let is_trusted = may_follow_all(scope.api, &scope.keys);
         Some((
             group,
             ReportedHook {
@@ -131,19 +124,9 @@ pub(super) fn observe_host_hooks(
 
     let mut source = heard.report.items.find_hook_source();
     let site = source.as_mut().and_then(HookSource::split_off_site);
-    let is_site_trusted = site
-        .as_ref()
-        .zip(sender.as_ref())
-        .is_some_and(|((name, _), sender)| {
-            may_follow(store, sender, Api::V2, &layout::inventory_prefix(name))
-        });
     let is_source_trusted = source
         .as_ref()
-        .zip(sender.as_ref())
-        .is_some_and(|(source, sender)| {
-            let mut prefixes = source.prefixes.iter();
-            prefixes.all(|prefix| may_follow(store, sender, source.api, prefix))
-        });
+        .is_some_and(|source| may_follow_all(source.api, &source.prefixes));
 
     let has_omissions = heard.report.items.omitted > 0;
     let readable_prefixes = match &sender {
@@ -161,9 +144,9 @@ pub(super) fn observe_host_hooks(
         source,
         is_source_trusted,
         site: site.map(|(name, source)| ReportedSite {
+            is_trusted: may_follow_all(Api::V2, &[layout::inventory_prefix(&name)]),
             name,
             source,
-            is_trusted: is_site_trusted,
         }),
         hook_keys: list_hook_keys(&heard.report.items.hooks),
     }
@@ -177,30 +160,23 @@ impl ObservedFleet {
             return None;
         }
 
-        // Normalization has stripped the keyspace and the leading slash from `key`. The original
-        // could be a v2 key, or a v3 key with or without the slash. Try each form that exists in
-        // the store.
-        let absolute = format!("/{key}");
-        let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
-        let follower = spellings
-            .into_iter()
-            .filter(|(api, key)| has_key(&self.store, *api, key))
-            .find_map(|(api, key)| {
-                let mut failing = self.failing_followers.iter();
-                failing.find(|follower| follower.follows(&self.store, api, key))
-            })?;
+        let spellings = list_spellings(&self.store, key);
+        let follower = spellings.iter().find_map(|(api, key)| {
+            let mut failing = self.failing_followers.iter();
+            failing.find(|follower| follower.follows(&self.store, *api, key))
+        })?;
         Some(follower.name.clone())
     }
 }
 
-pub(super) fn has_key(store: &Store, api: Api, key: &str) -> bool {
-    match api {
-        Api::V2 => store.peek(key).is_some(),
-        Api::V3 => {
-            let range = KeyRange::single(key.to_owned().into());
-            store.keyspace().has_keys(&range)
-        }
-    }
+/// Lists the existing keys for which the normalized `key` may stand. Normalization has stripped the
+/// keyspace and the leading slash, so the original is a v2 key, or a v3 key with or without the slash.
+pub(super) fn list_spellings(store: &Store, key: &str) -> Vec<(Api, String)> {
+    [(Api::V2, "/"), (Api::V3, "/"), (Api::V3, "")]
+        .into_iter()
+        .map(|(api, slash)| (api, format!("{slash}{key}")))
+        .filter(|(api, key)| has_key(store, *api, key))
+        .collect()
 }
 
 /// Maps hook names to the keys that hold their definitions. Hooks defined in local files are left out.

@@ -14,9 +14,9 @@ use oxetcd_replication::consensus::Refused;
 use oxetcd_rollout::coordinator::{Departure, FleetHooks, OrderRequest, Queue, Survey};
 use oxetcd_store::Store;
 
-use super::observations::{has_key, observe_hooks};
+use super::observations::observe_hooks;
 use super::record_error::RecordError;
-use super::rollout_rights::{identify_sender, may_follow};
+use super::rollout_rights::{has_key, identify_sender, may_follow};
 use super::{Service, unix_time};
 
 /// The slots for concurrent decisions, each of which reads all reports.

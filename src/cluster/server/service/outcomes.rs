@@ -236,19 +236,10 @@ impl Survey<'_> {
                     .hooks_of(&report.name)
                     .any(|(group, _)| group.hook == item.name);
 
-                let scope = KeyScope {
-                    api,
-                    keys: vec![key.to_owned()],
-                    recursive: true,
-                };
-                if !is_registered && is_selected(&scope) {
+                if !is_registered && is_selected(&KeyScope::below(api, [key])) {
                     unchecked.push(HookResult {
                         host: report.name.clone(),
-                        group: Group {
-                            api,
-                            key: key.to_owned(),
-                            hook: item.name.clone(),
-                        },
+                        group: Group::new(api, key, &item.name),
                         stage: HookStage::Unchecked,
                         phase: None,
                         changed: None,

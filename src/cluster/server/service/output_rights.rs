@@ -75,11 +75,7 @@ impl OutputSource<'_> {
 
 /// Returns the identifier of the hook `name` that watches `keys`.
 pub(super) fn to_group(name: &str, api: Api, keys: &[String]) -> Group {
-    Group {
-        api,
-        key: keys.first().cloned().unwrap_or_default(),
-        hook: name.to_owned(),
-    }
+    Group::new(api, keys.first().map_or("", String::as_str), name)
 }
 
 /// Masks the secrets of the site of `group`. A host knows only those of the service itself, and before

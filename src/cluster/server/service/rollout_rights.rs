@@ -32,7 +32,7 @@ pub(super) fn list_visible(
     let readable = Vec::from_iter(
         prefixes
             .iter()
-            .filter(|(api, key)| may_read_below(store, caller, *api, key)),
+            .filter(|(api, key)| may_use_below(store, caller, Permission::Read, *api, key)),
     );
     overview.rollouts.retain(|rollout| {
         rollout
@@ -83,17 +83,15 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
 
     // Mask longer keys first, because one key can be a prefix of another. Otherwise, masking
     // `/web/10.0.0.1` would turn `/web/10.0.0.123` into `/web/*23`.
-    let hosts = store
-        .records()
-        .table()
-        .into_iter()
-        .flat_map(|table| &table.state().hosts);
+    let table = store.records().table();
     let mut instances = Vec::from_iter(
-        hosts.flat_map(|(host, record)| record.instances.keys().map(move |key| (host, key))),
+        table
+            .iter()
+            .flat_map(|table| table.state().list_instances()),
     );
-    instances.sort_by_key(|(_, key)| std::cmp::Reverse(key.len()));
+    instances.sort_by_key(|(_, key, _)| std::cmp::Reverse(key.len()));
 
-    for (host, key) in instances {
+    for (host, key, _) in instances {
         let key = format!("/{key}");
         let (directory, name) = key.rsplit_once('/').unwrap_or_default();
         // Leave the key visible if it ends in the host's name, because the caller can see host
@@ -178,37 +176,43 @@ pub(super) fn may_read_all(
     (api, key): (Api, &str),
     recursive: bool,
 ) -> bool {
-    let keyspace = store.keyspace();
-    let (may_read_key, has_value, has_keys_below) = match api {
-        Api::V2 => (
-            Path::parse(key).is_ok_and(|key| may_read(store, caller, &key, Scope::Key)),
-            store.peek(key).is_some_and(|node| !node.is_directory()),
-            false,
-        ),
-        Api::V3 => (
-            (store.rights(caller))
-                .is_ok_and(|rights| rights.permits_key(Permission::Read, key.as_bytes())),
-            keyspace.has_keys(&KeyRange::single(key.to_owned().into())),
-            recursive && check_gap(store, api, key, Gap::Below).is_err(),
-        ),
+    let may_read_key = may_read_value(store, caller, api, key);
+    let has_value = match api {
+        Api::V2 => store.peek(key).is_some_and(|node| !node.is_directory()),
+        Api::V3 => has_key(store, api, key),
     };
+    let has_keys_below =
+        api == Api::V3 && recursive && check_gap(store, api, key, Gap::Below).is_err();
 
     let reads_only_value = has_value && !has_keys_below;
-    (may_read_key || !has_value) && (reads_only_value || may_read_below(store, caller, api, key))
+    (may_read_key || !has_value)
+        && (reads_only_value || may_use_below(store, caller, Permission::Read, api, key))
 }
 
-fn may_read_below(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
+/// Returns whether the caller may read the value of `key`.
+pub(super) fn may_read_value(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
+    match api {
+        Api::V2 => Path::parse(key).is_ok_and(|key| may_read(store, caller, &key, Scope::Key)),
+        Api::V3 => may_use_key(store, caller, Permission::Read, api, key),
+    }
+}
+
+/// Returns whether the caller has `permission` for all keys below `key`.
+fn may_use_below(
+    store: &Store,
+    caller: &Principal,
+    permission: Permission,
+    api: Api,
+    key: &str,
+) -> bool {
     let below = format!("{}/", key.trim_end_matches('/'));
     match api {
         // Check access to a key literally named `<key>/*`. Only a wildcard permission that covers
         // the whole directory matches that name.
-        Api::V2 => {
-            store.hosts().admits(caller)
-                && (store.access()).allows(store.subject(caller), Need::Read, &format!("{below}*"))
-        }
-        Api::V3 => (store.rights(caller)).is_ok_and(|rights| {
-            rights.permits(Permission::Read, &KeyRange::prefix(below.as_bytes()))
-        }),
+        Api::V2 => may_use_key(store, caller, permission, api, &format!("{below}*")),
+        Api::V3 => store
+            .rights(caller)
+            .is_ok_and(|rights| rights.permits(permission, &KeyRange::prefix(below.as_bytes()))),
     }
 }
 
@@ -318,18 +322,8 @@ fn find_common_prefix(range: &KeyRange) -> String {
 /// Returns whether the caller may pause a rollout. This requires write access to the key that
 /// identifies the rollout, or to all keys below that key.
 pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> bool {
-    let may_write = |key: &str| may_use_key(store, caller, Permission::Write, group.api, key);
-    let below = format!("{}/", group.key.trim_end_matches('/'));
-
-    may_write(&group.key)
-        || match group.api {
-            // Require write access to the whole directory. The literal path `<key>/*` tests this,
-            // because only a wildcard grant matches it.
-            Api::V2 => may_write(&format!("{below}*")),
-            Api::V3 => store.rights(caller).is_ok_and(|rights| {
-                rights.permits(Permission::Write, &KeyRange::prefix(below.as_bytes()))
-            }),
-        }
+    may_use_key(store, caller, Permission::Write, group.api, &group.key)
+        || may_use_below(store, caller, Permission::Write, group.api, &group.key)
 }
 
 /// Returns the identity of the host that sent a status report, for permission checks. Returns
@@ -361,6 +355,16 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     (is_open || is_proven_standby).then_some(Principal::Root)
 }
 
+/// Selects the trusted reports, each with the identity of its sender.
+pub(super) fn select_trusted<'a>(
+    store: &Store,
+    reports: &'a [HeardReport],
+) -> impl Iterator<Item = (&'a HeardReport, Principal)> {
+    reports
+        .iter()
+        .filter_map(move |heard| Some((heard, identify_sender(store, heard)?)))
+}
+
 pub(super) fn to_trust(store: &Store, caller: &Principal) -> StepTrust {
     if !store.access().enabled {
         StepTrust::Open
@@ -386,7 +390,7 @@ pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<
     let may_differ = match (api, gap) {
         (_, Gap::Stale) => true,
         (Api::V2, _) => Path::parse(key).is_ok_and(|key| store.is_directory(&key)),
-        (Api::V3, Gap::Key) => keyspace.has_keys(&KeyRange::single(key.to_owned().into())),
+        (Api::V3, Gap::Key) => has_key(store, api, key),
         (Api::V3, Gap::Below) => keyspace.has_keys(&KeyRange::prefix(below.as_bytes())),
     };
     if !may_differ {
@@ -398,6 +402,16 @@ pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<
         Api::V3 => format!("the prefix {key}"),
     };
     Err(Refusal::Unreadable(api.label(key), grant))
+}
+
+pub(super) fn has_key(store: &Store, api: Api, key: &str) -> bool {
+    match api {
+        Api::V2 => store.peek(key).is_some(),
+        Api::V3 => {
+            let range = KeyRange::single(key.to_owned().into());
+            store.keyspace().has_keys(&range)
+        }
+    }
 }
 
 /// Returns whether the caller may read either `key` itself or the keys below it.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use oxetcd_base::access::{Principal, site_layout as layout};
-use oxetcd_base::api::Api;
 use oxetcd_fleet::history::HistoryEntry;
 use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
@@ -28,7 +27,7 @@ use oxetcd_rollout::coordinator::{FleetHooks, HookReports};
 use oxetcd_store::Store;
 
 use super::history::HistoryFailure;
-use super::observations::{has_key, observe_hooks, rank, to_state};
+use super::observations::{list_spellings, observe_hooks, rank, to_state};
 use super::outcomes::find_exceptions;
 use super::output::to_text;
 use super::output_rights::{OutputReader, OutputSource, to_group};
@@ -182,11 +181,7 @@ impl Survey<'_> {
         );
         Some(Finding {
             services: vec![service],
-            level: Level::Warning,
-            text: name_keys(site, &name_steps(&text)),
-            output: None,
-            advice: Vec::new(),
-            is_caveat: false,
+            ..Finding::new(Level::Warning, name_keys(site, &name_steps(&text)))
         })
     }
 
@@ -226,12 +221,10 @@ impl Survey<'_> {
                 .filter(|item| item.state != NOT_RUNNING);
             instances.extend(running.filter_map(to_instance_key).map(|key| (host, key)));
         }
-        for (host, record) in &self.state.hosts {
-            let known = record
-                .instances
-                .iter()
-                .filter(|(_, instance)| instance.health.is_remembered());
-            instances.extend(known.map(|(key, _)| (host, key.clone())));
+        for (host, key, instance) in self.state.list_instances() {
+            if instance.health.is_remembered() {
+                instances.push((host, key.clone()));
+            }
         }
 
         for (host, key) in instances {
@@ -436,8 +429,8 @@ impl Survey<'_> {
             stage: result.stage,
             reason: result.reason,
             applied: known.applied_index(),
-            altered_at: self
-                .find_progress(host, group)
+            altered_at: known
+                .progress()
                 .and_then(HookProgress::find_last_alteration),
             drift: Vec::new(),
             is_stuck_balancer: false,
@@ -490,10 +483,6 @@ impl Survey<'_> {
         hook
     }
 
-    fn find_progress(&self, host: &str, group: &Group) -> Option<&HookProgress> {
-        Some(&self.hooks.hosts.get(host)?.hooks.get(group)?.progress)
-    }
-
     /// Returns why a host cannot load the hook of a site's service.
     fn find_load_fault(&self, host: &str, group: &Group) -> Option<String> {
         let site = group.to_site().filter(|site| self.store.has_site(site))?;
@@ -536,11 +525,7 @@ impl Survey<'_> {
 
     fn add_hook_report(&self, hook: &mut HookState, host: &str, item: &Item) {
         hook.is_stuck_balancer = item.follower.as_ref().is_some_and(|follower| {
-            let mut keys = self
-                .state
-                .hosts
-                .values()
-                .flat_map(|record| record.instances.keys());
+            let mut keys = self.state.list_instances().map(|(_, key, _)| key);
             follower.is_failing
                 && keys.any(|key| follower.watches(follower.api, &format!("/{key}")))
         });
@@ -600,18 +585,10 @@ impl Survey<'_> {
         let is_recovering = announcer.is_some_and(|announcer| announcer.is_recovering);
         let recorded_failure = record.and_then(|record| record.failing_since);
 
-        let path = format!("/{key}");
-        let spellings = [
-            (Api::V2, path.as_str()),
-            (Api::V3, path.as_str()),
-            (Api::V3, key),
-        ];
         InstanceFacts {
             announcer: item.map(to_state),
             redirect: announcer.and_then(|announcer| announcer.redirect.clone()),
-            has_key: spellings
-                .into_iter()
-                .any(|(api, key)| has_key(self.store, api, key)),
+            has_key: !list_spellings(self.store, key).is_empty(),
             is_recovering,
             failing_since: recorded_failure.or_else(|| is_recovering.then(unix_time)),
             is_in_turn: self

@@ -15,7 +15,7 @@ use oxetcd_store::Store;
 use super::Service;
 use super::history::HistoryFailure;
 use super::observations::observe_hooks;
-use super::rollout_rights::identify_sender;
+use super::rollout_rights::select_trusted;
 
 impl Service {
     /// Returns the hooks that `site` assigns to the caller's own `host`.
@@ -62,12 +62,10 @@ fn survey(store: &Store, reports: &Reports, site: &str) -> SiteStatus {
         cluster_version: store.version().0,
     };
 
-    for heard in reports.list_heard() {
-        if identify_sender(store, &heard).is_some() {
-            let host = status.hosts.entry(heard.report.name.clone()).or_default();
-            host.is_silent = heard.is_silent();
-            add_report(host, &heard.report, site);
-        }
+    for (heard, _) in select_trusted(store, &reports.list_heard()) {
+        let host = status.hosts.entry(heard.report.name.clone()).or_default();
+        host.is_silent = heard.is_silent();
+        add_report(host, &heard.report, site);
     }
 
     let Some(table) = store.records().table() else {
@@ -117,20 +115,17 @@ fn list_known_hosts(store: &Store) -> BTreeMap<String, SiteHost> {
 
 /// Adds the facts of `report`, unless its host belongs to no site or to another one.
 fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
-    host.has_opted_in = report
-        .items
-        .find_site()
-        .is_some_and(|source| source.name == site);
-    if !host.has_opted_in {
+    let reported = report.items.find_site();
+    let Some(source) = reported.filter(|source| source.name == site) else {
         return;
-    }
+    };
+
+    host.has_opted_in = true;
+    host.running_units.clone_from(&source.running_units);
+    host.started_by.clone_from(&source.started_by);
 
     if let Some(source) = report.items.find_hook_source() {
         host.schema = source.schema;
-    }
-    if let Some(source) = report.items.find_site() {
-        host.running_units.clone_from(&source.running_units);
-        host.started_by.clone_from(&source.started_by);
     }
     if host.address.is_none() {
         host.address.clone_from(&report.address);

@@ -8,19 +8,17 @@
 use std::collections::BTreeMap;
 
 use oxetcd_base::access::Principal;
-use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::report::TemplateUse;
 use oxetcd_fleet::report::inputs::{RenderingHook, RenderingHost, TemplateInputs, UncheckedHook};
 use oxetcd_fleet::report::view::{Host, Presence};
+use oxetcd_fleet::report::{Item, TemplateUse};
 use oxetcd_fleet::rollout::StepTrust;
 use oxetcd_fleet::rollout::progress::UNREPORTED;
 use oxetcd_lifecycle::membership::reports::Reports;
-use oxetcd_store::{Path, Store};
+use oxetcd_store::Store;
 
-use super::rights::may_read;
-use super::rollout_rights::{identify_sender, may_follow, may_read_all};
-use super::{Scope, Service};
+use super::Service;
+use super::rollout_rights::{may_follow, may_read_all, may_read_value, select_trusted};
 
 /// The maximum total length, in bytes, of the template key names that a hook lists in one rollout
 /// request.
@@ -51,15 +49,10 @@ impl Service {
         let store = self.applied().store.clone();
 
         let mut uses = BTreeMap::new();
-        for host in hosts
-            .iter()
-            .filter(|host| self.is_trusted_host(&store, host))
-        {
-            for hook in &host.items.hooks {
-                for label in &hook.source_keys {
-                    uses.entry(label.as_str())
-                        .or_insert((&hook.name, &host.name));
-                }
+        for (host, hook) in self.list_trusted_hooks(&store, hosts) {
+            for label in &hook.source_keys {
+                uses.entry(label.as_str())
+                    .or_insert((&hook.name, &host.name));
             }
         }
 
@@ -77,15 +70,7 @@ impl Service {
             let (api, key) = label
                 .strip_prefix("v3:")
                 .map_or((Api::V2, label), |key| (Api::V3, key));
-            let is_readable = match api {
-                Api::V2 => {
-                    Path::parse(key).is_ok_and(|key| may_read(&store, caller, &key, Scope::Key))
-                }
-                Api::V3 => store
-                    .rights(caller)
-                    .is_ok_and(|rights| rights.permits_key(Permission::Read, key.as_bytes())),
-            };
-            is_readable.then(|| TemplateUse {
+            may_read_value(&store, caller, api, key).then(|| TemplateUse {
                 api,
                 key: key.to_owned(),
                 hook: hook.clone(),
@@ -108,24 +93,19 @@ impl Service {
         let store = self.applied().store.clone();
 
         let mut groups: BTreeMap<(&String, &TemplateInputs), Vec<RenderingHost>> = BTreeMap::new();
-        for host in hosts
-            .iter()
-            .filter(|host| self.is_trusted_host(&store, host))
-        {
-            for hook in &host.items.hooks {
-                let Some(inputs) = &hook.inputs else {
-                    continue;
-                };
-                groups
-                    .entry((&hook.name, inputs))
-                    .or_default()
-                    .push(RenderingHost {
-                        name: host.name.clone(),
-                        address: host.address.clone(),
-                        warnings: hook.notices.warnings.clone(),
-                        is_pending: hook.notices.is_pending && host.state == Presence::Reporting,
-                    });
-            }
+        for (host, hook) in self.list_trusted_hooks(&store, hosts) {
+            let Some(inputs) = &hook.inputs else {
+                continue;
+            };
+            groups
+                .entry((&hook.name, inputs))
+                .or_default()
+                .push(RenderingHost {
+                    name: host.name.clone(),
+                    address: host.address.clone(),
+                    warnings: hook.notices.warnings.clone(),
+                    is_pending: hook.notices.is_pending && host.state == Presence::Reporting,
+                });
         }
 
         let mut hooks = Vec::new();
@@ -152,11 +132,7 @@ impl Service {
         let may_see_hosts = !store.access().enabled || !matches!(caller, Principal::Anonymous);
 
         let mut unchecked = Vec::new();
-        for heard in reports.list_heard() {
-            if identify_sender(&store, &heard).is_none() {
-                continue;
-            }
-
+        for (heard, _) in select_trusted(&store, &reports.list_heard()) {
             let report = &heard.report;
             if report.items.omitted > 0 && may_see_hosts {
                 unchecked.push(UncheckedHook {
@@ -184,9 +160,19 @@ impl Service {
         unchecked
     }
 
-    fn is_trusted_host(&self, store: &Store, host: &Host) -> bool {
-        host.state != Presence::Revoked
-            && (!store.access().enabled || self.is_proved_name(&host.name))
+    fn list_trusted_hooks<'a>(
+        &self,
+        store: &Store,
+        hosts: &'a [Host],
+    ) -> Vec<(&'a Host, &'a Item)> {
+        let mut hooks = Vec::new();
+        for host in hosts {
+            let is_proven = !store.access().enabled || self.is_proved_name(&host.name);
+            if is_proven && host.state != Presence::Revoked {
+                hooks.extend(host.items.hooks.iter().map(|hook| (host, hook)));
+            }
+        }
+        hooks
     }
 }
 

@@ -57,11 +57,7 @@ impl WaitingJobs {
         } else if places.len() < JOBS_MAX {
             places.push(Place {
                 job: job.id,
-                scope: KeyScope {
-                    api,
-                    keys: job.prefixes,
-                    recursive: true,
-                },
+                scope: KeyScope::below(api, job.prefixes),
                 last_seen: now,
             });
         }

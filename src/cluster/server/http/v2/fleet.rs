@@ -15,6 +15,7 @@ use oxetcd_fleet::report::{
 use oxetcd_lifecycle::membership::reports::{Proof, ReportRefusal};
 use oxetcd_system::net;
 
+use super::params::find_parameter;
 use crate::http::auth::caller::{CertifiedAdministrator, is_via_proxy};
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
@@ -59,8 +60,7 @@ pub(crate) async fn list_failures(
     reader: OutputReader<'_>,
     query: Option<&str>,
 ) -> Reply {
-    let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
-    let Some((_, host)) = pairs.find(|(name, _)| name == "host") else {
+    let Some(host) = find_parameter(query.unwrap_or_default(), "host") else {
         return reply::invalid_message("the query needs host, the name of a host");
     };
 

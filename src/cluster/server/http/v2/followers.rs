@@ -5,6 +5,7 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::report::{FollowerQuery, to_json};
 use oxetcd_store::Path;
 
+use super::params::find_parameter;
 use crate::http::ApiState;
 use crate::http::auth::denied::Denied;
 use crate::http::reply::{self, Reply};
@@ -24,11 +25,7 @@ pub(crate) async fn wait(api: &ApiState, caller: &Principal, query: Option<&str>
 }
 
 fn parse_query(query: &str) -> Option<FollowerQuery> {
-    let find = |wanted: &str| {
-        let mut pairs = form_urlencoded::parse(query.as_bytes());
-        let (_, value) = pairs.find(|(name, _)| name == wanted)?;
-        Some(value.into_owned())
-    };
+    let find = |wanted| find_parameter(query, wanted);
 
     let key = find("key")?;
     let index = find("index")?.parse().ok()?;

@@ -459,6 +459,13 @@ fn invalid_escape(after: &[u8]) -> Rejection {
     Rejection::Form(format!("invalid URL escape \"%{shown}\""))
 }
 
+/// Returns the first value of a parameter, for the endpoints that need not decode a query as Go does.
+pub(super) fn find_parameter(query: &str, wanted: &str) -> Option<String> {
+    let mut pairs = form_urlencoded::parse(query.as_bytes());
+    let (_, value) = pairs.find(|(name, _)| name == wanted)?;
+    Some(value.into_owned())
+}
+
 #[cfg(test)]
 #[path = "params_tests.rs"]
 mod tests;

@@ -15,6 +15,7 @@ use oxetcd_base::access::{Need, Principal};
 use oxetcd_fleet::rollout::{Change, DrainCommand, Group, OperatorCommand, OwnName, Verdict};
 
 use super::json;
+use super::params::find_parameter;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
@@ -196,25 +197,22 @@ async fn respond(
     };
     let reader = super::fleet::to_reader(caller, request);
     let response = match route {
-        RecordRoute::List => {
-            let mut overview = service.list_records(caller).await?;
+        RecordRoute::List | RecordRoute::Query => {
+            let mut overview = if route == RecordRoute::List {
+                service.list_records(caller).await?
+            } else {
+                let query = parse(request).await?;
+                service.query_records(caller, &query).await?
+            };
             service.add_causes(reports, &mut overview);
             service.add_outputs(reader, reports, &mut overview).await;
-            return Ok(reply::json(encode(&overview)));
-        }
-        RecordRoute::Query => {
-            let mut overview = service
-                .query_records(caller, &parse(request).await?)
-                .await?;
-            service.add_causes(reports, &mut overview);
-            service.add_outputs(reader, reports, &mut overview).await;
-            return Ok(reply::json(encode(&overview)));
+            return Ok(reply::json_line(&overview));
         }
         RecordRoute::Progress => {
             let progress = service
                 .read_progress(caller, reports, &parse(request).await?)
                 .await?;
-            return Ok(reply::json(encode(&progress)));
+            return Ok(reply::json_line(&progress));
         }
         RecordRoute::Pause | RecordRoute::Unpause => {
             service
@@ -227,9 +225,7 @@ async fn respond(
             if released {
                 info!(host, "host released");
             }
-            return Ok(reply::json(encode(
-                &serde_json::json!({"released": released}),
-            )));
+            return Ok(reply::json_line(&serde_json::json!({"released": released})));
         }
         RecordRoute::Override(host) => {
             let OverrideOrder { group } = parse(request).await?;
@@ -259,7 +255,7 @@ async fn respond(
             let query = parse(request).await?;
             let host = own_host(request)?;
             let clearance = service.read_clearance(caller, reports, host, query).await?;
-            return Ok(reply::json(encode(&clearance)));
+            return Ok(reply::json_line(&clearance));
         }
         RecordRoute::OwnDrain => {
             let command = parse(request).await?;
@@ -270,9 +266,7 @@ async fn respond(
                 .await?
         }
         RecordRoute::Drain(host) if request.method() != Method::PUT => {
-            return Ok(reply::json(encode(
-                &service.read_drains(caller, host).await?,
-            )));
+            return Ok(reply::json_line(&service.read_drains(caller, host).await?));
         }
         RecordRoute::Drain(host) => {
             let command: DrainCommand = parse(request).await?;
@@ -303,7 +297,7 @@ async fn respond(
             response
         }
     };
-    Ok(reply::json(encode(&response)))
+    Ok(reply::json_line(&response))
 }
 
 /// Returns whether a request for the name also asks for the address, for which a worker may need DNS.
@@ -313,7 +307,7 @@ pub(in crate::http) fn is_address_wanted(query: Option<&str>) -> bool {
 
 /// Responds with the name of the caller's host.
 pub(in crate::http) fn reply_name(host: String, address: Option<String>) -> Reply {
-    reply::json(encode(&OwnName { host, address }))
+    reply::json_line(&OwnName { host, address })
 }
 
 /// Responds with the records of a host. With `wait=true` the head is sent at once, as that of a watch is.
@@ -322,13 +316,10 @@ async fn read_own(
     host: String,
     query: Option<&str>,
 ) -> Result<Reply, Failure> {
-    let find = |wanted: &str| {
-        let mut all = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
-        all.find_map(|(name, value)| (name == wanted).then_some(value))
-    };
+    let find = |wanted| find_parameter(query.unwrap_or_default(), wanted);
     if find("wait").is_none_or(|wait| wait == "false") {
         let own = api.service.read_own_records(&host).await?;
-        return Ok(reply::json(encode(&own)));
+        return Ok(reply::json_line(&own));
     }
     let after = find("after").and_then(|after| after.parse().ok());
     let after = after.ok_or_else(|| Failure::Invalid("wait needs after, a revision".to_owned()))?;

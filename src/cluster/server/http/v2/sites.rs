@@ -12,6 +12,7 @@ use oxetcd_fleet::services::view::SERVICES_PATH;
 use oxetcd_fleet::site::{REFUSED_DIFF_PATH, SITES_PATH};
 
 use super::history::{check_keyspace, encode, to_reply};
+use super::params::find_parameter;
 use crate::http::ApiState;
 use crate::http::reply::Reply;
 use crate::service::history::HistoryFailure;
@@ -113,10 +114,4 @@ fn find_refused_diff(api: &ApiState, query: &str) -> Result<Option<String>, Chan
             "no host {host} reports a site: see etcdctl host list"
         ))),
     }
-}
-
-fn find_parameter(query: &str, wanted: &str) -> Option<String> {
-    let mut pairs = form_urlencoded::parse(query.as_bytes());
-    let (_, value) = pairs.find(|(name, _)| name == wanted)?;
-    Some(value.into_owned())
 }

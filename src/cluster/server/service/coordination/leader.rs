@@ -363,13 +363,9 @@ impl LeaderCoordinator {
         let names_instances = origin
             .as_ref()
             .is_some_and(|origin| !origin.services.is_empty());
-        let knows_instances = records.table().is_some_and(|table| {
-            table
-                .state()
-                .hosts
-                .values()
-                .any(|record| !record.instances.is_empty())
-        });
+        let knows_instances = records
+            .table()
+            .is_some_and(|table| table.state().list_instances().next().is_some());
 
         let asks = matches!(request.step, RolloutStep::Ask { .. });
         let has_turn = records

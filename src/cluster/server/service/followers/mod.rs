@@ -24,7 +24,7 @@ use oxetcd_store::Store;
 
 pub(super) use self::presence::FollowerSurvey;
 use self::presence::{is_away, is_running};
-use super::rollout_rights::{identify_sender, may_announce, may_follow, may_use_key};
+use super::rollout_rights::{may_announce, may_follow, may_use_key, select_trusted};
 use super::{Service, ServiceError};
 
 /// The maximum time that one request waits for hooks to apply a change of an announced key. It is
@@ -111,10 +111,7 @@ fn find_progress(
     let mut pending = Vec::new();
 
     let heard_reports = reports.list_heard();
-    for heard in &heard_reports {
-        let Some(sender) = identify_sender(store, heard) else {
-            continue;
-        };
+    for (heard, sender) in select_trusted(store, &heard_reports) {
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.extend(find_unreported(store, &sender, &heard.report));
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
@@ -177,10 +174,8 @@ fn find_audience(store: &Store, heard_reports: &[HeardReport], query: &FollowerQ
     let watches_key = |facts: &FollowerFacts| facts.watches(query.api, &query.key);
     let mut audience = Audience::Nobody;
 
-    for heard in heard_reports.iter().filter(|heard| !heard.is_silent()) {
-        let Some(sender) = identify_sender(store, heard) else {
-            continue;
-        };
+    let trusted = select_trusted(store, heard_reports);
+    for (heard, sender) in trusted.filter(|(heard, _)| !heard.is_silent()) {
         for follower in list_followers(store, &sender, &heard.report, watches_key) {
             if !follower.is_site_balancer {
                 return Audience::Other;

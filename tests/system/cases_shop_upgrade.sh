@@ -25,6 +25,18 @@ shop_check_mixed_fleet() {
   done
 }
 
+# shop_deploy_version OLD NEW: apply another version, which must reach both backends and leave the balancer's process alone.
+shop_deploy_version() {
+  local balancer host
+  balancer=$(shop_print_starts nginx h4)
+  shop_edit site.yaml "s/$1/$2/"
+  shop_commit
+  print_failure 0 shop_run 'etcdctl apply .; etcdctl plan .' >/dev/null
+
+  for host in h2 h3; do says "$(host_run h6 curl "http://$host:8000/")" "shop $2"; done
+  is "$balancer" shop_print_starts nginx h4
+}
+
 case_older_site() { # optional
   local before host version
   SYSTEM_DEB=${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release} shop_start_older
@@ -34,11 +46,16 @@ case_older_site() { # optional
   host_run h6 'cd; mv oxetcd.deb oxetcd_new.deb'
   shop_start_load
 
-  # A member and the worker try the release, and go back.
+  # A member and the worker try the release.
   for host in h2 h4; do
     shop_guide upgrade/site "site join=site join --host $host"
     shop_check_mixed_fleet
   done
+  is "$before" shop_print_all_starts
+
+  # One backend of each release takes a change, and then the two hosts go back.
+  shop_deploy_version 1.3.0 1.3.1
+  before=$(shop_print_all_starts)
   says "$(print_failure 4 shop_run 'etcdctl site join ../previous/oxetcd.deb')" '^h2: .* newer .*--allow-older'
   says "$(print_failure 0 shop_run 'etcdctl site join --allow-older ../previous/oxetcd.deb')" '^h1 +unchanged' '^h4 +changed'
 
@@ -50,8 +67,6 @@ case_older_site() { # optional
   is "$before" shop_print_all_starts
 
   # The stored hooks of that release must also take a change.
-  shop_edit site.yaml s/1.3.0/1.4.0/
-  shop_apply
-  says "$(host_run h6 curl http://h4/)" 'shop 1.4.0'
+  shop_deploy_version 1.3.1 1.4.0
   shop_check_no_outage
 }

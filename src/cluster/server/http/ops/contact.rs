@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use oxetcd_fleet::contact::{ContactSurvey, PortProbe};
+use oxetcd_fleet::report::view::Presence;
 use oxetcd_fleet::report::{Role, to_json};
 use oxetcd_lifecycle::membership::contact::{RegisteredPort, ask_members, probe_until_open};
 
@@ -57,8 +58,16 @@ async fn survey_member(api: &ApiState) -> ContactSurvey {
         lateral,
         has_leader: api.service.applied().raft_status.leader.is_some(),
         expects_survivor: has_recent_witness(api),
-        is_only_host: others.is_empty() && api.administration.reports.list_hosts().len() == 1,
+        is_only_host: others.is_empty() && !knows_other_host(api),
     }
+}
+
+/// Returns whether any host other than a member could still connect.
+fn knows_other_host(api: &ApiState) -> bool {
+    let hosts = api.administration.reports.list_hosts();
+    hosts
+        .iter()
+        .any(|host| !host.role.is_member() && host.state != Presence::Revoked)
 }
 
 /// Returns whether a worker of this release has recently polled any member.

@@ -76,6 +76,8 @@ impl ContactPath {
         match self.rate(survey) {
             PathState::Open => false,
             PathState::Closed => true,
+            // A member that has become the only one has no outbound path to wait for.
+            PathState::Unknown if survey.outbound.is_empty() && !survey.inbound.is_empty() => false,
             // Wait for silent witnesses until they are forgotten, because a firewall may have silenced them.
             PathState::Unknown => !survey.is_only_host,
         }

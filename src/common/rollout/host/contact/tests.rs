@@ -106,6 +106,11 @@ fn a_sole_member_misses_its_silent_workers_until_they_are_forgotten() {
 }
 
 #[test]
+fn a_sole_member_does_not_miss_the_members_that_were_removed() {
+    assert!(!Outbound(Client).is_missing(&parse("/a++")));
+}
+
+#[test]
 fn members_may_be_silent_for_a_minute_if_no_witness_exists() {
     for (after, has_leader, limit) in [
         ("b-- c--", false, 70),

@@ -26,8 +26,12 @@ pub(super) struct Cutoff {
 impl Cutoff {
     /// Returns why the host waits, and how to end the wait.
     pub(super) fn explain(&self) -> String {
+        let alternative = match self.path {
+            ContactPath::Inbound(_) => " (or run `etcdctl host forget` for workers that are gone)",
+            ContactPath::Outbound(_) => "",
+        };
         format!(
-            "{}, even after the rollback; repair the network or the firewall, and the host tries again",
+            "{}, even after the rollback; repair the network or the firewall{alternative}, and the host tries again",
             self.path.describe_loss()
         )
     }

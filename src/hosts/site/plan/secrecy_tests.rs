@@ -320,7 +320,11 @@ fn check_rendered_diff(diff: &str, old: &str, new: &str, case: &str) {
         let is_true = |real: Option<&str>| real.is_some_and(|real| is_masked_form(shown, real));
         let is_right = match sign {
             "+" => is_true(new.next()),
-            "-" if shown.ends_with("***") => old.next().is_some(),
+            "-" if shown.ends_with("***") => {
+                let kept = shown.trim_end_matches('*');
+                let public = kept.split("<secret ").next().unwrap_or_default();
+                old.next().is_some_and(|real| real.starts_with(public))
+            }
             "-" => is_true(old.next()),
             _ => {
                 let unchanged = old.next();
@@ -344,7 +348,8 @@ fn check_template_diff(file: &FileChange, old: &Version, new: &Version, case: &s
     for (sign, text, other) in [('-', &before, &after), ('+', &after, &before)] {
         for line in text.lines().filter(|line| !other.contains(line)) {
             let mut cuts = diff.lines().filter_map(|shown| shown.strip_suffix("***"));
-            let is_cut = cuts.any(|start| format!("{sign}{line}").starts_with(start));
+            let is_cut =
+                sign == '-' && cuts.any(|start| format!("{sign}{line}").starts_with(start));
             assert!(
                 is_cut || diff.contains(&format!("\n{sign}{line}\n")),
                 "{case}"
@@ -388,12 +393,11 @@ fn no_plan_shows_a_secret_hides_an_edit_or_invents_a_line() {
             assert!(known.is_none_or(|known| known.diff == diff), "{case}");
         }
 
-        // Old text is cut only if an edit of the template may have replaced it with a secret.
+        // Old text is cut only if a new statement may have replaced it with a secret.
         let diff = diff.unwrap_or_default();
-        assert!(
-            old.statements != new.statements || !diff.contains("***"),
-            "{case}"
-        );
+        let has_new_statement =
+            new.statements.concat().replace(" | title", "") != old.statements.concat();
+        assert!(has_new_statement || !diff.contains("***"), "{case}");
         if let Some(file) = file.filter(|file| file.is_template_diff) {
             check_template_diff(&file, &old, &new, &case);
             template_diffs += 1;
@@ -487,6 +491,20 @@ fn a_variable_that_becomes_a_secret_is_not_shown() {
 
     let plan = format!("{:?}", fleet.plan());
     assert!(plan.contains("west") && !plan.contains(CANARY), "{plan}");
+}
+
+#[test]
+fn an_ordinary_edit_beside_a_secret_shows_its_old_text() {
+    let fleet = Version::with_template("port 1\nurl ann:{{ password }}@a\n").apply();
+    let edited = Version::with_template("port 2\nurl bob:{{ password }}@b\n");
+
+    for access in [Access::Supplied, Access::Stored, Access::Denied] {
+        let file = edited.plan(&fleet, access).expect("a change");
+        let diff = file.diff.expect("a diff");
+        for line in ["-port 1\n", "-url ann:<secret password>@a\n"] {
+            assert!(diff.contains(line), "{diff}");
+        }
+    }
 }
 
 #[test]

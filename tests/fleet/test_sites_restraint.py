@@ -30,6 +30,8 @@ def test_an_undo_that_cannot_write_its_files_withdraws_the_instance(programs, pr
     site, change = release_twice(programs, processes, ["w1", "w2", "w3"])
     site.hosts["w1"].run("mount", "--bind", "-o", "ro", "/srv", "/srv")
 
+    # The outcome of a disk's fault waits for 20 s without a retry.
+    site.timeout *= 2
     site.ctl("undo", change, "--wait", status=FAILED)
     wait_for(lambda: site.list_pages("lb") == {"one w2", "one w3"}, "w1 leaves the balancer", interval=1)
 

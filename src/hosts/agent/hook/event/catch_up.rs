@@ -144,7 +144,7 @@ async fn read_keys_ahead(
     while ledger.last_ahead().is_some_and(|last| last > reached) {
         match watch.next().await? {
             Update::Changes(changes) => {
-                let Batch { items, index, .. } = Batch::new(changes, subject);
+                let Batch { items, index, .. } = Batch::new(changes, subject, false);
                 let handled = items.iter().filter(|item| ledger.is_ahead(item));
                 keys.extend(handled.map(|item| item.change.event.node.key.clone()));
                 reached = index;

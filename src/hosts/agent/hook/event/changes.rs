@@ -9,7 +9,7 @@ use oxetcd_base::proto::{self, EventType, KeyValue};
 use oxetcd_client::Event;
 use oxetcd_client::watch::Change;
 use oxetcd_template::watched::subject::Subject;
-use oxetcd_template::watched::v3::{Warnings, is_within, to_index, to_text};
+use oxetcd_template::watched::v3::{Warnings, has_nul, is_within, to_index, to_text};
 
 use super::queue::Item;
 use super::relist::to_node;
@@ -17,6 +17,7 @@ use crate::hook::watch::Changes;
 
 /// The changes from one watch response, with warnings about skipped keys. After this batch, all
 /// changes up to `index` have been received.
+#[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     pub(super) index: u64,
@@ -27,36 +28,33 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(changes: Changes, subject: &Subject) -> Self {
+    /// Converts `changes`. With `omits_nul`, skips the v3 keys that contain a NUL byte.
+    pub(super) fn new(changes: Changes, subject: &Subject, omits_nul: bool) -> Self {
         let change = match changes {
             Changes::V2(change) => change,
-            Changes::V3(events) => return from_events(&events, subject),
+            Changes::V3(events) => return from_events(&events, subject, omits_nul),
         };
 
         let index = change.event.node.modified_index;
         Self {
             items: vec![Item::new(index, change)],
             index,
-            warnings: Warnings::default(),
-            omitted: Vec::new(),
+            ..Self::default()
         }
     }
 }
 
 /// Converts v3 events to a batch. `events` must hold whole revisions.
-fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
-    let mut items = Vec::new();
-    let mut omitted = Vec::new();
-    let mut warnings = Warnings::default();
-    let mut index = 0;
+fn from_events(events: &[proto::Event], subject: &Subject, omits_nul: bool) -> Batch {
+    let mut batch = Batch::default();
     let mut below = 0;
 
     for event in events {
         let Some(kv) = &event.kv else {
             continue;
         };
-        if index != to_index(kv.mod_revision) {
-            index = to_index(kv.mod_revision);
+        if batch.index != to_index(kv.mod_revision) {
+            batch.index = to_index(kv.mod_revision);
             below = 0;
         }
         if !is_within(subject, &kv.key) {
@@ -70,22 +68,21 @@ fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
         // stay the same if the hook lacks permission to see the watched key's event.
         let is_below = kv.key != subject.key;
         below += u64::from(is_below);
-        match to_text(&kv.key, &mut warnings) {
-            Some(key) => items.push(Item {
-                position: index,
+        if let Some(key) = to_text(&kv.key, &mut batch.warnings)
+            && !(omits_nul && has_nul(key, &mut batch.warnings))
+        {
+            batch.items.push(Item {
+                position: batch.index,
                 place: Some(if is_below { below } else { 0 }),
                 change: to_change(key, kv, event),
-            }),
-            None => omitted.push((kv.key.clone(), event.r#type != EventType::Delete as i32)),
+            });
+        } else {
+            let is_put = event.r#type != EventType::Delete as i32;
+            batch.omitted.push((kv.key.clone(), is_put));
         }
     }
 
-    Batch {
-        items,
-        index,
-        warnings,
-        omitted,
-    }
+    batch
 }
 
 fn to_change(key: &str, kv: &KeyValue, event: &proto::Event) -> Arc<Change> {

@@ -10,7 +10,6 @@
 //!   these versions with the current keys reveals the missed changes and removals.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +21,7 @@ use oxetcd_client::Node;
 use oxetcd_client::watch::Change;
 use oxetcd_template::watched::subject::Subject;
 
-use super::queue::Item;
+use super::queue::{Item, to_range_below};
 
 /// The last handled version of each existing key.
 pub(crate) type KnownKeys = BTreeMap<String, Version>;
@@ -140,11 +139,9 @@ impl Ledger {
         Self {
             handled,
             above,
-            places: BTreeSet::new(),
-            open: BTreeMap::new(),
             taken: handled,
             known,
-            cluster: None,
+            ..Self::default()
         }
     }
 
@@ -229,8 +226,7 @@ impl Ledger {
         if is_new {
             *self.open.entry(position).or_default() += 1;
         }
-        self.taken = self.taken.max(position);
-        self.advance();
+        self.skip_to(position);
         is_new
     }
 
@@ -254,8 +250,7 @@ impl Ledger {
     pub(crate) fn restart_at(&mut self, position: u64) {
         self.handled = position;
         self.taken = position;
-        self.above.clear();
-        self.places.clear();
+        self.forget_ahead();
         self.open.clear();
     }
 
@@ -345,17 +340,9 @@ impl Ledger {
             KeyUpdate::Removed(key) => {
                 self.known.remove(key);
 
-                let prefix = format!("{}/", key.trim_end_matches('/'));
-                let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-                let below = self.known.range::<str, _>(bounds);
-                let below: Vec<String> = below
-                    .map(|(key, _)| key)
-                    .take_while(|key| key.starts_with(&prefix))
-                    .cloned()
-                    .collect();
-                for key in below {
-                    self.known.remove(&key);
-                }
+                self.known
+                    .extract_if(to_range_below(key), |_, _| true)
+                    .for_each(drop);
             }
         }
     }

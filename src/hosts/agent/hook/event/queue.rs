@@ -5,7 +5,7 @@
 //! it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -177,16 +177,14 @@ impl Queue {
             return None;
         }
 
-        let due = self.ready_keys.iter().find(|(_, key)| {
-            self.front(key)
-                .is_some_and(|entry| entry.not_before <= now && !self.is_behind(key, entry))
-        });
-        let (age, key) = due.map(|(age, key)| (*age, key.clone()))?;
-        let entry = self.front(&key)?;
+        let (key, entry) = self
+            .list_ready()
+            .find(|(key, entry)| entry.not_before <= now && !self.is_behind(key, entry))?;
+        let age = entry.age;
         let job = Job {
             change: Arc::clone(&entry.items.last()?.change),
             failures: entry.failures,
-            key,
+            key: key.clone(),
         };
 
         self.ready_keys.remove(&age);
@@ -201,9 +199,8 @@ impl Queue {
             return None;
         }
 
-        let ready_keys = self.ready_keys.values().filter_map(|key| self.front(key));
-        ready_keys
-            .map(|entry| entry.not_before)
+        self.list_ready()
+            .map(|(_, entry)| entry.not_before)
             .filter(|at| *at > now)
             .min()
     }
@@ -253,8 +250,10 @@ impl Queue {
         }
     }
 
-    fn front(&self, key: &str) -> Option<&Entry> {
-        self.by_key.get(key)?.front()
+    /// Lists the ready keys with their next entries, oldest first.
+    fn list_ready(&self) -> impl Iterator<Item = (&String, &Entry)> {
+        let keys = self.ready_keys.values();
+        keys.filter_map(|key| Some((key, self.by_key.get(key)?.front()?)))
     }
 
     /// Returns whether `entry` must wait for an older queued change. A change waits for changes of
@@ -262,10 +261,10 @@ impl Queue {
     fn is_behind(&self, key: &str, entry: &Entry) -> bool {
         let above = key.match_indices('/').skip(1).map(|(end, _)| &key[..end]);
         let is_older =
-            |other: &&VecDeque<Entry>| other.front().is_some_and(|front| front.age < entry.age);
+            |other: &VecDeque<Entry>| other.front().is_some_and(|front| front.age < entry.age);
         if above
             .filter_map(|directory| self.by_key.get(directory))
-            .any(|entries| is_older(&entries))
+            .any(is_older)
         {
             return true;
         }
@@ -274,11 +273,8 @@ impl Queue {
             return false;
         }
 
-        let prefix = format!("{}/", key.trim_end_matches('/'));
-        let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-        let from = self.by_key.range::<str, _>(bounds);
-        from.take_while(|(other, _)| other.starts_with(&prefix))
-            .any(|(_, entries)| is_older(&entries))
+        let mut below = self.by_key.range(to_range_below(key));
+        below.any(|(_, entries)| is_older(entries))
     }
 }
 
@@ -291,4 +287,11 @@ impl Entry {
 fn is_of_directory(change: &Change) -> bool {
     let event = &change.event;
     event.node.dir || event.prev_node.as_ref().is_some_and(|node| node.dir)
+}
+
+/// Returns the range of the keys below `directory`.
+pub(super) fn to_range_below(directory: &str) -> Range<String> {
+    // The character after `/` is `0`.
+    let directory = directory.trim_end_matches('/');
+    format!("{directory}/")..format!("{directory}0")
 }

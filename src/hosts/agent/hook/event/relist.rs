@@ -288,11 +288,9 @@ impl Listing {
             Selection::Changed => "set",
             Selection::All => "get",
         };
-        items.extend(
-            existing
-                .into_iter()
-                .map(|node| self.item(action, node.clone())),
-        );
+        for node in existing {
+            items.push(self.item(action, node.clone()));
+        }
         items
     }
 

@@ -21,7 +21,7 @@ use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_system::host::atomic_file;
 use oxetcd_template::watched::subject::Subject;
 
-use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
+use super::ledger::{KeyUpdate, Ledger, Version};
 use crate::hook::lock_file;
 
 /// The format identifiers in the state file's header, for v2 and v3 watches.
@@ -224,7 +224,6 @@ pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
 
 /// Serializes `ledger` as a complete state file.
 pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
-    let mut text = String::new();
     let head = Head {
         format: String::from(match subject.api {
             Api::V2 => FORMAT_V2,
@@ -233,7 +232,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
         key: subject.key.clone(),
         recursive: subject.recursive,
     };
-    push(&mut text, &head);
+    let mut text = format_line(&head);
 
     let handled = Line {
         handled: Some(ledger.handled()),
@@ -242,7 +241,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
         places: ledger.places().iter().copied().collect(),
         ..Line::default()
     };
-    push(&mut text, &handled);
+    text += &format_line(&handled);
 
     for (key, version) in ledger.known() {
         let line = Line {
@@ -250,7 +249,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
             at: Some(version.index),
             ..Line::default()
         };
-        push(&mut text, &line);
+        text += &format_line(&line);
         push_digest(&mut text, *version);
     }
     text
@@ -265,7 +264,6 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
     };
 
     let handled = ledger.handled();
-    let mut text = String::new();
     let line = Line {
         handled: Some(handled),
         above: ledger.above().filter(|above| *above == position).collect(),
@@ -275,7 +273,7 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
         ..Line::default()
     };
 
-    push(&mut text, &line);
+    let mut text = format_line(&line);
     if let KeyUpdate::Set(_, version) = update {
         push_digest(&mut text, *version);
     }
@@ -285,24 +283,20 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
 /// Formats the state file line that marks one v3 event as handled. `position` is the event's
 /// revision, and `place` is its number within that revision.
 pub(crate) fn format_place(position: u64, place: u64) -> String {
-    let mut text = String::new();
     let line = Line {
         places: vec![(position, place)],
         ..Line::default()
     };
-    push(&mut text, &line);
-    text
+    format_line(&line)
 }
 
 /// Formats the state file line that records the index up to which all changes are handled.
 pub(crate) fn format_handled(ledger: &Ledger) -> String {
-    let mut text = String::new();
     let line = Line {
         handled: Some(ledger.handled()),
         ..Line::default()
     };
-    push(&mut text, &line);
-    text
+    format_line(&line)
 }
 
 fn push_digest(text: &mut String, version: Version) {
@@ -313,16 +307,13 @@ fn push_digest(text: &mut String, version: Version) {
             key: Some(format!("{DIGEST}{digest:016x}")),
             ..Line::default()
         };
-        push(text, &line);
+        *text += &format_line(&line);
     }
 }
 
-fn push(text: &mut String, line: &impl Serialize) {
+fn format_line(line: &impl Serialize) -> String {
     // Ignore the error case, because strings and numbers always serialize.
-    if let Ok(line) = serde_json::to_string(line) {
-        text.push_str(&line);
-        text.push('\n');
-    }
+    serde_json::to_string(line).unwrap_or_default() + "\n"
 }
 
 fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateError> {
@@ -331,14 +322,13 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
     let head: Head = lines
         .next()
         .and_then(|(_, line)| serde_json::from_str(line).ok())
-        .filter(|head: &Head| [FORMAT_V2, FORMAT_V3].contains(&head.format.as_str()))
         .ok_or_else(|| StateError::Format(path.to_owned()))?;
 
     let found = Subject {
-        api: if head.format == FORMAT_V3 {
-            Api::V3
-        } else {
-            Api::V2
+        api: match head.format.as_str() {
+            FORMAT_V2 => Api::V2,
+            FORMAT_V3 => Api::V3,
+            _ => return Err(StateError::Format(path.to_owned())),
         },
         key: head.key,
         recursive: head.recursive,
@@ -350,7 +340,7 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
     let mut handled = 0;
     let mut above = Vec::new();
     let mut cluster = None;
-    let mut ledger = Ledger::new(0, [], KnownKeys::new());
+    let mut ledger = Ledger::default();
     let mut previous = None;
     let mut places = Vec::new();
     for (index, line) in lines {

@@ -36,8 +36,7 @@ impl Run {
             Some(_) => retry(&self.client, &self.plan, &self.notify, read).await,
             None => read().await?,
         };
-        self.omit_nul(&mut listing);
-        self.note_store(&listing);
+        self.note_store(&mut listing);
 
         if !resumes {
             let (from, known) = if self.plan.initial {
@@ -77,10 +76,9 @@ impl Run {
     /// Checks whether the store was replaced, which shows as a different cluster ID or a lower
     /// store index. If so, resets `self.ledger`, the record of handled changes.
     ///
-    /// Also reports the keys that `listing` omits because of unusable names or missing read
-    /// permission.
-    fn note_store(&mut self, listing: &Listing) {
-        self.report(listing);
+    /// Also omits the unusable keys from `listing`, and reports them.
+    fn note_store(&mut self, listing: &mut Listing) {
+        self.omit_unusable(listing);
 
         let is_another = self.is_in_another_cluster();
         let is_replaced = !is_another && listing.index < self.ledger.taken();
@@ -102,14 +100,13 @@ impl Run {
         self.plan.subject.api == Api::V3 && !self.plan.spec.json
     }
 
-    fn omit_nul(&self, listing: &mut Listing) {
+    /// Omits the keys that the command cannot receive. Reports all keys that `listing` lacks because
+    /// of unusable names or missing read permission.
+    fn omit_unusable(&mut self, listing: &mut Listing) {
         if self.omits_nul() {
             listing.omit_nul(self.ledger.known());
         }
-    }
 
-    /// Reports the keys that `listing` omits because of unusable names or missing read permission.
-    fn report(&mut self, listing: &Listing) {
         self.warn(&listing.warnings);
         self.omitted.clone_from(&listing.omitted);
         self.lookout.set_omitted(self.omitted.len());
@@ -124,8 +121,7 @@ impl Run {
         match listing {
             Ok(mut listing) if listing.index >= handled && !self.is_in_another_cluster() => {
                 self.is_audited = true;
-                self.omit_nul(&mut listing);
-                self.report(&listing);
+                self.omit_unusable(&mut listing);
                 if self.ledger.add_digests(listing.known_at(handled)) {
                     self.saver.request_rewrite();
                 }
@@ -168,8 +164,7 @@ impl Run {
             return self.resume();
         };
 
-        self.omit_nul(&mut listing);
-        self.note_store(&listing);
+        self.note_store(&mut listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
             // A v3 listing can be from a past revision, so the hook might already have handled
             // newer changes. Run the command for those changes again, so that it sees the newest

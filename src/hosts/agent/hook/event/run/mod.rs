@@ -20,7 +20,7 @@ use oxetcd_base::util::backoff::jitter;
 use oxetcd_client::Client;
 use oxetcd_fleet::report::READ_DENIED;
 use oxetcd_hookfile::schema::directory::PrintLine;
-use oxetcd_template::watched::v3::{Warnings, has_nul};
+use oxetcd_template::watched::v3::Warnings;
 
 use super::catch_up;
 use super::changes::Batch;
@@ -318,27 +318,9 @@ impl Run {
         match event {
             None => self.resume(),
             Some(Ok(Update::Changes(changes))) => {
-                let Batch {
-                    mut items,
-                    index,
-                    mut warnings,
-                    mut omitted,
-                } = Batch::new(changes, &self.plan.subject);
-                if self.omits_nul() {
-                    let found = items.extract_if(.., |item| {
-                        has_nul(&item.change.event.node.key, &mut warnings)
-                    });
-                    omitted.extend(found.map(|item| {
-                        let event = &item.change.event;
-                        (
-                            Bytes::from(event.node.key.clone()),
-                            event.action != "delete",
-                        )
-                    }));
-                }
-
-                self.warn(&warnings);
-                for (key, exists) in omitted {
+                let mut batch = Batch::new(changes, &self.plan.subject, self.omits_nul());
+                self.warn(&batch.warnings);
+                for (key, exists) in batch.omitted {
                     if exists {
                         self.omitted.insert(key);
                     } else {
@@ -350,9 +332,9 @@ impl Run {
                 // Register all events as pending (`take_item`) before any command runs. Several
                 // events can share one v3 revision, which must not count as handled while one of
                 // them is pending.
-                let new = items.into_iter().filter(|item| self.ledger.take_item(item));
-                self.backlog.extend(new);
-                self.ledger.skip_to(index);
+                batch.items.retain(|item| self.ledger.take_item(item));
+                self.backlog.extend(batch.items);
+                self.ledger.skip_to(batch.index);
             }
             Some(Ok(Update::Progress(index))) => {
                 self.ledger.skip_to(index);

@@ -73,8 +73,9 @@ pub(super) struct Announcer<'a, 'c, K> {
     parts: AnnouncerParts<'a>,
     connect: Connect<'c>,
     /// The handle through which the announced key is read and written, using the v2 or v3 API.
-    /// `None` until a member has responded.
-    keyspace: Option<K>,
+    keyspace: K,
+    /// Whether a member has responded.
+    is_connected: bool,
     claim: Claim,
     sharing: SharedRenewal,
     /// The cluster id and store index at the last successful update, used to detect a restore from backup.
@@ -102,7 +103,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Self {
             parts,
             connect,
-            keyspace: None,
+            keyspace: K::new(Arc::clone(parts.client), parts.entry),
+            is_connected: false,
             claim: Claim::default(),
             sharing: SharedRenewal::default(),
             sighting: StorePosition::default(),
@@ -120,6 +122,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         mut inputs: watch::Receiver<AnnouncerInput>,
     ) -> Result<(), v3::Error> {
         let AnnouncerParts {
+            client,
             entry,
             drain,
             leases,
@@ -147,7 +150,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             was_withheld = hook.is_some();
 
             let result = match (blocker, &input.health) {
-                (Some(Blocker::Stop), _) if self.keyspace.is_none() => return Ok(()),
+                (Some(Blocker::Stop), _) if !self.is_connected => return Ok(()),
                 // Leave the key of a previous announcer alone until the health is known.
                 (None, Health::Unknown) => Ok(None),
                 (None, Health::Passing) => self.update(true).await,
@@ -162,10 +165,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                         return Ok(());
                     }
 
-                    if let Some(keyspace) = &self.keyspace {
+                    if self.is_connected {
                         // Refresh the member list. Ignore a failure, because the known members remain usable.
-                        let _ = timeout(SECOND.min(entry.ttl / 6), keyspace.client().sync_again())
-                            .await;
+                        let _ = timeout(SECOND.min(entry.ttl / 6), client.sync_again()).await;
                     }
                 }
                 Err(AnnounceFailure::Refused(error)) => {
@@ -224,12 +226,10 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     ) {
         let status = self.parts.status;
         let key = self.parts.entry.key;
+        self.is_waiting = false;
 
         let line = match (blocker, health) {
-            (None, Health::Unknown) => {
-                self.is_waiting = false;
-                return status.set_state("starting", Level::Warning, "");
-            }
+            (None, Health::Unknown) => return status.set_state("starting", Level::Warning, ""),
             (None, Health::Passing) => {
                 status.set_state(ANNOUNCED, Level::Ok, "");
                 format!("announcing {key}")
@@ -254,7 +254,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             }
         };
 
-        self.report(match left {
+        status.show(match left {
             None => line,
             Some(left) if matches!(blocker, Some(Blocker::Stop)) => left,
             Some(left) => format!("{line}; {left}"),
@@ -278,27 +278,21 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     /// Announces or withdraws the key. Returns an explanation if a withdrawal had to leave the key in place.
     async fn update(&mut self, is_wanted: bool) -> Result<Option<String>, AnnounceFailure> {
-        let mut keyspace = match self.keyspace.take() {
-            Some(keyspace) => keyspace,
-            None => {
-                (self.connect)()
-                    .await
-                    .map_err(AnnounceFailure::Unavailable)?;
-                K::new(Arc::clone(self.parts.client), self.parts.entry)
-            }
-        };
-
-        let result = if is_wanted {
-            self.announce(&mut keyspace).await.map(|()| None)
-        } else {
-            self.withdraw(&mut keyspace).await
-        };
-
-        if result.is_ok() {
-            self.sighting = keyspace.sighting();
+        if !self.is_connected {
+            (self.connect)()
+                .await
+                .map_err(AnnounceFailure::Unavailable)?;
+            self.is_connected = true;
         }
-        self.keyspace = Some(keyspace);
-        result
+
+        let left = if is_wanted {
+            self.announce().await?;
+            None
+        } else {
+            self.withdraw().await?
+        };
+        self.sighting = self.keyspace.sighting();
+        Ok(left)
     }
 
     /// Reads the announced key. If a restore from backup has brought back an old version of the
@@ -306,13 +300,13 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     ///
     /// Without this check, the old version would look like another announcer's write, and would not
     /// be removed when the service stops.
-    async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
-        let found = keyspace.read().await?;
-        let is_revived = keyspace.sighting().is_revived_since(&self.sighting);
+    async fn read(&mut self) -> Result<Found, AnnounceFailure> {
+        let found = self.keyspace.read().await?;
+        let is_revived = self.keyspace.sighting().is_revived_since(&self.sighting);
         Ok(if is_revived { Found::Orphaned } else { found })
     }
 
-    async fn announce(&mut self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+    async fn announce(&mut self) -> Result<(), AnnounceFailure> {
         let AnnouncerParts {
             client,
             entry,
@@ -324,7 +318,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             return Ok(());
         }
 
-        if !self.claim.is_made() || !self.keep(keyspace).await? {
+        if !self.claim.is_made() || !self.keep().await? {
             if self.claim.is_made() {
                 let key = entry.key;
                 self.report(format!(
@@ -338,9 +332,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             // backup, the old watch's index is no longer valid.
             self.removal = None;
             if self.may_be_reassigned {
-                self.check_assignment(keyspace).await?;
+                self.check_assignment().await?;
             }
-            self.check_drain(keyspace).await?;
+            self.check_drain().await?;
             // Check again whether a hook has suspended the service's announcement. A hook may have
             // begun its turn while the requests above were in flight.
             if self.parts.leases.find_hook(self.may_be_listed).is_some() {
@@ -348,26 +342,26 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             }
 
             self.may_be_listed = true;
-            keyspace.write().await?;
+            self.keyspace.write().await?;
             self.may_be_reassigned = false;
             self.parts
                 .settling
-                .begin(Transition::Return, keyspace.changed_at());
+                .begin(Transition::Return, self.keyspace.changed_at());
             self.claim.make();
-            self.sharing.begin(client, keyspace.own_index());
-        } else if keyspace.sighting().is_restored_since(&self.sighting) {
+            self.sharing.begin(client, self.keyspace.own_index());
+        } else if self.keyspace.sighting().is_restored_since(&self.sighting) {
             // The cluster was restored from a backup, which breaks the watch for the key's removal.
             // Restart that watch now, instead of waiting for the next TTL renewal.
             self.removal = None;
         }
 
         self.removal
-            .get_or_insert_with(|| Box::pin(keyspace.removal()));
+            .get_or_insert_with(|| Box::pin(self.keyspace.removal()));
         Ok(())
     }
 
     /// Fails if a site has taken the service from this host, or if the cluster is unreachable.
-    async fn check_assignment(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+    async fn check_assignment(&mut self) -> Result<(), AnnounceFailure> {
         let AnnouncerParts { client, entry, .. } = self.parts;
         let checked = assignment::check(client, entry).await;
         if !matches!(checked, Err(AnnounceFailure::Unavailable(_))) {
@@ -376,7 +370,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
         // If the cluster serves the key, ask only once more. A fault of the check alone must not
         // keep every instance out of its balancers.
-        keyspace.read().await?;
+        self.keyspace.read().await?;
         match assignment::check(client, entry).await {
             Err(AnnounceFailure::Unavailable(_)) => Ok(()),
             checked => checked,
@@ -385,13 +379,13 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     /// Fails unless the host is known to be active (not drained). Falls back to the last known
     /// drain state if the cluster is reachable but the current state cannot be fetched.
-    async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+    async fn check_drain(&mut self) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;
         // If the drain check failed, read the service's key to test whether the cluster is
         // reachable. If so, retry the check once.
         if checked.is_err() {
-            keyspace.read().await?;
+            self.keyspace.read().await?;
             checked = self.parts.drain.check(limit).await;
         }
 
@@ -406,14 +400,15 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     /// Renews the announced key's TTL, unless another announcer shares the key and is renewing it.
     /// Returns false if the key must be written again.
-    async fn keep(&mut self, keyspace: &mut K) -> Result<bool, AnnounceFailure> {
+    async fn keep(&mut self) -> Result<bool, AnnounceFailure> {
         // Try twice, because the key may change between the read and the renewal.
         for _ in 0..2 {
-            let found = self.read(keyspace).await?;
+            let found = self.read().await?;
             match self.claim.keep(found) {
                 None => return Ok(true),
-                Some(Action::Renew) if keyspace.renew().await? => {
-                    self.sharing.begin(self.parts.client, keyspace.own_index());
+                Some(Action::Renew) if self.keyspace.renew().await? => {
+                    self.sharing
+                        .begin(self.parts.client, self.keyspace.own_index());
                     return Ok(true);
                 }
                 Some(Action::Renew) => {}
@@ -423,15 +418,15 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Ok(false)
     }
 
-    async fn withdraw(&mut self, keyspace: &mut K) -> Result<Option<String>, AnnounceFailure> {
+    async fn withdraw(&mut self) -> Result<Option<String>, AnnounceFailure> {
         self.removal = None;
         self.sharing.end();
 
-        let mut found = self.read(keyspace).await?;
-        while self.claim.give_up(found) == Some(Action::Remove) && !keyspace.remove().await? {
-            found = self.read(keyspace).await?;
+        let mut found = self.read().await?;
+        while self.claim.give_up(found) == Some(Action::Remove) && !self.keyspace.remove().await? {
+            found = self.read().await?;
         }
-        keyspace.release().await;
+        self.keyspace.release().await;
 
         let left = self.claim.describe_left(self.parts.entry.key, found);
         if std::mem::take(&mut self.may_be_listed) {
@@ -442,7 +437,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             } else {
                 self.parts
                     .settling
-                    .begin(Transition::Withdrawal, keyspace.changed_at());
+                    .begin(Transition::Withdrawal, self.keyspace.changed_at());
             }
         }
         Ok(left)

@@ -124,6 +124,4 @@ pub(super) trait Keyspace<'a>: Sized {
     /// removed. The bound is not always exact, because a read can set it to the current index of
     /// the whole store.
     fn changed_at(&self) -> u64;
-
-    fn client(&self) -> &Arc<Client>;
 }

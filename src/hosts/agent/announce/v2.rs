@@ -232,8 +232,4 @@ impl<'a> Keyspace<'a> for Key<'a> {
     fn changed_at(&self) -> u64 {
         self.changed_at
     }
-
-    fn client(&self) -> &Arc<Client> {
-        &self.client
-    }
 }

@@ -193,8 +193,4 @@ impl<'a> Keyspace<'a> for Key<'a> {
     fn changed_at(&self) -> u64 {
         self.revision.cast_unsigned()
     }
-
-    fn client(&self) -> &Arc<Client> {
-        &self.client
-    }
 }

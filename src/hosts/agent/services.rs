@@ -166,9 +166,7 @@ pub async fn warn_of_unknown_names(names: &[String], announcers: &[Item]) -> Vec
 
     let mut warnings = Vec::new();
     for name in names {
-        let has_announcer = announcers
-            .iter()
-            .any(|item| matches_service_name(name, item.key_or_name(), to_unit(item)));
+        let has_announcer = announcers.iter().any(|item| is_named(item, name));
         if !has_announcer && UnitState::query(name).await.is_none() {
             warnings.push(format!(
                 "`services` names {name}, which matches no unit or announcer of this host, so a turn withdraws nothing for it, and counts as affecting all services; correct the \
@@ -177,6 +175,11 @@ pub async fn warn_of_unknown_names(names: &[String], announcers: &[Item]) -> Vec
         }
     }
     warnings
+}
+
+/// Returns whether `name`, from a hook's `services`, matches the key or the unit of `announcer`.
+pub(crate) fn is_named(announcer: &Item, name: &str) -> bool {
+    matches_service_name(name, announcer.key_or_name(), to_unit(announcer))
 }
 
 pub(super) fn to_unit(announcer: &Item) -> Option<&str> {

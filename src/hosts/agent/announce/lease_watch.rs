@@ -136,7 +136,7 @@ mod tests {
     use oxetcd_base::api::Api;
 
     use super::*;
-    use crate::announce::withhold::{Selection, Withholding};
+    use crate::announce::withhold::{Selection, ServiceLease};
 
     const ENTRY: Entry<'_> = Entry {
         api: Api::V3,
@@ -146,12 +146,12 @@ mod tests {
         stop_delay: Duration::ZERO,
     };
 
-    fn withhold(directory: &Path, key: &str, name: &str) -> Withholding {
+    fn withhold(directory: &Path, key: &str, name: &str) -> ServiceLease {
         let selection = Selection {
             keys: vec![key.to_owned()],
             names: vec![name.to_owned()],
         };
-        Withholding::begin_in(directory.to_owned(), "site", selection).expect("a lease")
+        ServiceLease::begin_in(directory.to_owned(), "site", selection).expect("a lease")
     }
 
     #[tokio::test]

@@ -47,10 +47,12 @@ pub(crate) struct Selection {
 }
 
 /// A guard that keeps a hook's services from being announced until the guard is dropped.
-pub(crate) struct Withholding {
+#[derive(Default)]
+pub(crate) struct ServiceLease {
     /// The file that tells announcers to keep the services withdrawn. A background task renews it.
-    /// `None` on a host without a daemon, or once this guard is dropped or abandoned.
+    /// `None` on a host without a daemon, before the first write, and once it is released or abandoned.
     file: Arc<Mutex<Option<LeaseFile>>>,
+    pub(crate) selection: Selection,
 }
 
 /// The content of a lease file, with which a hook keeps services from being announced.
@@ -70,7 +72,7 @@ struct LeaseFile {
     selection: Selection,
 }
 
-impl Withholding {
+impl ServiceLease {
     /// Writes the file that tells announcers not to announce the selected services. Replaces any
     /// earlier file of this hook.
     ///
@@ -80,13 +82,21 @@ impl Withholding {
     /// # Errors
     ///
     /// The file cannot be written, or other users can write to its directory.
-    pub(crate) fn begin(client: &Client, hook: &str, selection: Selection) -> io::Result<Self> {
-        match find_directory(client) {
-            Some(directory) => Self::begin_in(directory, hook, selection),
-            None => Ok(Self {
-                file: Arc::default(),
-            }),
+    pub(crate) fn withhold(
+        &mut self,
+        client: &Client,
+        hook: &str,
+        selection: Selection,
+    ) -> io::Result<()> {
+        if let Some(file) = &mut *lock(&self.file) {
+            file.selection = selection.clone();
+            file.write()?;
+        } else if let Some(directory) = find_directory(client) {
+            *self = Self::begin_in(directory, hook, selection.clone())?;
         }
+
+        self.selection = selection;
+        Ok(())
     }
 
     pub(super) fn begin_in(
@@ -97,37 +107,28 @@ impl Withholding {
         let file = LeaseFile {
             directory,
             hook: hook.to_owned(),
-            selection,
+            selection: selection.clone(),
         };
         file.write()?;
 
         let file = Arc::new(Mutex::new(Some(file)));
         tokio::spawn(renew(Arc::clone(&file)));
-        Ok(Self { file })
+        Ok(Self { file, selection })
     }
 
-    /// Atomically replaces the set of services that must not be announced.
-    ///
-    /// # Errors
-    ///
-    /// As for [`Self::begin`].
-    pub(crate) fn change(&self, selection: Selection) -> io::Result<()> {
-        if let Some(file) = &mut *lock(&self.file) {
-            file.selection = selection;
-            file.write()?;
-        }
-        Ok(())
+    pub(crate) fn release(&mut self) {
+        *self = Self::default();
     }
 
     /// Stops renewing the file that keeps the hook's services withdrawn, but leaves the file in
     /// place. The services stay withdrawn until the file expires. If the hook restarts before then,
     /// it can resume renewing the file.
-    pub(crate) fn abandon(self) {
+    pub(crate) fn abandon(&self) {
         *lock(&self.file) = None;
     }
 }
 
-impl Drop for Withholding {
+impl Drop for ServiceLease {
     fn drop(&mut self) {
         if let Some(file) = lock(&self.file).take() {
             remove_lease(&file.directory, &file.hook);
@@ -346,7 +347,7 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let directory = root.path().join("leases");
         let begin = || {
-            Withholding::begin_in(directory.clone(), "web", Selection::default()).expect("a lease")
+            ServiceLease::begin_in(directory.clone(), "web", Selection::default()).expect("a lease")
         };
 
         begin().abandon();

@@ -89,10 +89,14 @@ impl StatePlan {
 
     fn digest_with_checks(&self, mut parts: Vec<String>) -> String {
         let file_checks = self.files.iter().filter_map(|file| file.check.as_ref());
-        let variables = self.hook.environment.iter();
 
         parts.extend(file_checks.flat_map(|check| check.command("path")));
         parts.extend(self.hook.files.check.iter().flatten().cloned());
+        self.digest_with_environment(parts)
+    }
+
+    fn digest_with_environment(&self, mut parts: Vec<String>) -> String {
+        let variables = self.hook.environment.iter();
         parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
         parts.extend(self.spec.user.iter().map(|user| user.account.name.clone()));
         digest(parts.iter().map(String::as_bytes))
@@ -131,11 +135,7 @@ impl StatePlan {
             return NO_VERIFY.to_owned();
         };
 
-        let variables = self.hook.environment.iter();
-        let mut parts = words.clone();
-        parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
-        parts.extend(self.spec.user.iter().map(|user| user.account.name.clone()));
-        digest(parts.iter().map(String::as_bytes))
+        self.digest_with_environment(words.clone())
     }
 }
 

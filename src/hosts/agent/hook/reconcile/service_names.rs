@@ -11,10 +11,9 @@ use jiff::Timestamp;
 use oxetcd_client::Client;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::report::Item;
-use oxetcd_fleet::rollout::matches_service_name;
 
 use super::plan::StatePlan;
-use crate::services::{is_incomplete, to_unit, warn_of_unknown_names};
+use crate::services::{is_incomplete, is_named, warn_of_unknown_names};
 
 /// The result of comparing a hook's `services` with the units and announcers of this host.
 #[derive(Default)]
@@ -71,10 +70,6 @@ impl ServiceNames {
         self.warnings = warnings;
         has_changed
     }
-}
-
-fn is_named(announcer: &Item, name: &str) -> bool {
-    matches_service_name(name, announcer.key_or_name(), to_unit(announcer))
 }
 
 /// Lists the units outside `services` that `command` may stop or restart with `systemctl` or `service`.

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use oxetcd_base::access::site_layout::parse_instance_key;
 use oxetcd_fleet::report::{CUT_OFF, Item, NOT_RUNNING, WITHDRAWN};
-use oxetcd_fleet::rollout::matches_service_name;
 use oxetcd_rollout::host::turn::Arrival;
 
-use crate::services::{LocalService, to_unit};
+use crate::services::{LocalService, is_named};
 use crate::systemd::UnitWatch;
 
 /// The time that an announcer gets to send its first status, or to notice that the hook has
@@ -58,9 +57,7 @@ impl ArrivalWatch {
         announcers: &[Item],
         tracked: &[LocalService],
     ) -> Option<Arrival> {
-        let matching = announcers
-            .iter()
-            .filter(|item| matches_service_name(&self.name, item.key_or_name(), to_unit(item)));
+        let matching = announcers.iter().filter(|item| is_named(item, &self.name));
         let matching = Vec::from_iter(matching);
         let is_tracked = |item: &Item| tracked.iter().any(|service| service.name == item.label());
 

@@ -12,6 +12,7 @@ use oxetcd_system::host::systemd::UnitFault;
 
 use crate::hook::command::Outcome;
 use crate::hook::reconcile::output::WriteError;
+use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::tail::OutputTail;
 use crate::hook::user::UserError;
 
@@ -229,4 +230,17 @@ pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
 ) -> Result<T, ApplyError> {
     Ok(tokio::task::spawn_blocking(work).await??)
+}
+
+/// Awaits a request to the cluster. If it fails, postpones the change with "cannot `purpose`".
+pub(crate) async fn request_or_postpone<T>(
+    purpose: &str,
+    request: impl Future<Output = Result<T, impl ToString>>,
+) -> Result<T, ApplyError> {
+    let cause = match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+        Ok(Ok(response)) => return Ok(response),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => String::from("no response"),
+    };
+    Err(ApplyError::Postponed(format!("cannot {purpose}: {cause}")))
 }

@@ -11,7 +11,7 @@
 //! - `observer` monitors the affected services.
 //! - `arrivals` monitors the named services that were not announced before.
 //! - `contact` monitors new connections between the host and the cluster.
-//! - `withheld` decides which services stay unannounced, and `lease` tells the announcers.
+//! - `withheld` decides which services stay unannounced.
 //! - `deferred` syncs files to disk while the command runs.
 
 pub(crate) mod activate;
@@ -24,7 +24,6 @@ mod error;
 mod failure;
 pub(crate) mod file_checks;
 mod good_files;
-mod lease;
 pub(crate) mod observer;
 pub(crate) mod process;
 pub(crate) mod runner;
@@ -35,7 +34,7 @@ mod verify;
 pub(crate) mod withheld;
 
 pub(crate) use apply::{Applier, Change};
-pub(crate) use error::{ApplyError, in_thread};
+pub(crate) use error::{ApplyError, in_thread, request_or_postpone};
 
 #[cfg(test)]
 mod tests;

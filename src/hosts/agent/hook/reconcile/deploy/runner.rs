@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::report::TurnStep;
 
@@ -15,7 +15,7 @@ use crate::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::event::state::{Lock, StateError};
 use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::plan::StatePlan;
-use crate::hook::shutdown::Stage;
+use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::tail::OutputTail;
 use crate::hook::unconfined;
 use crate::systemd::UnitState;
@@ -75,6 +75,20 @@ impl CommandRunner {
         match self.run_in(unit, plan.to_spec(words)).await {
             result @ (Ok(()) | Err(Outcome::Stopped)) => result,
             Err(outcome) => Err(Outcome::InStep(name, Box::new(outcome))),
+        }
+    }
+
+    /// Awaits `work` in this process, and ends it like a command: after `limit`, or at a shutdown.
+    pub(crate) async fn supervise<T>(
+        &self,
+        limit: Option<Duration>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Outcome> {
+        let limit = limit.unwrap_or(Duration::MAX);
+        match run_until(self.stage.clone(), Stage::Terminating, timeout(limit, work)).await {
+            Some(Ok(result)) => Ok(result),
+            Some(Err(_)) => Err(Outcome::TimedOut(limit)),
+            None => Err(Outcome::Stopped),
         }
     }
 

@@ -4,23 +4,20 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use tokio::time::timeout;
-
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::schema::site::is_announcer_path;
 use oxetcd_hookfile::units::{asks_for_reload, list_named_units};
 use oxetcd_hookfile::wanted::Rendered;
 
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::reconcile::loading::units::activate;
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
-use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::undo;
 use crate::hook::reconcile::units::plan::{UnitChange, UnitTurn};
 use crate::hook::reconcile::units::{describe_stopped, find_units};
-use crate::systemd::{Activity, UnitState};
+use crate::systemd::UnitState;
 
 impl Applier {
     /// Returns whether the unit planner takes the place of the hook's command.
@@ -111,7 +108,7 @@ impl Applier {
             if change.droppable.contains(&unit.name) {
                 continue;
             }
-            if !unit.is_listed && unit.activity == Activity::Active {
+            if !unit.is_listed && unit.is_active() {
                 change.ran_before.insert(unit.name.clone());
                 running.insert(unit.name.clone());
             } else if unit.is_listed && change.leaves_stopped(unit) {
@@ -220,7 +217,7 @@ impl Applier {
         }
 
         let withdraws = !change.reloads || !interrupted.is_empty();
-        let must_start = |unit: &UnitState| unit.is_listed && unit.activity != Activity::Active;
+        let must_start = |unit: &UnitState| unit.is_listed && !unit.is_active();
         plan.unit_turn = Some(Arc::new(UnitTurn {
             withdraws,
             only_reloads: !withdraws && !units.is_empty() && !units.iter().any(must_start),
@@ -273,17 +270,11 @@ impl Applier {
         }
 
         let search = undo::find_reversal(&self.client, &self.plan, self.record.index, index);
-        let cause = match timeout(REQUEST_TIMEOUT, Box::pin(search)).await {
-            Ok(Ok(Some(undo))) => {
-                return Ok(self.record.is_command_pending || undo.since <= self.record.index);
-            }
-            Ok(Ok(None)) => return Ok(false),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => String::from("no response"),
+        let purpose = "read the history to recognize an undo";
+        let Some(undo) = request_or_postpone(purpose, Box::pin(search)).await? else {
+            return Ok(false);
         };
-        Err(ApplyError::Postponed(format!(
-            "cannot read the history to recognize an undo: {cause}"
-        )))
+        Ok(self.record.is_command_pending || undo.since <= self.record.index)
     }
 }
 

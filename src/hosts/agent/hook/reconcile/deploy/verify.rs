@@ -2,9 +2,6 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-use std::time::Duration;
-
-use tokio::time::timeout;
 
 use oxetcd_system::host::stderr;
 
@@ -12,7 +9,6 @@ use super::runner::CommandRunner;
 use crate::health::{HealthFault, HealthTracker, to_health_command};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::reconcile::plan::StatePlan;
-use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::unconfined;
 
 /// Runs `spec`, or the probe of `plan` against the host's `address`.
@@ -34,13 +30,9 @@ pub(super) async fn verify(
     };
 
     let mut tracker = HealthTracker::default();
-    let limit = spec.timeout.unwrap_or(Duration::MAX);
-    let checking = Box::pin(timeout(limit, tracker.check(probe, address)));
-    match run_until(runner.stage.clone(), Stage::Terminating, checking).await {
-        Some(Ok(Ok(_))) => {}
-        Some(Ok(Err(fault))) => return fail(runner, &fault.to_string()),
-        Some(Err(_)) => return Err(Outcome::TimedOut(limit)),
-        None => return Err(Outcome::Stopped),
+    let checking = Box::pin(tracker.check(probe, address));
+    if let Err(fault) = runner.supervise(spec.timeout, checking).await? {
+        return fail(runner, &fault.to_string());
     }
 
     let Some(text) = &probe.command else {

@@ -87,10 +87,7 @@ impl Executor {
             has_outage: feed.outage.is_some(),
             is_stale: latest.is_some_and(|prepared| prepared.index < feed.start)
                 || self.has_keys_of_former_cluster(),
-            is_suspended: self.prepared.is_none()
-                && self
-                    .notify
-                    .update(&plan.name, |status| status.is_suspended()),
+            is_suspended: self.prepared.is_none() && self.update(|status| status.is_suspended()),
             has_finished_transition: plan.has_finished_transition(record)
                 && RenderRecord::peek(&plan.state).hook == record.hook,
             stop,

@@ -13,6 +13,7 @@ use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::{Gap, Group, QueueStatus, to_idle_interval};
 
 use super::Executor;
+use crate::hook::reconcile::deploy::Applier;
 use crate::hook::reconcile::storage::registration::Registration;
 use crate::hook::sleep_until;
 use crate::services::list_reported;
@@ -68,7 +69,7 @@ impl Executor {
         let wakeup = match services {
             Some(services) if self.is_idle_until(until) => tokio::select! {
                 wakeup = self.watch_while_idle(group, &known) => wakeup,
-                () = self.wait_for_other_services(&services) => Wakeup::Due,
+                () = self.applier.wait_for_other_services(&services) => Wakeup::Due,
             },
             Some(_) | None => tokio::select! {
                 () = sleep_until(until) => Wakeup::Due,
@@ -122,7 +123,9 @@ impl Executor {
             }
         }
     }
+}
 
+impl Applier {
     async fn wait_for_other_services(&self, reported: &[String]) {
         loop {
             sleep(SERVICES_INTERVAL).await;
@@ -138,7 +141,7 @@ impl Executor {
     /// Returns the keys of the services that the local daemon reports, or `None` if the daemon does
     /// not respond.
     pub(super) async fn list_own_services(&self) -> Option<Vec<String>> {
-        let report = read_own_report(&self.applier.client).await.ok()?;
+        let report = read_own_report(&self.client).await.ok()?;
         let services = list_reported(&report).into_iter();
         Some(services.map(|service| service.key).collect())
     }

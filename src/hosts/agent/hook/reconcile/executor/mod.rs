@@ -418,8 +418,8 @@ impl Executor {
         self.drift.check(&mut self.applier, has_rendering).await;
     }
 
-    fn update(&self, change: impl FnOnce(&mut HookStatus)) {
-        self.notify.update(&self.applier.plan.name, change);
+    fn update<T>(&self, change: impl FnOnce(&mut HookStatus) -> T) -> T {
+        self.notify.update(&self.applier.plan.name, change)
     }
 
     fn print(&self, text: &str) {

@@ -118,9 +118,7 @@ impl Executor {
 
     fn to_query(&self, prepared: &Prepared) -> OrderQuery {
         let plan = &self.applier.plan;
-        let reported = self
-            .notify
-            .update(&plan.name, |status| status.progress.clone());
+        let reported = self.update(|status| status.progress.clone());
         let mut progress = reported.unwrap_or_default();
         self.deployer
             .show_progress(&mut progress, &self.applier.to_recorded_facts());

@@ -60,17 +60,6 @@ impl Executor {
         }
     }
 
-    /// Returns whether the next turn may have to install a package.
-    pub(super) async fn lacks_packages(&self) -> bool {
-        let listed = self.applier.plan.hook.packages();
-        if listed.is_empty() {
-            return false;
-        }
-
-        let inventory = read_inventory().await;
-        !inventory.is_ok_and(|inventory| inventory.list_missing(listed).is_empty())
-    }
-
     /// Runs the installer, and ends it as soon as the hook service stops. It may be waiting for the
     /// upgrade that causes the stop, and a transaction that it has begun continues without it.
     ///
@@ -106,10 +95,23 @@ impl Executor {
         self.applier.runner.output.push(note.as_bytes());
         Err(ApplyError::PrepareCommand(name, Outcome::TimedOut(TIMEOUT)))
     }
+}
+
+impl Applier {
+    /// Returns whether the next turn may have to install a package.
+    pub(super) async fn lacks_packages(&self) -> bool {
+        let listed = self.plan.hook.packages();
+        if listed.is_empty() {
+            return false;
+        }
+
+        let inventory = read_inventory().await;
+        !inventory.is_ok_and(|inventory| inventory.list_missing(listed).is_empty())
+    }
 
     /// Starts the held daemons of the listed packages in a turn that runs no command.
     pub(super) async fn start_held_daemons(&self) -> Result<(), ApplyError> {
-        let Applier { plan, runner, .. } = &self.applier;
+        let Self { plan, runner, .. } = self;
         runner.output.take();
         let started = Box::pin(start_owed_units(plan, &[], runner)).await;
         started
@@ -118,10 +120,10 @@ impl Executor {
 
     /// Forgets the starts that the passing turn has made.
     pub(super) async fn settle_owed_starts(&self) {
-        let plan = Arc::clone(&self.applier.plan);
+        let plan = Arc::clone(&self.plan);
         if !plan.hook.packages().is_empty() {
             let settled = in_thread(move || OwedStarts::read(&plan)?.settle()).await;
-            self.applier.warn_on_error(settled);
+            self.warn_on_error(settled);
         }
     }
 }

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
 use oxetcd_fleet::report::TurnStep;
@@ -15,11 +14,10 @@ use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 use super::Executor;
 use crate::hook::command::CommandSpec;
 use crate::hook::event::state::Lock;
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::reconcile::durability::sync_local;
 use crate::hook::reconcile::output::WriteError;
 use crate::hook::reconcile::setup::system_files::to_sysusers_command;
-use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::unconfined;
@@ -182,15 +180,9 @@ impl Executor {
         };
 
         let sending = self.applier.client.send_step(&registration.group, &request);
-        let reason = match timeout(REQUEST_TIMEOUT, sending).await {
-            Ok(Ok(response)) => match trial.terms.renew(response) {
-                Ok(()) => return Ok(()),
-                Err(error) => error.to_string(),
-            },
-            Ok(Err(error)) => format!("cannot confirm the turn: {error}"),
-            Err(_) => String::from("cannot confirm the turn: no response"),
-        };
-        Err(ApplyError::Postponed(reason))
+        let response = request_or_postpone("confirm the turn", Box::pin(sending)).await?;
+        let renewed = trial.terms.renew(response);
+        renewed.map_err(|error| ApplyError::Postponed(error.to_string()))
     }
 }
 
@@ -206,17 +198,9 @@ impl Applier {
             values: true,
             ..HistoryQuery::last_change_of(source.api, &source.key)
         };
-        let postpone = |cause: String| {
-            let key = source.label();
-            ApplyError::Postponed(format!(
-                "cannot read the history of {key} for prepare: {cause}"
-            ))
-        };
-        let changes = match timeout(REQUEST_TIMEOUT, self.client.fetch_history(&query)).await {
-            Ok(Ok(page)) => page.changes,
-            Ok(Err(error)) => return Err(postpone(error.to_string())),
-            Err(_) => return Err(postpone(String::from("no response"))),
-        };
+        let purpose = format!("read the history of {} for prepare", source.label());
+        let fetching = Box::pin(self.client.fetch_history(&query));
+        let changes = request_or_postpone(&purpose, fetching).await?.changes;
 
         let passed = self.find_passed_index(&changes);
         let edits = Vec::from_iter(changes.iter().map(|change| HookEdit {

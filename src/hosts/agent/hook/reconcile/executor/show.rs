@@ -112,8 +112,7 @@ impl Executor {
 
     /// Returns why the hook is waiting for its turn, as currently shown in the hook's status.
     fn read_wait(&self) -> Option<String> {
-        self.notify
-            .update(&self.applier.plan.name, |status| status.queued.clone())
+        self.update(|status| status.queued.clone())
     }
 
     fn print_status(&self, status: &Status) {

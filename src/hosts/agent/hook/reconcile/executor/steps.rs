@@ -15,7 +15,7 @@ use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::contact::{
     ContactWatch, confirm_early, note_baseline, note_losses,
 };
-use crate::hook::reconcile::deploy::{ApplyError, Change};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, Change};
 use crate::hook::reconcile::retirement::units::{is_any_down, list_site_units};
 use crate::hook::reconcile::site::overwrite::note_prepared_files;
 use crate::hook::reconcile::storage::good::FileSet;
@@ -123,7 +123,9 @@ impl Executor {
             Step::NoteServices => {
                 Box::pin(self.count_restarts(trial)).await?;
                 Box::pin(note_baseline(&mut self.applier)).await;
-                self.note_services(trial.terms.must_withdraw).await?;
+                self.applier
+                    .note_services(trial.terms.must_withdraw)
+                    .await?;
 
                 // Excuse this host only if another one can test the change.
                 trial.findings.has_hidden_fault = !trial.terms.granted.replaceable.is_empty()
@@ -159,7 +161,7 @@ impl Executor {
             }
             Step::CheckInPlace => {
                 applier.check_in_place().await?;
-                self.start_held_daemons().await?;
+                applier.start_held_daemons().await?;
             }
 
             Step::Withdraw => {
@@ -191,7 +193,7 @@ impl Executor {
                     Box::pin(self.check(trial, work)).await?;
                     Box::pin(self.end_if_cancelled(trial, work)).await?;
                 }
-                self.replace(work).await?;
+                self.applier.install_staged(work).await?;
             }
             Step::Activate => self.activate(trial, work).await?,
             Step::Commit => self.commit(trial, work).await?,
@@ -211,7 +213,7 @@ impl Executor {
                 Box::pin(applier.stop_added_units()).await?;
                 let before = applier.record.files.clone();
                 applier.restore().await?;
-                Box::pin(self.plan_restored_units(&before)).await?;
+                Box::pin(applier.plan_restored_units(&before)).await?;
             }
             Step::CommitRollback => applier.commit_rollback().await,
         }
@@ -327,45 +329,6 @@ impl Executor {
         self.applier.plan_units(Some(index)).await
     }
 
-    /// Decides that again if a rollback has gone back further than to the files `before` the change.
-    async fn plan_restored_units(
-        &mut self,
-        before: &BTreeMap<PathBuf, String>,
-    ) -> Result<(), ApplyError> {
-        let record = &self.applier.record;
-        let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
-        paths.retain(|path| {
-            record.files.get(path) != before.get(path) && !record.site.changed_paths.contains(path)
-        });
-        if paths.is_empty() {
-            return Ok(());
-        }
-
-        self.applier.note_changed_paths(paths, true);
-        self.applier.plan_units(None).await
-    }
-
-    async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {
-        let staged = work.staged();
-        if staged.change.has_new_content() {
-            self.applier.runner.output.begin_step(TurnStep::Files);
-        }
-        self.applier.replace(&mut staged.change).await?;
-        self.applier.print_lines();
-
-        // Copy the files for a later rollback now, because other programs may change them while the
-        // command runs.
-        staged.files = self.applier.capture(&staged.change, &staged.state).await?;
-
-        let service_lock = staged.change.service_lock.take();
-        let obsolete_units = staged.change.obsolete_units.clone();
-        if let Some(activation) = &mut work.activation {
-            activation.service_lock = service_lock;
-            activation.obsolete_units = obsolete_units;
-        }
-        Ok(())
-    }
-
     /// Installs what needs no command. A site's announcer changes only now, so that a wrong health
     /// check never withdraws a working instance.
     async fn replace_after_checks(
@@ -385,7 +348,7 @@ impl Executor {
             }
         }
 
-        self.replace(work).await?;
+        self.applier.install_staged(work).await?;
         if !self.applier.plan.has_stale_announcer(&self.applier.record) {
             return Ok(());
         }
@@ -474,7 +437,7 @@ impl Executor {
         if let Some(command) = self.applier.plan.digest_prepare() {
             self.applier.record.preparation.note_pass(command);
         }
-        self.settle_owed_starts().await;
+        self.applier.settle_owed_starts().await;
 
         let mut staged = work.staged.take().expect("the files are staged first");
         if self.applier.balancer.is_some() {
@@ -517,5 +480,46 @@ impl Executor {
             expects_arrivals: !trial.kind.is_return(),
             confirmation: group.zip(terms.confirmation.clone()),
         }
+    }
+}
+
+impl Applier {
+    /// Plans the units again if a rollback has gone back further than to the files `before` the change.
+    async fn plan_restored_units(
+        &mut self,
+        before: &BTreeMap<PathBuf, String>,
+    ) -> Result<(), ApplyError> {
+        let record = &self.record;
+        let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
+        paths.retain(|path| {
+            record.files.get(path) != before.get(path) && !record.site.changed_paths.contains(path)
+        });
+        if paths.is_empty() {
+            return Ok(());
+        }
+
+        self.note_changed_paths(paths, true);
+        self.plan_units(None).await
+    }
+
+    async fn install_staged(&mut self, work: &mut Work) -> Result<(), ApplyError> {
+        let staged = work.staged();
+        if staged.change.has_new_content() {
+            self.runner.output.begin_step(TurnStep::Files);
+        }
+        self.replace(&mut staged.change).await?;
+        self.print_lines();
+
+        // Copy the files for a later rollback now, because other programs may change them while the
+        // command runs.
+        staged.files = self.capture(&staged.change, &staged.state).await?;
+
+        let service_lock = staged.change.service_lock.take();
+        let obsolete_units = staged.change.obsolete_units.clone();
+        if let Some(activation) = &mut work.activation {
+            activation.service_lock = service_lock;
+            activation.obsolete_units = obsolete_units;
+        }
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use oxetcd_rollout::host::Outcome;
 use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
 
 use super::{Executor, Passed};
-use crate::hook::reconcile::deploy::ApplyError;
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::status;
 
@@ -95,7 +95,7 @@ impl Executor {
             return fault;
         }
 
-        if self.applier.plan.is_service() && self.is_of_broken_disk(error) {
+        if self.applier.plan.is_service() && self.applier.is_of_broken_disk(error) {
             fault.kind = FaultKind::Disk;
         }
 
@@ -113,17 +113,6 @@ impl Executor {
             self.applier.record.services.clear();
         }
         fault
-    }
-
-    /// Returns whether a fault of this host's disk explains `error`, so that the change may be good.
-    fn is_of_broken_disk(&self, error: &ApplyError) -> bool {
-        let ApplyError::Write(error) = error else {
-            return false;
-        };
-
-        let has_become_read_only = error.has_errno(nix::Error::EROFS)
-            && find_read_only(&self.applier.plan, &self.applier.record).is_some();
-        has_become_read_only || error.has_errno(nix::Error::EIO)
     }
 
     async fn roll_back(&mut self, trial: &mut Trial) {
@@ -194,6 +183,19 @@ impl Executor {
         self.print(&cause.to_string());
         self.update(|status| status.running_since = None);
         self.code = Some(0);
+    }
+}
+
+impl Applier {
+    /// Returns whether a fault of this host's disk explains `error`, so that the change may be good.
+    fn is_of_broken_disk(&self, error: &ApplyError) -> bool {
+        let ApplyError::Write(error) = error else {
+            return false;
+        };
+
+        let has_become_read_only = error.has_errno(nix::Error::EROFS)
+            && find_read_only(&self.plan, &self.record).is_some();
+        has_become_read_only || error.has_errno(nix::Error::EIO)
     }
 }
 

@@ -17,7 +17,7 @@ use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
 
 use super::Executor;
 use crate::health::count_restarts;
-use crate::hook::reconcile::deploy::ApplyError;
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::keys::rewind::read_past;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::{Prepared, SourceCheck, look_up_host, prepare};
@@ -84,35 +84,36 @@ impl TurnContext {
             ..Self::default()
         }
     }
+
+    fn to_facts(&self, applier: &Applier) -> HookFacts {
+        let Applier { plan, record, .. } = applier;
+        let site = plan.hook.site.as_ref();
+        HookFacts {
+            keys: plan.list_watched_keys(),
+            source_keys: plan.hook.list_source_keys(),
+            file: self.sources.digest.clone(),
+            confirmed: if self.deferred.is_some() {
+                0
+            } else {
+                self.sources.confirmed
+            },
+            min_healthy: plan.hook.min_healthy,
+            pace: site.map(SiteSettings::to_pace),
+            has_command: Some(!plan.spec.words.is_empty()),
+            must_prepare: plan.must_prepare(record),
+            only_reloads: self.only_reloads,
+            has_never_passed: record.has_never_passed(),
+            affected: plan.list_affected_services(),
+            ..HookFacts::default()
+        }
+    }
 }
 
 impl Executor {
     pub(super) fn describe_hook(&mut self) {
         let is_outdated = self.turn.sources.is_outdated;
-        self.deployer
-            .describe(self.to_facts(), is_outdated, Instant::now());
-    }
-
-    fn to_facts(&self) -> HookFacts {
-        let site = self.applier.plan.hook.site.as_ref();
-        HookFacts {
-            keys: self.applier.plan.list_watched_keys(),
-            source_keys: self.applier.plan.hook.list_source_keys(),
-            file: self.turn.sources.digest.clone(),
-            confirmed: if self.turn.deferred.is_some() {
-                0
-            } else {
-                self.turn.sources.confirmed
-            },
-            min_healthy: self.applier.plan.hook.min_healthy,
-            pace: site.map(SiteSettings::to_pace),
-            has_command: Some(!self.applier.plan.spec.words.is_empty()),
-            must_prepare: self.applier.plan.must_prepare(&self.applier.record),
-            only_reloads: self.turn.only_reloads,
-            has_never_passed: self.applier.record.has_never_passed(),
-            affected: self.applier.plan.list_affected_services(),
-            ..HookFacts::default()
-        }
+        let facts = self.turn.to_facts(&self.applier);
+        self.deployer.describe(facts, is_outdated, Instant::now());
     }
 
     /// Finds out whether a unit that has just crashed is in a crash loop, which takes up to 20 s.
@@ -133,37 +134,6 @@ impl Executor {
         if trial.findings.restarts > 0 {
             self.renew_turn(trial).await?;
         }
-        Ok(())
-    }
-
-    /// Records which of the services that the hook affects are announced now. After the change, the
-    /// hook waits until these services are announced again.
-    pub(super) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
-        let plan = &self.applier.plan;
-        let report = match read_complete_report(&self.applier.client).await {
-            Ok(report) => report,
-            Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
-                return Err(ApplyError::Postponed(format!(
-                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
-                )));
-            }
-            Err(error) => {
-                if !plan.named_services().is_empty() {
-                    self.print(&format!(
-                        "warning: cannot withdraw the services, or wait for their return: {error}"
-                    ));
-                }
-                return Ok(());
-            }
-        };
-
-        let names = plan.list_affected_services();
-        let announcers = &report.items.services;
-        let services = &mut self.applier.record.services;
-        services.extend(list_reported(&report));
-        services.retain(|service| service.is_affected(names.as_deref(), announcers));
-        services.sort();
-        services.dedup();
         Ok(())
     }
 
@@ -207,7 +177,7 @@ impl Executor {
                 facts.services = services.into_iter().map(|service| service.key).collect();
                 let is_serving = !facts.services.is_empty();
                 if let Some(pace) = &mut facts.pace
-                    && Box::pin(self.may_join_all_hosts(is_serving)).await
+                    && Box::pin(self.applier.may_join_all_hosts(is_serving)).await
                 {
                     pace.at_once = AtOnce::ALL;
                 }
@@ -219,7 +189,7 @@ impl Executor {
             RolloutStep::Applied { .. } => {
                 // Omit the services if the local daemon is still starting. There is no need to wait
                 // for the daemon, because the hook repeats its `Applied` report later.
-                if let Some(services) = self.list_own_services().await {
+                if let Some(services) = self.applier.list_own_services().await {
                     facts.services = services;
                 }
                 self.turn.reported_services = Some(facts.services.clone());
@@ -238,20 +208,6 @@ impl Executor {
         {
             Box::pin(self.fall_back()).await;
         }
-    }
-
-    /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
-    /// `is_serving` says whether this host announces any service.
-    async fn may_join_all_hosts(&self, is_serving: bool) -> bool {
-        let hook = &self.applier.plan.hook;
-        let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
-        if has_limit || !self.applier.record.has_never_passed() {
-            return false;
-        }
-
-        // A package may restart the daemon of another service, as a module does.
-        let may_restart_others = is_serving && self.lacks_packages().await;
-        !may_restart_others && !has_running_unit(hook).await
     }
 
     /// Warns of names in `services` that match nothing, and then declares all services as affected.
@@ -346,14 +302,11 @@ impl Executor {
             return;
         }
 
-        let Some(tree) = read_past(client, &plan.watched_subjects(), &good).await else {
+        let past = read_past(client, &plan.watched_subjects(), &good).await;
+        let Some(tree) = past.filter(|tree| !plan.is_outdated_in(tree)) else {
             self.turn.lacks_last_good = true;
             return;
         };
-        if plan.is_outdated_in(&tree) {
-            self.turn.lacks_last_good = true;
-            return;
-        }
 
         // Ignore a failed lookup of the host's name and address, because `prepare` reports it when
         // rendering.
@@ -369,5 +322,52 @@ impl Executor {
             self.turn.deferred = self.prepared.replace(prepared);
             self.observe().await;
         }
+    }
+}
+
+impl Applier {
+    /// Records which of the services that the hook affects are announced now. After the change, the
+    /// hook waits until these services are announced again.
+    pub(super) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
+        let plan = &self.plan;
+        let report = match read_complete_report(&self.client).await {
+            Ok(report) => report,
+            Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
+                return Err(ApplyError::Postponed(format!(
+                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
+                )));
+            }
+            Err(error) => {
+                if !plan.named_services().is_empty() {
+                    self.log(&format!(
+                        "warning: cannot withdraw the services, or wait for their return: {error}"
+                    ));
+                }
+                return Ok(());
+            }
+        };
+
+        let names = plan.list_affected_services();
+        let announcers = &report.items.services;
+        let services = &mut self.record.services;
+        services.extend(list_reported(&report));
+        services.retain(|service| service.is_affected(names.as_deref(), announcers));
+        services.sort();
+        services.dedup();
+        Ok(())
+    }
+
+    /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
+    /// `is_serving` says whether this host announces any service.
+    async fn may_join_all_hosts(&self, is_serving: bool) -> bool {
+        let hook = &self.plan.hook;
+        let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
+        if has_limit || !self.record.has_never_passed() {
+            return false;
+        }
+
+        // A package may restart the daemon of another service, as a module does.
+        let may_restart_others = is_serving && self.lacks_packages().await;
+        !may_restart_others && !has_running_unit(hook).await
     }
 }

@@ -252,13 +252,14 @@ impl Follower {
                 self.list_if_ambiguous(at, &changes).await?;
                 self.apply(at, changes);
             }
-            Update::Progress(index) if self.phase == Phase::Live => {
+            Update::Progress(index) => {
                 self.replica.advance(at, index);
-                let reached = self.replica.reached();
-                self.state
-                    .send_modify(|state| state.index = state.index.max(reached));
+                if self.phase == Phase::Live {
+                    let reached = self.replica.reached();
+                    self.state
+                        .send_modify(|state| state.index = state.index.max(reached));
+                }
             }
-            Update::Progress(index) => self.replica.advance(at, index),
             Update::Lost(cause) => {
                 self.members[at] = None;
                 self.interrupt(Phase::CatchingUp);

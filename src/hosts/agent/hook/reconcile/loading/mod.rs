@@ -11,14 +11,11 @@ mod master;
 mod reload;
 pub(super) mod units;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::units::list_named_units;
-use oxetcd_system::host::stderr;
 
 use self::reload::ReloadWatch;
 use self::units::activate;
@@ -29,16 +26,7 @@ use super::setup;
 use super::unit_files::find_stale;
 use super::units::UnitTurn;
 use crate::hook::command::{CommandSpec, Outcome};
-use crate::hook::shutdown::{Stage, run_until};
 use crate::systemd::run_systemctl;
-
-/// The reason why a program still uses its old configuration.
-struct NotLoaded {
-    reason: String,
-    /// The program's own error messages. They may quote its configuration, so they are shown only
-    /// as the command's output.
-    messages: Vec<String>,
-}
 
 /// Runs the hook's command `spec`, which may be empty, and waits until its effects are loaded. The
 /// new files must already be in place.
@@ -89,7 +77,7 @@ async fn run_script(
 /// Makes systemd read the new files, runs `spec` or activates the hook's units, and confirms the result.
 async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Result<(), Outcome> {
     let turn = plan.unit_turn.as_deref();
-    let CommandRunner { output, stage, .. } = runner;
+    let output = &runner.output;
     if !spec.words.is_empty() {
         output.begin_step(name_step(plan));
     }
@@ -112,8 +100,7 @@ async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Re
         }
         (unread, ReloadWatch::start_all(&dests, &words).await)
     };
-    let prepared = run_until(stage.clone(), Stage::Terminating, preparing).await;
-    let (unread, reloads) = prepared.ok_or(Outcome::Stopped)?;
+    let (unread, reloads) = runner.supervise(None, Box::pin(preparing)).await?;
 
     let watched = Vec::from_iter(reloads.iter().map(ReloadWatch::to_service_name));
     match turn {
@@ -122,26 +109,17 @@ async fn load(plan: &StatePlan, spec: CommandSpec, runner: &CommandRunner) -> Re
     }
 
     let confirming = async {
-        confirm_units(&unread).await?;
+        if let Some(unit) = find_stale(&unread).await {
+            return Err(Outcome::NotLoaded(format!(
+                "systemd has not read the changed {unit}; begin the command with `systemctl daemon-reload`"
+            )));
+        }
         for reload in &reloads {
-            reload.confirm(&words, &output.secrets()).await?;
+            reload.confirm(&words, output).await?;
         }
         Ok(())
     };
-    let limit = timeout.unwrap_or(Duration::MAX);
-    let confirming = tokio::time::timeout(limit, confirming);
-    match run_until(stage.clone(), Stage::Terminating, confirming).await {
-        Some(Ok(Ok(()))) => Ok(()),
-        Some(Err(_)) => Err(Outcome::TimedOut(limit)),
-        Some(Ok(Err(NotLoaded { reason, messages }))) => {
-            for message in messages {
-                output.push(format!("{message}\n").as_bytes());
-                stderr::line(message);
-            }
-            Err(Outcome::NotLoaded(reason))
-        }
-        None => Err(Outcome::Stopped),
-    }
+    runner.supervise(timeout, Box::pin(confirming)).await?
 }
 
 fn name_step(plan: &StatePlan) -> TurnStep {
@@ -172,17 +150,4 @@ fn split_words(spec: &CommandSpec) -> Vec<String> {
         .filter(|word| !word.is_empty())
         .map(String::from)
         .collect()
-}
-
-/// Checks that systemd has read the present files of `units`.
-async fn confirm_units(units: &BTreeSet<String>) -> Result<(), NotLoaded> {
-    match find_stale(units).await {
-        None => Ok(()),
-        Some(unit) => Err(NotLoaded {
-            reason: format!(
-                "systemd has not read the changed {unit}; begin the command with `systemctl daemon-reload`"
-            ),
-            messages: Vec::new(),
-        }),
-    }
 }

@@ -8,11 +8,12 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use oxetcd_fleet::masking::Secrets;
+use oxetcd_system::host::stderr;
 
-use super::NotLoaded;
 use super::master::{Master, Program, read_appended};
+use crate::hook::command::Outcome;
 use crate::hook::status;
+use crate::hook::tail::OutputTail;
 use crate::journal::read_last_lines;
 use crate::systemd::UnitState;
 
@@ -93,8 +94,8 @@ impl ReloadWatch {
     pub(super) async fn confirm(
         &self,
         command: &[String],
-        secrets: &Secrets,
-    ) -> Result<(), NotLoaded> {
+        output: &OutputTail,
+    ) -> Result<(), Outcome> {
         let mut idle_since = Instant::now();
         loop {
             while self.master.is_busy() {
@@ -110,7 +111,7 @@ impl ReloadWatch {
 
             match state {
                 Some(state) if state.main_pid != self.master.pid => {
-                    return self.judge_replacement(&state, command, secrets).await;
+                    return self.judge_replacement(&state, command, output).await;
                 }
                 None if Master::identify(self.master.pid).is_none() => return Ok(()),
                 Some(state) if !state.is_changing() && !self.master.is_busy() => {
@@ -122,7 +123,7 @@ impl ReloadWatch {
                         return Err(self
                             .explain(
                                 "has rejected the reload, and keeps its old configuration",
-                                secrets,
+                                output,
                             )
                             .await);
                     }
@@ -139,13 +140,13 @@ impl ReloadWatch {
         &self,
         state: &UnitState,
         command: &[String],
-        secrets: &Secrets,
-    ) -> Result<(), NotLoaded> {
+        output: &OutputTail,
+    ) -> Result<(), Outcome> {
         let is_down = state.has_died() || state.is_stopped();
         let may_reload = command.iter().any(|word| is_reload_verb(word))
             || sends_reload_signal(command, self.master.program);
         if is_down && may_reload {
-            return Err(self.explain("has exited during the reload", secrets).await);
+            return Err(self.explain("has exited during the reload", output).await);
         }
         Ok(())
     }
@@ -170,20 +171,24 @@ impl ReloadWatch {
         }
     }
 
-    async fn explain(&self, event: &str, secrets: &Secrets) -> NotLoaded {
+    /// Describes the failure. The program's own error messages may quote its configuration, so they
+    /// are shown only as the command's output.
+    async fn explain(&self, event: &str, output: &OutputTail) -> Outcome {
         let log = match &self.log {
             Some(log) => read_appended(log),
             None => {
-                read_last_lines(&BTreeSet::from([self.unit.clone()]), self.since, secrets).await
+                let units = BTreeSet::from([self.unit.clone()]);
+                read_last_lines(&units, self.since, &output.secrets()).await
             }
         };
 
         // Quote only fatal errors, because the other lines may describe clients' requests.
         let is_fatal = |line: &&str| line.contains("[emerg]") || line.starts_with("[ALERT]");
-        NotLoaded {
-            reason: format!("{} {event}", self.unit),
-            messages: log.lines().filter(is_fatal).map(String::from).collect(),
+        for message in log.lines().filter(is_fatal) {
+            output.push(format!("{message}\n").as_bytes());
+            stderr::line(message);
         }
+        Outcome::NotLoaded(format!("{} {event}", self.unit))
     }
 }
 

@@ -34,7 +34,7 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         for unit in units {
             if !is_shared_type(unit) {
-                self.stop_units(std::slice::from_ref(unit)).await?;
+                self.stop_unit(unit).await?;
             } else if has_systemd() {
                 // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
                 let _ = self.runner.call_systemctl(&["disable", "--", unit]).await;
@@ -61,8 +61,7 @@ impl Applier {
         &self,
         unit: &str,
     ) -> Result<(), ApplyError> {
-        let units = [unit.to_owned()];
-        self.begin_unit_removal(&units).await?;
+        self.begin_unit_removal(&[unit.to_owned()]).await?;
         if !is_shared_type(unit) || !has_systemd() {
             return Ok(());
         }
@@ -79,7 +78,7 @@ impl Applier {
             self.log(&format!("warning: {unit} stays active: {reason}"));
             return Ok(());
         }
-        self.stop_units(&units).await
+        self.stop_unit(unit).await
     }
 
     async fn stop_if_unused(&self, unit: &str) -> Result<(), Obstacle> {

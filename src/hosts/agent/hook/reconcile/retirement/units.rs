@@ -48,39 +48,34 @@ pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
 }
 
 impl Applier {
-    /// Stops and disables `units`, which may already be stopped or removed.
-    pub(in crate::hook::reconcile) async fn stop_units(
-        &self,
-        units: &[String],
-    ) -> Result<(), ApplyError> {
+    /// Stops and disables `unit`, which may already be stopped or removed.
+    pub(in crate::hook::reconcile) async fn stop_unit(&self, unit: &str) -> Result<(), ApplyError> {
         if !has_systemd() {
             return Ok(());
         }
 
-        for unit in units {
-            // Use a pattern, because it may match nothing, and also covers a template's instances.
-            let (stem, kind) = unit.rsplit_once('.').unwrap_or_default();
-            let instances = if stem.ends_with('@') { "*" } else { "" };
-            let pattern = format!("{stem}{instances}[.]{kind}");
+        // Use a pattern, because it may match nothing, and also covers a template's instances.
+        let (stem, kind) = unit.rsplit_once('.').unwrap_or_default();
+        let instances = if stem.ends_with('@') { "*" } else { "" };
+        let pattern = format!("{stem}{instances}[.]{kind}");
 
-            self.runner.control("stop", &pattern).await?;
-            self.runner
-                .call_systemctl(&["reset-failed", "--", &pattern])
-                .await?;
+        self.runner.control("stop", &pattern).await?;
+        self.runner
+            .call_systemctl(&["reset-failed", "--", &pattern])
+            .await?;
 
-            // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
-            let disabled = self.runner.call_systemctl(&["disable", "--", unit]).await;
-            if unit.starts_with(ANNOUNCER) {
-                disabled?;
-                if self.plan.is_service()
-                    && let Some(service) = to_service(unit)
-                {
-                    // Ignore an error, which only leaves a warning in the host's report for an hour.
-                    let _ = Box::pin(report_retirement(&self.client, service)).await;
-                }
+        // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
+        let disabled = self.runner.call_systemctl(&["disable", "--", unit]).await;
+        if unit.starts_with(ANNOUNCER) {
+            disabled?;
+            if self.plan.is_service()
+                && let Some(service) = to_service(unit)
+            {
+                // Ignore an error, which only leaves a warning in the host's report for an hour.
+                let _ = Box::pin(report_retirement(&self.client, service)).await;
             }
-            self.log(&format!("stopped {unit}"));
         }
+        self.log(&format!("stopped {unit}"));
         Ok(())
     }
 }

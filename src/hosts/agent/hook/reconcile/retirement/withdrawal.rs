@@ -5,13 +5,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use oxetcd_fleet::report::{Item, NOT_RUNNING};
-use oxetcd_fleet::rollout::matches_service_name;
 
 use super::{Retirement, list_services};
 use crate::announce::withhold::{Selection, is_supported_by};
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::shutdown::Stage;
-use crate::services::{may_be_announced, read_complete_report, to_unit};
+use crate::services::{is_named, may_be_announced, read_complete_report};
 
 /// The maximum wait for a withdrawal. It exceeds the time for which a silent follower delays one.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -65,9 +64,8 @@ impl Retirement {
 }
 
 fn can_withdraw(announcer: &Item, names: &[String]) -> bool {
-    let is_named =
-        |name: &String| matches_service_name(name, announcer.key_or_name(), to_unit(announcer));
-    announcer.state != NOT_RUNNING && is_supported_by(announcer) && names.iter().any(is_named)
+    let is_selected = names.iter().any(|name| is_named(announcer, name));
+    announcer.state != NOT_RUNNING && is_supported_by(announcer) && is_selected
 }
 
 /// Returns why it is useless to keep waiting for an unfinished withdrawal.

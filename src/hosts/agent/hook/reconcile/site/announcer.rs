@@ -71,7 +71,7 @@ impl Applier {
         };
 
         if let Some(obsolete) = self.find_obsolete_announcer(wanted) {
-            Box::pin(self.stop_units(&[obsolete])).await?;
+            Box::pin(self.stop_unit(&obsolete)).await?;
             self.delete_announcer().await?;
         }
         match wanted {

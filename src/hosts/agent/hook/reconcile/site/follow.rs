@@ -179,7 +179,7 @@ impl Applier {
         let mut files = inputs
             .render(&self.plan, &lists)
             .await
-            .map_err(to_apply_error)?;
+            .map_err(ApplyError::Prepare)?;
 
         files.retain(|file| self.record.files.get(&file.dest) != Some(&file.content.to_digest()));
         if files.is_empty() && !self.record.site.owes_reload {
@@ -241,7 +241,7 @@ impl Applier {
         let files = inputs
             .render(&self.plan, &self.record.site.backends)
             .await
-            .map_err(to_apply_error)?;
+            .map_err(ApplyError::Prepare)?;
 
         if let Some(unsaved) = &mut self.good.unsaved {
             for file in &files {
@@ -282,8 +282,4 @@ fn with_commands_of(plan: &StatePlan, inputs: &BalancerInputs) -> StatePlan {
         None => inputs.hook.words.iter().map(OsString::from).collect(),
     };
     plan
-}
-
-fn to_apply_error(error: PrepareError) -> ApplyError {
-    ApplyError::Prepare(Arc::new(error))
 }

@@ -140,7 +140,7 @@ impl BalancerInputs {
         &self,
         plan: &StatePlan,
         lists: &BackendLists,
-    ) -> Result<Vec<Rendered>, PrepareError> {
+    ) -> Result<Vec<Rendered>, Arc<PrepareError>> {
         let texts = self.render_texts(plan, lists).await?;
         let files = self
             .hook

@@ -114,9 +114,8 @@ impl Applier {
     }
 
     async fn reverse_switch(&self, unit: &str, reversal: UnitReversal) -> Result<(), ApplyError> {
-        let units = vec![unit.to_owned()];
         let verb = match reversal {
-            UnitReversal::Disable => return self.stop_units(&units).await,
+            UnitReversal::Disable => return self.stop_unit(unit).await,
             UnitReversal::Stop => "stop",
             UnitReversal::Restart => "restart",
             UnitReversal::Reload => "reload-or-restart",
@@ -127,6 +126,7 @@ impl Applier {
         } else {
             // The failed change may have had a drop-in.
             reload_daemon().await;
+            let units = vec![unit.to_owned()];
             let changed = self.record.site.changed_paths.clone();
             self.restore_units(units, changed, reversal == UnitReversal::Reload)
                 .await?;

@@ -17,7 +17,7 @@ use oxetcd_hookfile::schema::file::Hook;
 
 pub(super) use self::plan::UnitTurn;
 use self::plan::{UnitChange, Verb};
-use crate::systemd::{Activity, UnitState};
+use crate::systemd::UnitState;
 
 /// Returns whether the first turn of `hook` may restart or reload a unit that is running.
 pub(super) async fn has_running_unit(hook: &Hook) -> bool {
@@ -53,7 +53,7 @@ pub(super) async fn list_reloadable(hook: &Hook) -> Vec<String> {
 
     units.retain(|unit| {
         let is_planned = calls.iter().any(|call| call.units.contains(&unit.name));
-        is_planned && unit.can_reload && unit.activity == Activity::Active
+        is_planned && unit.can_reload && unit.is_active()
     });
     units.into_iter().map(|unit| unit.name).collect()
 }

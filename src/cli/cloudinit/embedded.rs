@@ -134,12 +134,7 @@ fn restore_variables(outer: &mut Node, written: &Node) {
 /// [`DOCUMENT`], for example because of a typo in its path. Without that file, the host would start
 /// an unsecured cluster of its own.
 fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
-    if let Value::List(children) = &node.value {
-        children
-            .iter()
-            .for_each(|child| report_misplaced(child, items, report));
-    }
-    for (_, child) in node.pairs() {
+    for child in node.children() {
         report_misplaced(child, items, report);
     }
 

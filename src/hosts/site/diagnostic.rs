@@ -76,8 +76,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// Returns the first line of `text` that contains `part`, or else line 1.
-pub(super) fn find_line(text: &str, part: &str) -> usize {
-    let index = text.lines().position(|line| line.contains(part));
-    index.unwrap_or(0) + 1
+/// Returns the number of the first line of `text` that is wanted, or else 1.
+pub(super) fn find_line(text: &str, is_wanted: impl Fn(&str) -> bool) -> usize {
+    text.lines().position(is_wanted).unwrap_or(0) + 1
 }

@@ -6,10 +6,12 @@ use oxetcd_base::yaml::node::{Node, Value, key_without_space, missing_space};
 use oxetcd_base::yaml::read::ScalarTags;
 use oxetcd_base::yaml::report::{quoted, suggestion};
 use oxetcd_base::yaml::strict::read_strictly;
+use oxetcd_hookfile::schema::field::list_values;
+use oxetcd_hookfile::schema::template::has_template;
 
 use super::checks::{Check, Extent};
 use super::findings::Findings;
-use super::settings::{Kind, Setting, Shape, has_template};
+use super::settings::{Kind, Setting, Shape};
 use super::sources::Sources;
 use super::syntax::{find_missing_colon, find_open_bracket};
 
@@ -261,14 +263,6 @@ pub(super) fn read_names(section: &Node, name: &str) -> Names {
     items
         .filter_map(|item| Some((item.scalar()?.to_owned(), item.position.line)))
         .collect()
-}
-
-/// Returns the items of a list, or any other node as the only item.
-pub(super) fn list_values(node: &Node) -> &[Node] {
-    if let Value::List(items) = &node.value {
-        return items;
-    }
-    std::slice::from_ref(node)
 }
 
 /// Returns whether a node is a mapping, and not a `{{ variable }}` without quotes.

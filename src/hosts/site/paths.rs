@@ -196,7 +196,7 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
         findings.report(
             Check::MergeConflict,
             file,
-            find_line(text, "<<<<<<< "),
+            find_line(text, |line| line.contains("<<<<<<< ")),
             "the file has a merge conflict; resolve it",
         );
     }

@@ -72,22 +72,18 @@ impl Scope<'_> {
 
         let setting_words = scan_settings(service, &fields, &vars, findings);
         let addresses = &self.inventory.addresses;
-        let targets = match &setting_words {
-            Some(words) if words.contains("hostvars") => evaluate_settings(
-                service,
-                &fields,
-                &addresses.add_to(&with_all_hosts()),
-                &names,
-                findings,
-            ),
-            Some(_) => {
-                evaluate_settings(service, &fields, &addresses.add_to(&vars), &names, findings)
-            }
-            None => None,
-        };
+        let names = Vec::from_iter(names.iter().cloned());
+        let targets = setting_words.as_ref().and_then(|words| {
+            let reachable = if words.contains("hostvars") {
+                &with_all_hosts()
+            } else {
+                &vars
+            };
+            let vars = addresses.add_to(reachable);
+            evaluate_settings(service, &fields, &vars, &names, findings)
+        });
 
         vars.secrets = service.secrets.keys().cloned().collect();
-        let names = Vec::from_iter(names.iter().cloned());
         let [vars, vars_without_addresses] = [addresses.add_to(&vars), vars].map(|mut vars| {
             vars.retain_reachable(&usage.words, &names);
             vars
@@ -161,7 +157,7 @@ fn scan_templates<'a>(
                     service,
                     secret,
                     &path.file,
-                    find_line(text, secret),
+                    find_line(text, |line| line.contains(secret)),
                     findings,
                 );
             }
@@ -170,7 +166,7 @@ fn scan_templates<'a>(
             let is_call = |line: &str| {
                 line.contains("backends") && line.split(['\'', '"']).any(|part| part == backend)
             };
-            let line = text.lines().position(is_call).unwrap_or(0) + 1;
+            let line = find_line(text, is_call);
             usage
                 .backends
                 .entry(backend)
@@ -272,14 +268,13 @@ fn evaluate_settings<'a>(
     service: &'a Service<'a>,
     fields: &[&'a Field],
     vars: &SiteVars,
-    names: &BTreeSet<String>,
+    names: &[String],
     findings: &mut Findings,
 ) -> Option<BTreeMap<String, Values<'a>>> {
-    let names: Vec<String> = names.iter().cloned().collect();
-    let rows = evaluate_templates(service, fields, vars, &names, findings)?;
+    let rows = evaluate_templates(service, fields, vars, names, findings)?;
 
     let mut targets = BTreeMap::new();
-    for (target, row) in names.into_iter().zip(rows) {
+    for (target, row) in names.iter().cloned().zip(rows) {
         let mut results = row.into_iter();
         let mut values = Values::default();
 
@@ -412,7 +407,7 @@ fn evaluate_templates(
     let line = error
         .variable
         .as_deref()
-        .map(|name| find_line(&field.text, name));
+        .map(|name| find_line(&field.text, |line| line.contains(name)));
     let message = format!("`{}` on {}: {}", field.name, error.target, error.message);
     findings.reject(&service.file, service.locate(field, line), message)
 }

@@ -7,12 +7,11 @@ use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::yaml::lines::find_scalar_line;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::{Position, suggestion};
+use oxetcd_hookfile::schema::field::list_values;
 use oxetcd_template::site::Layer;
 
 use super::checks::{Check, Extent};
-use super::document::{
-    Document, Names, is_table, list_values, read_exemptions, read_names, read_pairs,
-};
+use super::document::{Document, Names, is_table, read_exemptions, read_names, read_pairs};
 use super::findings::Findings;
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};

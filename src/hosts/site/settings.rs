@@ -11,6 +11,7 @@ use oxetcd_base::yaml::report::quoted;
 use oxetcd_base::yaml::scalar::parse_bool;
 use oxetcd_fleet::rollout::AtOnce;
 use oxetcd_hookfile::schema::site::is_package_name;
+use oxetcd_hookfile::schema::template::{has_template, parse_mode};
 use oxetcd_hookfile::schema::unit_action::to_unit_name;
 use oxetcd_template::quote::is_name;
 use oxetcd_template::site::is_reserved;
@@ -414,7 +415,7 @@ impl Kind {
             Self::Reload => keep_if(text == "reload"),
             Self::Drift => keep_if(matches!(text, "restore" | "report")),
             Self::Path => keep_if(is_path(text)),
-            Self::Mode => (is_string && is_mode(text)).then(|| format!("{text:0>4}")),
+            Self::Mode => (is_string && parse_mode(text).is_some()).then(|| format!("{text:0>4}")),
             Self::Owner => keep_if(is_owner(text)),
             Self::Link => {
                 keep_if(is_literal_path(text) && (is_string || parse_bool(text).is_none()))
@@ -423,10 +424,6 @@ impl Kind {
             Self::Release => Release::parse(text).map(|release| release.to_string()),
         }
     }
-}
-
-pub(super) fn has_template(text: &str) -> bool {
-    text.contains("{{") || text.contains("{%")
 }
 
 pub(super) fn is_path(text: &str) -> bool {
@@ -448,7 +445,7 @@ fn is_host_role(text: &str) -> bool {
     is_name(text) && check_name(text).is_ok() && !is_reserved
 }
 
-fn is_identifier(text: &str) -> bool {
+pub(super) fn is_identifier(text: &str) -> bool {
     text.starts_with(|first: char| !first.is_ascii_digit())
         && text
             .bytes()
@@ -475,10 +472,6 @@ fn is_header_name(text: &str) -> bool {
         "content-length" | "transfer-encoding"
     );
     text.starts_with(char::is_alphanumeric) && text.bytes().all(is_allowed) && !announces_body
-}
-
-fn is_mode(text: &str) -> bool {
-    (3..=4).contains(&text.len()) && text.bytes().all(|digit| matches!(digit, b'0'..=b'7'))
 }
 
 fn is_owner(text: &str) -> bool {

@@ -57,11 +57,11 @@ pub(super) fn check(service: &Service<'_>, vars: &SiteVars, findings: &mut Findi
             );
         }
         if let Some(name) = find_shell_variable(field, vars) {
-            let line = service.locate(field, Some(find_line(&field.text, name)));
+            let line = find_line(&field.text, |line| line.contains(name));
             findings.report(
                 Check::ShellVariable,
                 &service.file,
-                line,
+                service.locate(field, Some(line)),
                 format!("${name} is empty in the shell; write {{{{ {name} }}}}"),
             );
         }

@@ -148,10 +148,7 @@ pub(crate) fn is_service_name(name: &str) -> bool {
 pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &mut Report) {
     let is_read = |path: &str| path.starts_with(paths::ANNOUNCE_DIRECTORY);
     for file in checked.files.iter().filter(|file| is_read(&file.path)) {
-        let mut written = document
-            .write_files
-            .iter()
-            .filter_map(|entry| entry.path.as_ref());
+        let mut written = document.list_paths();
         let path = written.rfind(|path| paths::clean(&path.value) == file.path);
         let position = path.map(|path| path.position).unwrap_or_default();
 

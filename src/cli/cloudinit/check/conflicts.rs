@@ -60,8 +60,7 @@ fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
         add(String::from(paths::HOSTS), position, name);
     }
 
-    let files = document.write_files.iter();
-    for path in files.filter_map(|file| file.path.as_ref()) {
+    for path in document.list_paths() {
         let name = String::from("write_files");
         add(paths::clean(&path.value), path.position, name);
     }

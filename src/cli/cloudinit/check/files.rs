@@ -7,7 +7,7 @@ use oxetcd_base::yaml::report::{Report, quoted};
 use oxetcd_base::yaml::scalar::decode_base64;
 
 use crate::accounts::{Accounts, Id, Owner};
-use crate::document::{Document, FileEntry, User};
+use crate::document::{Document, FileEntry};
 use crate::form::gunzip;
 use crate::paths::clean;
 
@@ -149,32 +149,27 @@ fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
         return None;
     }
 
-    let digits = text.bytes().all(|byte| (b'0'..b'8').contains(&byte));
-    let meant = find_decimal(text);
-    match u32::from_str_radix(text, 8) {
-        Ok(mode) if digits && mode & !REGULAR <= 0o7777 => {
-            if let Some(meant) = meant {
-                let message = format!(
-                    "permissions are {text}, the decimal of {meant:04o}? write {meant:04o}"
-                );
-                report.warning(permissions.position, message);
-            }
-            Some(mode & !REGULAR)
+    let has_only_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    let doubt = find_decimal(text).map(|meant| {
+        format!("permissions are {text}, the decimal of {meant:04o}? write {meant:04o}")
+    });
+    if let Ok(mode) = u32::from_str_radix(text, 8)
+        && has_only_digits
+        && mode & !REGULAR <= 0o7777
+    {
+        if let Some(message) = doubt {
+            report.warning(permissions.position, message);
         }
-        Ok(_) | Err(_) if meant.is_some() => {
-            let meant = meant.unwrap_or_default();
-            let message =
-                format!("permissions are {text}, the decimal of {meant:04o}? write {meant:04o}");
-            report.reject(permissions.position, message)
-        }
-        Ok(_) | Err(_) => {
-            let message = format!(
-                "permissions are {}, expected octal digits such as 0644",
-                quoted(text)
-            );
-            report.reject(permissions.position, message)
-        }
+        return Some(mode & !REGULAR);
     }
+
+    let message = doubt.unwrap_or_else(|| {
+        format!(
+            "permissions are {}, expected octal digits such as 0644",
+            quoted(text)
+        )
+    });
+    report.reject(permissions.position, message)
 }
 
 /// Returns the intended file mode if `text` looks like a mode that a YAML tool converted to
@@ -219,14 +214,14 @@ fn owner(
     }
     if let Some(Id::Name(name)) = &parsed.user
         && accounts.user(name).is_none()
-        && find_document_user(name, document).is_none()
+        && document.find_user(name).is_none()
     {
         let message = format!("user {} does not exist", quoted(name));
         return report.reject(owner.position, message);
     }
     if let Some(Id::Name(name)) = &parsed.group
         && !accounts.has_group(name)
-        && find_document_user(name, document).is_none()
+        && document.find_user(name).is_none()
     {
         let message = format!("group {} does not exist", quoted(name));
         return report.reject(owner.position, message);
@@ -237,8 +232,7 @@ fn owner(
 /// Parses an owner like chown(1). `user.group` means `user:group`, unless the whole text is a user name.
 /// `user:` selects the user's primary group.
 fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<Owner> {
-    let is_user =
-        |name: &str| accounts.user(name).is_some() || find_document_user(name, document).is_some();
+    let is_user = |name: &str| accounts.user(name).is_some() || document.find_user(name).is_some();
     let has_dot = accounts.are_known() && !text.contains(':') && !is_user(text);
     let text = if has_dot {
         text.replacen('.', ":", 1)
@@ -250,7 +244,7 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
     let Some(name) = text.strip_suffix(':') else {
         return Some(parsed);
     };
-    let group = match (accounts.user(name), find_document_user(name, document)) {
+    let group = match (accounts.user(name), document.find_user(name)) {
         (Some(account), _) => Some(Id::Number(account.gid)),
         (None, Some(user)) => match &user.primary_group {
             Some(group) => Owner::parse(&format!(":{group}"))?.group,
@@ -261,19 +255,10 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
     Some(Owner { group, ..parsed })
 }
 
-fn find_document_user<'d>(name: &str, document: &'d Document) -> Option<&'d User> {
-    let named = |user: &&User| user.name.as_ref().is_some_and(|login| login.value == name);
-    document.users.iter().find(named)
-}
-
 /// Reports each `write_files` path that lies below another, such as `/a/b` if `/a` is also a file.
 fn check_nesting(document: &Document, files: &[File], report: &mut Report) {
     let paths: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
-    for entry in &document.write_files {
-        let Some(path) = &entry.path else {
-            continue;
-        };
-
+    for path in document.list_paths() {
         let cleaned = clean(&path.value);
         let mut above = cleaned.as_str();
         while let Some((parent, _)) = above.rsplit_once('/') {
@@ -294,6 +279,7 @@ mod tests {
     use oxetcd_base::yaml::report::Position;
 
     use super::*;
+    use crate::document::User;
 
     fn decoded(text: &str) -> Option<Vec<u8>> {
         let located = |value: &str| Located {

@@ -33,10 +33,7 @@ pub(super) fn check(
     report: &mut Report,
 ) -> Option<HookChanges> {
     let mut write = to_files(document.hooks.as_ref()?, report);
-    let paths = document
-        .write_files
-        .iter()
-        .filter_map(|file| file.path.as_ref());
+    let paths = document.list_paths();
     let paths: BTreeSet<String> = paths.map(|path| paths::clean(&path.value)).collect();
     let is_written = |name: &str| {
         write.iter().any(|hook| hook.name == name) || paths.contains(&paths::hook(name))

@@ -224,9 +224,7 @@ fn holder(
         "root" => String::from("/root"),
         _ => format!("/home/{name}"),
     };
-    let named =
-        |user: &&document::User| user.name.as_ref().is_some_and(|login| login.value == name);
-    let home = match (accounts.user(name), document.users.iter().find(named)) {
+    let home = match (accounts.user(name), document.find_user(name)) {
         (Some(account), _) => account.home.clone(),
         (None, Some(user)) => user
             .home

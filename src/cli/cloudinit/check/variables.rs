@@ -86,10 +86,7 @@ fn note_missing_join_auth(document: &Document, report: &mut Report) {
         "PEER_OPEN_JOIN",
         "PROXY",
     ];
-    let mut paths = document
-        .write_files
-        .iter()
-        .filter_map(|file| file.path.as_ref());
+    let mut paths = document.list_paths();
 
     let is_remote = |peer| peer_address(peer).is_ok_and(|address| !address.is_loopback());
     let peers = values

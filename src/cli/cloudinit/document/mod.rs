@@ -243,6 +243,18 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
 }
 
 impl Document {
+    /// Lists the paths of `write_files` as they are written.
+    pub(crate) fn list_paths(&self) -> impl DoubleEndedIterator<Item = &Located<String>> {
+        self.write_files
+            .iter()
+            .filter_map(|file| file.path.as_ref())
+    }
+
+    pub(crate) fn find_user(&self, name: &str) -> Option<&User> {
+        let is_named = |user: &&User| user.name.as_ref().is_some_and(|login| login.value == name);
+        self.users.iter().find(is_named)
+    }
+
     fn read_top(&mut self, entry: &Entry<'_>, sections: &Sections, report: &mut Report) {
         if entry.name != "coreos" {
             report_invalid(entry, report);
@@ -357,36 +369,38 @@ impl Document {
 
 /// Reports each scalar that does not match its YAML tag.
 fn report_invalid(entry: &Entry<'_>, report: &mut Report) {
-    let mut parts = vec![entry.value];
-    while let Some(node) = parts.pop() {
-        match &node.value {
-            Value::Null | Value::Scalar { .. } | Value::Bytes(_) => {}
-            Value::Invalid(why) => report.error(node.position, why.clone()),
-            Value::List(items) => parts.extend(items),
-            Value::Map(pairs) => parts.extend(pairs.iter().flat_map(|(key, value)| [key, value])),
+    for node in list_nodes(entry.value) {
+        if let Value::Invalid(why) = &node.value {
+            report.error(node.position, why.clone());
         }
     }
 }
 
 /// Reports each value that uses a variable such as `$private_ipv4` whose address is unknown.
 fn report_unknown_addresses(entry: &Entry<'_>, report: &mut Report) {
-    let mut parts = vec![entry.value];
-    while let Some(node) = parts.pop() {
-        match &node.value {
-            Value::Null | Value::Bytes(_) | Value::Invalid(_) => {}
-            Value::List(items) => parts.extend(items),
-            Value::Map(pairs) => parts.extend(pairs.iter().flat_map(|(key, value)| [key, value])),
-            Value::Scalar { text, .. } => {
-                if let Some(kind) = substitute::find_unknown(text) {
-                    let name = kind.name();
-                    let variable = kind.variable();
-                    let message = format!(
-                        "${name} is not known; set {variable} in the environment or in /etc/environment, or \
+    for node in list_nodes(entry.value) {
+        if let Some(kind) = node.scalar().and_then(substitute::find_unknown) {
+            let name = kind.name();
+            let variable = kind.variable();
+            let message = format!(
+                "${name} is not known; set {variable} in the environment or in /etc/environment, or \
                          use --detect-addresses"
-                    );
-                    report.error(node.position.without_column(), message);
-                }
-            }
+            );
+            report.error(node.position.without_column(), message);
         }
     }
+}
+
+/// Lists a node and all nodes within it, including the keys of mappings.
+fn list_nodes(root: &Node) -> Vec<&Node> {
+    let mut nodes = Vec::new();
+    let mut pending = vec![root];
+    while let Some(node) = pending.pop() {
+        nodes.push(node);
+        if let Value::List(items) = &node.value {
+            pending.extend(items);
+        }
+        pending.extend(node.pairs().iter().flat_map(|(key, value)| [key, value]));
+    }
+    nodes
 }

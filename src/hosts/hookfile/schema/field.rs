@@ -132,15 +132,29 @@ fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
     length.filter(|length| *length <= LIMIT_MAX)
 }
 
+/// Returns the items of a list, or any other node as the only item.
+pub fn list_values(node: &Node) -> &[Node] {
+    if let Value::List(items) = &node.value {
+        return items;
+    }
+    std::slice::from_ref(node)
+}
+
+/// Returns the items of a list. Any other node is an error, which says that `what` was expected.
+pub(super) fn list<'n>(node: &'n Node, what: &'static str) -> Result<&'n [Node], Expected> {
+    let Value::List(items) = &node.value else {
+        return expected(what, node);
+    };
+    Ok(items)
+}
+
 /// Parses the `key` setting, which is a single key or a list of keys.
 pub(super) fn keys(
     node: &Node,
     read: Reader<String>,
     is_by_state: bool,
 ) -> Result<Vec<String>, Expected> {
-    let Value::List(items) = &node.value else {
-        return Ok(vec![read(node)?]);
-    };
+    let items = list_values(node);
     if items.len() > 1 && !is_by_state {
         return expected(
             "one key, since a list needs `templates` or `once: true`",

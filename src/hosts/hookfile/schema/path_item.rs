@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::api::is_clean;
-use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::node::Node;
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{self, Expected, as_name, expected, require};
@@ -125,9 +125,7 @@ pub(super) fn files(
     subjects: &[Subject],
     templates: &mut Vec<Template>,
 ) -> Result<Vec<PathItem>, Expected> {
-    let Value::List(nodes) = &node.value else {
-        return expected("a list of files", node);
-    };
+    let nodes = field::list(node, "a list of files")?;
 
     let mut places = PathClaims::default();
     for template in &*templates {
@@ -277,8 +275,9 @@ fn require_true(node: &Node) -> Result<(), Expected> {
 fn link_target(node: &Node) -> Result<PathBuf, Expected> {
     const WHAT: &str = "the path to which the link points, without a template";
     let target = as_name(node).filter(|target| {
-        let has_template = target.contains("{{") || target.contains("{%");
-        target.len() <= LINK_BYTES_MAX && !target.contains(char::is_control) && !has_template
+        target.len() <= LINK_BYTES_MAX
+            && !target.contains(char::is_control)
+            && !template::has_template(target)
     });
     require(target, WHAT, node).map(PathBuf::from)
 }

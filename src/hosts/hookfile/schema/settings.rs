@@ -2,10 +2,10 @@
 //! module does no I/O.
 
 use oxetcd_base::api::is_clean;
-use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::node::Node;
 use oxetcd_template::watched::subject::Subject;
 
-use super::field::{Expected, as_name, as_str, expected, require};
+use super::field::{Expected, as_name, as_str, expected, list_values, require};
 use super::template::WATCHED;
 
 /// The settings that are valid only in a hook with `templates` or `files`.
@@ -65,9 +65,7 @@ impl VarsKey {
 /// Parses the `vars` setting, which is a key or a list of keys. Fails unless the hook watches all
 /// of those keys.
 pub(super) fn vars(node: &Node, subjects: &[Subject]) -> Result<Vec<VarsKey>, Expected> {
-    let Value::List(items) = &node.value else {
-        return Ok(vec![vars_key(node, subjects)?]);
-    };
+    let items = list_values(node);
     if !(1..=VARS_MAX).contains(&items.len()) {
         return expected("from 1 to 64 keys", node);
     }

@@ -159,7 +159,7 @@ pub(super) fn extract(
 /// Replaces top-level settings by those in the entry of `target`. A null removes the setting.
 fn merge_target(hook: &mut Node, targets: &Node, target: Option<&str>) -> Result<(), Expected> {
     let is_selected = |entry: &&Node| {
-        let mut names = entry.get("for").into_iter().flat_map(Node::children);
+        let mut names = list_items(entry, "for");
         target.is_none() || names.any(|name| name.scalar() == target)
     };
     let entry = targets.children().find(is_selected);
@@ -248,9 +248,7 @@ fn at_once(node: &Node) -> Result<AtOnce, Expected> {
 }
 
 fn backends(node: &Node) -> Result<Vec<String>, Expected> {
-    let Value::List(items) = &node.value else {
-        return expected("a list of services", node);
-    };
+    let items = field::list(node, "a list of services")?;
 
     let names = items.iter().map(|item| {
         let name = as_name(item).filter(|name| is_name(name));
@@ -260,9 +258,7 @@ fn backends(node: &Node) -> Result<Vec<String>, Expected> {
 }
 
 fn packages(node: &Node) -> Result<Vec<String>, Expected> {
-    let Value::List(items) = &node.value else {
-        return expected("a list of packages", node);
-    };
+    let items = field::list(node, "a list of packages")?;
 
     let names = items.iter().map(|item| {
         let name = item.scalar().filter(|name| is_package_name(name));

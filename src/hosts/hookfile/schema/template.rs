@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use oxetcd_base::api::is_clean;
-use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::node::Node;
 use oxetcd_template::watched::subject::Subject;
 
 use super::field::{self, Expected, Reader, as_str, expected, require};
@@ -97,9 +97,7 @@ fn quote(path: &str) -> String {
 /// Parses a hook's `templates` setting. Rejects an empty list, and two templates with the same
 /// `dest`.
 pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
-    let Value::List(items) = &node.value else {
-        return expected("a list of templates", node);
-    };
+    let items = field::list(node, "a list of templates")?;
     if items.is_empty() {
         return expected("at least one template", node);
     }
@@ -273,19 +271,26 @@ fn is_plain_path(text: &str) -> bool {
     path.is_absolute()
         && path.components().all(is_plain)
         && path.file_name().is_some()
-        && !text.contains(|letter: char| letter.is_control())
-        && !text.contains("{{")
-        && !text.contains("{%")
+        && !text.contains(char::is_control)
+        && !has_template(text)
 }
 
 pub(super) fn mode(value: &Node) -> Result<u32, Expected> {
-    let digits = as_str(value).filter(|text| {
-        (3..=4).contains(&text.len()) && text.bytes().all(|byte| (b'0'..=b'7').contains(&byte))
-    });
-    match digits.and_then(|digits| u32::from_str_radix(digits, 8).ok()) {
-        Some(mode) => Ok(mode),
-        None => expected("octal permissions in quotes, such as \"0644\"", value),
+    let mode = as_str(value).and_then(parse_mode);
+    require(mode, "octal permissions in quotes, such as \"0644\"", value)
+}
+
+/// Parses permissions of three or four octal digits.
+pub fn parse_mode(text: &str) -> Option<u32> {
+    if !(3..=4).contains(&text.len()) || text.starts_with('+') {
+        return None;
     }
+    u32::from_str_radix(text, 8).ok()
+}
+
+/// Returns whether `text` has the start of an expression or a statement of Jinja.
+pub fn has_template(text: &str) -> bool {
+    text.contains("{{") || text.contains("{%")
 }
 
 pub(super) fn owner(value: &Node) -> Result<String, Expected> {
@@ -293,12 +298,9 @@ pub(super) fn owner(value: &Node) -> Result<String, Expected> {
     let text = number.or_else(|| as_str(value).map(String::from));
     let text = text.unwrap_or_default();
 
-    let is_part =
-        |part: &str| !part.contains(|letter: char| letter.is_whitespace() || letter.is_control());
-    let parts: Vec<&str> = text.split(':').collect();
-    let is_valid = parts.len() <= 2
-        && parts.iter().any(|part| !part.is_empty())
-        && parts.into_iter().all(is_part);
+    let is_blank = |letter: char| letter.is_whitespace() || letter.is_control();
+    let has_name = !matches!(text.as_str(), "" | ":");
+    let is_valid = has_name && text.matches(':').count() <= 1 && !text.contains(is_blank);
 
     if is_valid {
         Ok(text)

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::node::Node;
 use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_template::quote::is_name;
 
-use super::field::{Expected, as_integer, as_name, as_str, expected, require};
+use super::field::{Expected, as_integer, as_name, as_str, expected, list, list_values, require};
 use super::unit_action::UnitAction;
 
 /// The maximum number of names in `services`, and the maximum length of each name. The cluster enforces the same limits.
@@ -77,9 +77,7 @@ pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
     const NAME: &str =
         "the name of a unit, or the NAME in /services/NAME, such as web (no key or pattern)";
 
-    let Value::List(items) = &node.value else {
-        return expected("a list of names such as [web], or [] for none", node);
-    };
+    let items = list(node, "a list of names such as [web], or [] for none")?;
     if items.len() > SERVICES_MAX {
         return expected("at most 64 names", node);
     }
@@ -103,11 +101,7 @@ pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
 pub(super) fn after(node: &Node) -> Result<Vec<String>, Expected> {
     const NAME: &str = "the name of a hook such as tls, not its key or its file";
 
-    let items: Vec<&Node> = if let Value::List(items) = &node.value {
-        items.iter().collect()
-    } else {
-        vec![node]
-    };
+    let items = list_values(node);
     if items.len() > AFTER_MAX {
         return expected("at most 16 names", node);
     }

@@ -1,9 +1,9 @@
 //! The settings `reload` and `restart`, which name units in place of a command. This module does no I/O.
 
-use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::scalar::parse_bool;
 
-use super::field::{Expected, as_name, expected, require};
+use super::field::{Expected, as_name, expected, list_values, require};
 
 const UNITS_MAX: usize = 64;
 const UNIT_BYTES_MAX: usize = 240;
@@ -73,9 +73,7 @@ fn begins_with_escape(text: &str) -> bool {
 
 /// Parses the name of a unit, or a list of names.
 pub(super) fn units(node: &Node) -> Result<Vec<String>, Expected> {
-    let Value::List(items) = &node.value else {
-        return Ok(vec![unit(node)?]);
-    };
+    let items = list_values(node);
     if !(1..=UNITS_MAX).contains(&items.len()) {
         return expected("from 1 to 64 units", node);
     }

@@ -85,7 +85,7 @@ impl<'u, 'a> Unit<'u, 'a> {
                 "the unit has no command; add ExecStart to [Service]",
             ));
         }
-        match self.find_oneshot() {
+        match self.find_type("oneshot") {
             Some(_) if remains => None,
             Some(kind) => Some(kind.report(
                 Check::OneshotUnit,
@@ -144,9 +144,10 @@ impl<'u, 'a> Unit<'u, 'a> {
         flag.is_some_and(|flag| is_true(&flag.value))
     }
 
-    fn find_oneshot(&self) -> Option<&'u Directive<'a>> {
+    /// Returns the setting `Type`, if it has this value.
+    fn find_type(&self, value: &str) -> Option<&'u Directive<'a>> {
         let kind = self.list("Type").pop();
-        kind.filter(|kind| kind.value == "oneshot")
+        kind.filter(|kind| kind.value == value)
     }
 
     fn advise_boot(&self, name: &str) -> String {
@@ -155,10 +156,7 @@ impl<'u, 'a> Unit<'u, 'a> {
     }
 
     fn check_reload(&self, entry: ListedUnit<'_>) -> Option<Problem<'a>> {
-        let has_signal = self
-            .list("Type")
-            .pop()
-            .is_some_and(|kind| kind.value == "notify-reload");
+        let has_signal = self.find_type("notify-reload").is_some();
         if !entry.must_reload || has_signal || !self.list("ExecReload").is_empty() {
             return None;
         }
@@ -167,17 +165,13 @@ impl<'u, 'a> Unit<'u, 'a> {
 
     /// Lists the assignments of `name` since the last empty one, which clears the earlier ones.
     fn list(&self, name: &str) -> Vec<&'u Directive<'a>> {
-        let mut found = Vec::new();
-        for directive in self
-            .directives
+        let mut found = self.directives.clone();
+        found.retain(|directive| directive.name == name);
+        if let Some(reset) = found
             .iter()
-            .filter(|directive| directive.name == name)
+            .rposition(|directive| directive.value.is_empty())
         {
-            if directive.value.is_empty() {
-                found.clear();
-            } else {
-                found.push(*directive);
-            }
+            found.drain(..=reset);
         }
         found
     }

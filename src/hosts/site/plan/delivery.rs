@@ -9,6 +9,7 @@ use oxetcd_hookfile::wanted::Content;
 use super::rendering::{HostRendering, PathState, Probe, Renderer};
 use super::version::Fault;
 use crate::content::{Alteration, HostFile, Reader, Readers, TagSyntax, UnitKind};
+use crate::diagnostic::find_line;
 use crate::supplied::Misreading;
 use crate::{Check, content};
 
@@ -297,8 +298,4 @@ impl Delivery<'_> {
             .service
             .trace(&file.report(check, line, message))
     }
-}
-
-fn find_line(text: &str, is_wanted: impl Fn(&str) -> bool) -> usize {
-    text.lines().position(is_wanted).unwrap_or(0) + 1
 }

@@ -13,6 +13,7 @@ use oxetcd_base::util::unit_file::list_directives;
 use super::unit_kind::UnitKind;
 use super::{HostFile, PLACEHOLDER, Problem};
 use crate::Check;
+use crate::settings::is_identifier;
 
 pub(crate) use marks::{Alteration, Marks, QUOTED_APOSTROPHE};
 pub(crate) use readers::{Reader, Readers, may_be_environment_file};
@@ -135,12 +136,7 @@ fn check_name(line: &str) -> Option<&'static str> {
     if line.is_empty() || name.contains(PLACEHOLDER) {
         return None;
     }
-    let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
-        && name
-            .trim_end()
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if is_name && line.contains('=') {
+    if is_identifier(name.trim_end()) && line.contains('=') {
         return None;
     }
     Some(

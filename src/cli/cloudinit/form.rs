@@ -33,16 +33,12 @@ pub(super) enum GunzipError {
 
 /// Detects the format of a document. Reports an error and returns `None` if the format is not supported.
 pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
-    let content = if is_gzip(bytes) {
-        match gunzip(bytes, DOCUMENT_BYTES_MAX) {
-            Ok(content) => content,
-            Err(error) => {
-                let message = format!("cannot decompress the document: {error}");
-                return report.reject(Position::default(), message);
-            }
+    let content = match unpack(bytes) {
+        Ok(content) => content,
+        Err(error) => {
+            let message = format!("cannot decompress the document: {error}");
+            return report.reject(Position::default(), message);
         }
-    } else {
-        bytes.to_vec()
     };
     if content.len() > DOCUMENT_BYTES_MAX {
         let message = format!("the document is larger than {DOCUMENT_BYTES_MAX} bytes");
@@ -95,22 +91,21 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
 
 /// Returns whether the document starts with the `#cloud-config` line, without validating the rest.
 pub(super) fn is_cloud_config(bytes: &[u8]) -> bool {
-    let content = if is_gzip(bytes) {
-        // Count invalid gzip as a cloud-config, so that `detect` reports the error later.
-        match gunzip(bytes, DOCUMENT_BYTES_MAX) {
-            Ok(content) => content,
-            Err(_) => return true,
-        }
-    } else {
-        bytes.to_vec()
+    // Count invalid gzip as a cloud-config, so that `detect` reports the error later.
+    let Ok(content) = unpack(bytes) else {
+        return true;
     };
 
     let first = content.split(|byte| *byte == b'\n').next();
     first.is_some_and(|line| line.trim_ascii_end() == HEADER.as_bytes())
 }
 
-fn is_gzip(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[0x1f, 0x8b])
+/// Decompresses a document if it begins with the magic number of gzip.
+fn unpack(bytes: &[u8]) -> Result<Vec<u8>, GunzipError> {
+    if bytes.starts_with(&[0x1f, 0x8b]) {
+        return gunzip(bytes, DOCUMENT_BYTES_MAX);
+    }
+    Ok(bytes.to_vec())
 }
 
 fn is_ignition(text: &str) -> bool {
@@ -118,12 +113,7 @@ fn is_ignition(text: &str) -> bool {
         return false;
     };
 
-    config
-        .get("ignitionVersion")
-        .is_some_and(|version| version.is_u64())
-        || config
-            .pointer("/ignition/version")
-            .is_some_and(|version| version.is_string())
+    config["ignitionVersion"].is_u64() || config["ignition"]["version"].is_string()
 }
 
 /// Decompresses gzip data to at most `bytes_max` bytes.

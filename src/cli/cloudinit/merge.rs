@@ -5,7 +5,7 @@ use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::Position;
 
 use super::accounts::Accounts;
-use super::document::{Document, Variable};
+use super::document::Document;
 use super::hook_record::HostHooks;
 use super::substitute;
 
@@ -113,11 +113,7 @@ impl Document {
             && !is_named
             && let Some(name) = name
         {
-            let variable = Variable {
-                value: name.clone(),
-                position: Position::default(),
-            };
-            etcd.values.insert(String::from(NAME), variable);
+            etcd.set(NAME, Some(name.clone()), Position::default());
         }
     }
 }

@@ -8,13 +8,13 @@ use oxetcd_base::yaml::report::Report;
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
 
 use super::addresses::Addresses;
-use super::check::{self, MODE};
+use super::check;
 use super::document::{self, Document, Sections};
 use super::existing_files::{self, Existing, Inspect};
 use super::form::{self, Form};
 use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
-use super::plan::{self, Announcements, File, Notify, Plan, Step};
+use super::plan::{self, Announcements, Notify, Plan, Step};
 use super::{embedded, host_addresses, specifiers, substitute};
 
 /// The options and host state needed to turn a document into a plan.
@@ -157,8 +157,7 @@ pub(super) fn prepare_with(
     plan.add_credentials(&merged.document, read_file, report);
 
     if let Some(text) = &context.environment {
-        let files = &merged.document.write_files;
-        let mut paths = files.iter().filter_map(|file| file.path.as_ref());
+        let mut paths = merged.document.list_paths();
         // Do not export the host's addresses to `/etc/environment` if `write_files` replaces that
         // file, because the document takes precedence.
         if !paths.any(|path| path.value == ENVIRONMENT && !extended.contains(&path.value)) {
@@ -217,13 +216,6 @@ fn write_environment(text: &str, addresses: &Addresses, plan: &mut Plan) {
         return;
     }
 
-    plan.steps
-        .retain(|step| !matches!(step, Step::Write(file) if file.path == ENVIRONMENT));
-    plan.steps.push(Step::Write(File {
-        path: String::from(ENVIRONMENT),
-        content: merged.into_bytes(),
-        mode: MODE,
-        owner: None,
-        notify: Notify::Nothing,
-    }));
+    plan.steps.retain(|step| !step.writes(ENVIRONMENT));
+    plan.write(String::from(ENVIRONMENT), merged, Notify::Nothing);
 }

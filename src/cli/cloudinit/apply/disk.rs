@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
@@ -124,12 +124,8 @@ pub(super) fn parent_of(target: &Path) -> io::Result<&Path> {
 ///
 /// A directory cannot be created, for example because a file is in its place.
 pub(super) fn create_parent_of(target: &Path) -> io::Result<()> {
-    let mut missing: Vec<PathBuf> = Vec::new();
-    let mut above = Some(parent_of(target)?);
-    while let Some(directory) = above.filter(|path| !path.is_dir()) {
-        missing.push(directory.to_path_buf());
-        above = directory.parent();
-    }
+    let ancestors = parent_of(target)?.ancestors();
+    let missing = Vec::from_iter(ancestors.take_while(|path| !path.is_dir()));
 
     for directory in missing.iter().rev() {
         fs::create_dir(directory)?;
@@ -151,8 +147,7 @@ pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
         ));
     }
 
-    let mut above = target.parent();
-    while let Some(ancestor) = above {
+    for ancestor in target.ancestors().skip(1) {
         match fs::symlink_metadata(ancestor) {
             Ok(found) if found.is_dir() => {
                 return access(ancestor, AccessFlags::W_OK)
@@ -162,7 +157,7 @@ pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
                 let message = format!("{} is not a directory", ancestor.display());
                 return Err(io::Error::other(message));
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => above = ancestor.parent(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             // Fail on any other error, because creating directories would not fix it. An example is
             // a path component that is a regular file.
             Err(error) => return Err(error),

@@ -71,11 +71,8 @@ fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
     }
 
     for unit in &checked.units {
-        let mut items = document.units.iter().filter(|item| {
-            let name = item.name.as_ref();
-            name.is_some_and(|name| name.value == unit.name)
-        });
-        let position = items.next().map_or(start, |item| item.position);
+        let item = document.units.iter().find(|item| item.has_name(&unit.name));
+        let position = item.map_or(start, |item| item.position);
         let name = format!("unit {}", unit.name);
         if unit.content.is_some() || unit.mask {
             add(unit.path(), position, name.clone());

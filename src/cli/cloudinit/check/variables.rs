@@ -107,7 +107,7 @@ fn note_missing_join_auth(document: &Document, report: &mut Report) {
 /// daemon would print. Leaves the values unchanged.
 fn check_etcd(document: &Document, report: &mut Report) {
     let etcd = &document.etcd;
-    let lookup = |name: &str| etcd.values.get(name).map(|variable| variable.value.clone());
+    let lookup = |name: &str| etcd.get(name).map(String::from);
     for (name, error) in find_invalid_variables(lookup) {
         if let Some(variable) = etcd.values.get(&name) {
             report.no_start(variable.position, error);
@@ -157,11 +157,7 @@ fn check_etcd(document: &Document, report: &mut Report) {
     // Skip the checks against systemd's sandboxing if the document replaces `etcd.service`, because
     // the replacement may have no sandbox.
     let is_replaced = |unit: &Unit| {
-        let is_etcd = unit
-            .name
-            .as_ref()
-            .is_some_and(|name| name.value == "etcd.service");
-        is_etcd
+        unit.has_name("etcd.service")
             && unit
                 .content
                 .as_ref()

@@ -87,11 +87,7 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
             let value = value(&entry, WHAT, *kind, report);
             variables.set(variable, value.clone(), entry.position);
             values.extend(value.map(|value| (entry.name.clone(), (value, entry.position))));
-        } else if LINKED.contains(&name)
-            || HONOURED.contains(&name)
-            || WITHOUT_EFFECT.contains(&name)
-            || REFUSED.contains(&name)
-        {
+        } else if list_names().contains(&name) {
             let value = value(&entry, WHAT, Kind::Text, report);
             values.extend(value.map(|value| (entry.name.clone(), (value, entry.position))));
         } else {
@@ -366,14 +362,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
         );
     }
 
-    let value = |name: &str| {
-        variables
-            .values
-            .get(name)
-            .map(|variable| variable.value.as_str())
-    };
-    let is_own = |address: &String| Some(address.as_str()) == value("ETCD_PEER_ADDR");
-    let Some((local_member, address)) = members.find_own(value("ETCD_NAME"), is_own) else {
+    let is_own = |address: &String| Some(address.as_str()) == variables.get("ETCD_PEER_ADDR");
+    let Some((local_member, address)) = members.find_own(variables.get("ETCD_NAME"), is_own) else {
         let message = "initial-cluster has neither the name nor the peer address of this member; add it, or correct name";
         return report.error(*position, message);
     };
@@ -385,7 +375,7 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
         return;
     };
 
-    if value("ETCD_PEER_ADDR").is_none() {
+    if variables.get("ETCD_PEER_ADDR").is_none() {
         variables.set("ETCD_PEER_ADDR", Some(address.clone()), *position);
     }
     variables.set("ETCD_CLUSTER_SIZE", Some(list.size.to_string()), *position);

@@ -384,7 +384,7 @@ fn report_unknown_addresses(entry: &Entry<'_>, report: &mut Report) {
             let variable = kind.variable();
             let message = format!(
                 "${name} is not known; set {variable} in the environment or in /etc/environment, or \
-                         use --detect-addresses"
+                 use --detect-addresses"
             );
             report.error(node.position.without_column(), message);
         }

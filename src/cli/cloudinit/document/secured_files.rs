@@ -9,7 +9,6 @@ use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Report, quoted};
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 use oxetcd_system::config::sources::{credentials, protection};
-use oxetcd_system::config::validate::proxy::parse_mode;
 use oxetcd_system::config::{OWN_FOLDER, UNIT_DATA_DIR};
 
 use super::Document;
@@ -54,23 +53,14 @@ pub(crate) fn check_written(
     report: &mut Report,
 ) {
     let exists = |path: &str| read_file(path).is_some();
-    let option = |name: &str| {
-        document
-            .etcd
-            .values
-            .get(name)
-            .map(|variable| variable.value.as_str())
-    };
-    let data = option("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
+    let data = document.etcd.get("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
     let has_data =
         exists(&format!("{data}/member")) || exists(&format!("{data}/{OWN_FOLDER}/member"));
-    let is_worker =
-        option("ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
 
     // Look for missing credential files only on a booted host. During validation or an image build,
     // cloud-init has not written them yet.
     let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
-    if has_data || is_worker || !is_booted {
+    if has_data || document.etcd.is_worker() || !is_booted {
         return;
     }
 

@@ -27,6 +27,12 @@ pub struct Unit {
     pub command: Option<Located<String>>,
 }
 
+impl Unit {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        self.name.as_ref().is_some_and(|own| own.value == name)
+    }
+}
+
 /// An item of a unit's `drop-ins` list, before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DropIn {

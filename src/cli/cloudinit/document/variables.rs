@@ -9,6 +9,7 @@ use oxetcd_base::yaml::scalar::{parse_bool, parse_float, parse_integer};
 use oxetcd_system::config::etcd2;
 use oxetcd_system::config::sources::protection::{self, is_security_key};
 use oxetcd_system::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
+use oxetcd_system::config::validate::proxy::parse_mode;
 
 use super::credentials::{self, Credentials};
 use crate::keys::{SECRETS, has_key, list_names};
@@ -186,11 +187,7 @@ pub(super) fn refuse_unknown(
     known: &[&str],
     report: &mut Report,
 ) {
-    let value = if let Value::Scalar { text, .. } = &entry.value.value {
-        text
-    } else {
-        "..."
-    };
+    let value = entry.value.scalar().unwrap_or("...");
     let has_secret = [entry.written, value]
         .iter()
         .any(|text| redact::message(text) != *text);
@@ -221,10 +218,7 @@ pub(super) fn refuse_ignored_tls(ignored: &Variables, used: &Variables, report: 
             .replace("CLIENT_CERT_AUTH", "CA_FILE")
             .replace("TRUSTED_", "");
         let is_tls = needed.ends_with("_FILE") && !variable.value.is_empty();
-        let is_missing = used
-            .values
-            .get(&needed)
-            .is_none_or(|used| used.value.is_empty());
+        let is_missing = used.get(&needed).is_none_or(str::is_empty);
         if is_tls && is_missing {
             let message = "coreos.etcd2 is ignored because the document has coreos.etcd; move this TLS option there";
             report.error(variable.position, message);
@@ -304,7 +298,17 @@ fn read_table(
 }
 
 impl Variables {
-    pub(super) fn set(&mut self, name: &str, value: Option<String>, position: Position) {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        Some(&self.values.get(name)?.value)
+    }
+
+    /// Returns whether these options of etcd make the host a worker.
+    pub(crate) fn is_worker(&self) -> bool {
+        self.get("ETCD_PROXY")
+            .is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))))
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: Option<String>, position: Position) {
         if let Some(value) = value {
             self.is_set = true;
             let variable = Variable { value, position };
@@ -371,14 +375,18 @@ pub(super) fn value(
     }
 
     let text = entry.value.text(&what, report)?;
-    let plain = matches!(entry.value.value, Value::Scalar { plain: true, .. });
+    let plain = entry.value.plain().is_some();
     let (value, expected) = match kind {
         Kind::Text | Kind::List => return Some(text),
         Kind::Bool => (to_bool(&text), "true or false"),
         Kind::Seconds | Kind::Milliseconds if oxetcd_base::util::duration::parse(&text).is_ok() => {
             return Some(text);
         }
-        Kind::Integer | Kind::Milliseconds => (to_integer(&text, plain), "an integer"),
+        // Truncate a fractional part, as coreos-cloudinit does.
+        Kind::Integer | Kind::Milliseconds => (
+            to_integer(&text, plain).or_else(|| truncate(&text)),
+            "an integer",
+        ),
         Kind::Seconds => (to_number(&text, plain), "a number"),
     };
 
@@ -393,17 +401,6 @@ pub(super) fn value(
             report.warning(entry.position, message);
         }
         return Some(value);
-    }
-
-    // If a whole number is expected but the value has a fractional part, truncate it as
-    // coreos-cloudinit does, and warn.
-    if is_whole && let Some(integer) = truncate(&text) {
-        let message = format!(
-            "{what} is {}, expected {expected}; {integer} is used",
-            quoted(&text)
-        );
-        report.warning(entry.position, message);
-        return Some(integer);
     }
 
     let message = format!("{what} is {}, expected {expected}; ignored", quoted(&text));

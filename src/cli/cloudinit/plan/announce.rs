@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::step::{Enable, Notify, Plan, Step};
+use super::step::{Enable, Notify, Plan};
 use crate::check::{Announcement, Unit, Verb};
 use crate::paths::{self, ANNOUNCE_RECORD};
 use crate::quote;
@@ -31,10 +31,9 @@ impl Plan {
         let path = String::from(ANNOUNCE_RECORD);
         if !wanted.is_empty() {
             let names: String = wanted.iter().map(|item| item.name.clone() + "\n").collect();
-            self.write(path, names.into_bytes(), Notify::Nothing);
+            self.write(path, names, Notify::Nothing);
         } else if !earlier.is_empty() {
-            let notify = Notify::Nothing;
-            self.steps.push(Step::Remove { path, notify });
+            self.remove(path, Notify::Nothing);
         }
 
         for announcement in *wanted {
@@ -50,7 +49,7 @@ impl Plan {
             text.push('\n');
         }
         let notify = Notify::UnitFile(unit.clone());
-        self.write(paths::variables(&unit), text.into_bytes(), notify);
+        self.write(paths::variables(&unit), text, notify);
 
         let service = format!("{name}.service");
         if units
@@ -87,8 +86,7 @@ impl Plan {
         }
 
         for path in files {
-            let notify = Notify::UnitFile(unit.clone());
-            self.steps.push(Step::Remove { path, notify });
+            self.remove(path, Notify::UnitFile(unit.clone()));
         }
         self.queue_unless_listed(unit, Some(Verb::Stop));
     }

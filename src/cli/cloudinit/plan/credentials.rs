@@ -8,7 +8,6 @@ use ring::digest::{SHA256, digest};
 
 use oxetcd_base::yaml::report::{Position, Report};
 use oxetcd_system::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
-use oxetcd_system::config::validate::proxy::parse_mode;
 
 use super::step::{File, Notify, Plan, Step};
 use crate::document::Document;
@@ -49,13 +48,12 @@ impl Plan {
 
         for name in [PEER_SECRET, JOIN_TOKEN, ROLES] {
             let path = format!("{CREDENTIAL_STORE}{name}");
-            let is_written = |step: &Step| matches!(step, Step::Write(file) if file.path == path);
             let Some((position, written)) =
                 find_removal_position(document, name).zip(digests.get(name))
             else {
                 continue;
             };
-            if self.steps.iter().any(is_written) {
+            if self.steps.iter().any(|step| step.writes(&path)) {
                 continue;
             }
 
@@ -66,8 +64,7 @@ impl Plan {
                 report.warning(position, message);
             } else {
                 digests.remove(name);
-                let notify = notify();
-                self.steps.push(Step::Remove { path, notify });
+                self.remove(path, notify());
             }
         }
 
@@ -114,8 +111,7 @@ impl Plan {
     /// Adds a step that writes the cloud-config for `etcd-cloudinit.service` to apply at each boot.
     /// Drops any other planned write to the same file.
     pub(crate) fn write_document(&mut self, text: &str) {
-        self.steps
-            .retain(|step| !matches!(step, Step::Write(file) if file.path == DOCUMENT));
+        self.steps.retain(|step| !step.writes(DOCUMENT));
         self.write_private(DOCUMENT.to_owned(), text, Notify::Nothing);
     }
 
@@ -135,13 +131,12 @@ impl Plan {
 /// `coreos.etcd` but omits the credential. If so, returns the position to use for a warning.
 fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
-    let proxy = values.get("ETCD_PROXY");
-    let is_worker = proxy.is_some_and(|mode| matches!(parse_mode(&mode.value), Ok(Some(_))));
+
     // Keep a member's peer secret on the host even if the document omits it. This lets an operator
     // take the secret out of the user-data after the first boot.
     let is_dropped = document.etcd.is_set
         && !document.credentials.contains_key(name)
-        && (name != PEER_SECRET || is_worker);
+        && (name != PEER_SECRET || document.etcd.is_worker());
     if !is_dropped {
         return None;
     }

@@ -15,7 +15,7 @@ impl Plan {
     pub(super) fn add_files(&mut self, checked: &Checked) {
         if let Some(name) = &checked.hosts {
             let content = format!("127.0.0.1 {name}\n");
-            self.write(String::from(HOSTS), content.into_bytes(), Notify::Nothing);
+            self.write(String::from(HOSTS), content, Notify::Nothing);
         }
 
         for file in &checked.files {

@@ -37,13 +37,11 @@ impl Plan {
         }
 
         for hook in &hooks.write {
-            let content = [hook_record::HEADER, &hook.content].concat().into_bytes();
+            let content = [hook_record::HEADER, &hook.content].concat();
             self.write(paths::hook(&hook.name), content, notify());
         }
         for hook in &hooks.remove {
-            let path = paths::hook(&hook.name);
-            let notify = notify();
-            self.steps.push(Step::Remove { path, notify });
+            self.remove(paths::hook(&hook.name), notify());
         }
 
         // Finalize `HOOK_RECORD`, the list of generated hooks, only after their files are written
@@ -53,10 +51,7 @@ impl Plan {
                 self.write_record(&hooks.write);
             }
         } else if hooks.has_record {
-            self.steps.push(Step::Remove {
-                path: String::from(HOOK_RECORD),
-                notify: Notify::Nothing,
-            });
+            self.remove(String::from(HOOK_RECORD), Notify::Nothing);
         }
 
         self.queue_hook_services(hooks);
@@ -80,11 +75,7 @@ impl Plan {
 
         match &document.hooks_from {
             HooksFrom::OptIn(text) => {
-                self.write(
-                    path,
-                    [OPT_IN_HEADER, text].concat().into_bytes(),
-                    Notify::Nothing,
-                );
+                self.write(path, [OPT_IN_HEADER, text].concat(), Notify::Nothing);
                 self.keep_hook_service_running(document);
             }
             HooksFrom::Absent | HooksFrom::Empty(_) if is_generated => {
@@ -108,13 +99,10 @@ impl Plan {
     /// Plans to start `etcd-hooks.service`, which a host needs for hooks from keys even if it has
     /// no local hooks. Does nothing if `coreos.units` masks that unit or sets a `command` for it.
     fn keep_hook_service_running(&mut self, document: &Document) {
-        let has_command = document.units.iter().any(|unit| {
-            let is_service = unit
-                .name
-                .as_ref()
-                .is_some_and(|name| name.value == HOOKS_SERVICE);
-            is_service && (unit.command.is_some() || unit.mask)
-        });
+        let has_command = document
+            .units
+            .iter()
+            .any(|unit| unit.has_name(HOOKS_SERVICE) && (unit.command.is_some() || unit.mask));
 
         if !has_command {
             self.services
@@ -123,10 +111,10 @@ impl Plan {
         }
     }
 
-    fn write_record<'h>(&mut self, hooks: impl IntoIterator<Item = &'h HookFile>) {
+    fn write_record(&mut self, hooks: &[HookFile]) {
         let text = hook_record::to_text(hooks);
         let path = String::from(HOOK_RECORD);
-        self.write(path, text.into_bytes(), Notify::Nothing);
+        self.write(path, text, Notify::Nothing);
     }
 
     /// Queues the `systemctl` commands that stop the units of removed hooks, and that start,

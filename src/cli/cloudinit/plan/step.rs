@@ -94,6 +94,11 @@ pub enum Step {
 }
 
 impl Step {
+    /// Returns whether the step writes the file at `path`.
+    pub(crate) fn writes(&self, path: &str) -> bool {
+        matches!(self, Self::Write(file) if file.path == path)
+    }
+
     /// Returns the unit or daemon that is affected if this step changes a file.
     pub fn notify(&self) -> Option<Notify> {
         match self {
@@ -140,14 +145,18 @@ pub struct Plan {
 
 impl Plan {
     /// Adds a step that writes a file with mode 0644.
-    pub(super) fn write(&mut self, path: String, content: Vec<u8>, notify: Notify) {
+    pub(crate) fn write(&mut self, path: String, content: impl Into<Vec<u8>>, notify: Notify) {
         self.steps.push(Step::Write(File {
             path,
-            content,
+            content: content.into(),
             mode: MODE,
             owner: None,
             notify,
         }));
+    }
+
+    pub(super) fn remove(&mut self, path: String, notify: Notify) {
+        self.steps.push(Step::Remove { path, notify });
     }
 
     /// Adds `unit` to the units that the plan enables permanently, replacing any earlier entry for

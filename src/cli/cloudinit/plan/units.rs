@@ -24,7 +24,7 @@ impl Plan {
 
         let path = unit.path();
         match &unit.content {
-            Some(content) => self.write(path.clone(), content.clone().into_bytes(), notify.clone()),
+            Some(content) => self.write(path.clone(), content.clone(), notify.clone()),
             None if unit.runtime && !unit.mask => self.steps.push(Step::Unmask {
                 path: path.clone(),
                 unit: name.clone(),
@@ -33,7 +33,7 @@ impl Plan {
         }
         for drop_in in &unit.drop_ins {
             let path = unit.drop_in_path(&drop_in.name);
-            self.write(path, drop_in.content.clone().into_bytes(), notify.clone());
+            self.write(path, drop_in.content.clone(), notify.clone());
         }
         if unit.mask {
             let unit = name.clone();
@@ -64,8 +64,7 @@ impl Plan {
         const ALIAS: &str = "etcd2.service";
         let is_separate_unit = ["/etc", "/run", "/usr/lib", "/lib"].iter().any(|top| {
             let path = format!("{top}/systemd/system/{ALIAS}");
-            let is_written = |step: &Step| matches!(step, Step::Write(file) if file.path == path);
-            self.steps.iter().any(is_written)
+            self.steps.iter().any(|step| step.writes(&path))
                 || read_file(&path).is_some_and(|text| !text.contains(&format!("Alias={ALIAS}")))
         });
 
@@ -101,7 +100,7 @@ impl Plan {
 
             let path = paths::variables(service);
             let unit = String::from(*service);
-            self.write(path, text.into_bytes(), Notify::UnitFile(unit));
+            self.write(path, text, Notify::UnitFile(unit));
             self.restart_if_changed(service);
         }
     }

@@ -46,13 +46,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, SourceError> {
 ///
 /// [`SourceError::Read`]: the file exists and cannot be opened or read.
 pub(super) fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, SourceError> {
-    match read_bounded(path) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(SourceError::Read {
-            path: path.to_path_buf(),
-            error,
-        }),
+    match read(path) {
+        Err(SourceError::Read { error, .. }) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -45,11 +45,8 @@ impl Hook {
 
 impl PathItem {
     pub fn to_copy_source(&self) -> Option<CopySource> {
-        let (PathKind::Copy(key) | PathKind::CopyDir(key)) = &self.kind else {
-            return None;
-        };
         Some(CopySource {
-            key: key.clone(),
+            key: self.source()?.to_owned(),
             is_directory: matches!(self.kind, PathKind::CopyDir(_)),
         })
     }

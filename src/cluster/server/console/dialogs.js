@@ -57,12 +57,17 @@ export async function createKey(directory) {
   });
 }
 
+/** Fill the dialog that confirms a deletion. */
+export function describeDeletion(title, key, note = '') {
+  setText(byId('delete-title'), title);
+  setText(byId('delete-what'), key);
+  setText(byId('delete-below'), note);
+}
+
 /** Delete a key as it was seen, and go to its directory. */
 export async function deleteKey(node) {
   let seen = node;
-  setText(byId('delete-title'), 'Delete key');
-  setText(byId('delete-what'), node.key);
-  setText(byId('delete-below'), '');
+  describeDeletion('Delete key', node.key);
   await ask('delete', async () => {
     try {
       await write('DELETE', node.key, { prevIndex: seen.modifiedIndex });
@@ -78,9 +83,7 @@ export async function deleteKey(node) {
 
 /** Delete a directory with everything below it, and go to the one above. */
 export async function deleteDirectory(directory) {
-  setText(byId('delete-title'), 'Delete directory');
-  setText(byId('delete-what'), directory);
-  setText(byId('delete-below'), 'Counting the keys below it.');
+  describeDeletion('Delete directory', directory, 'Counting the keys below it.');
   const count = (node) => (node.nodes ?? []).reduce((sum, below) => sum + count(below), node.dir ? 0 : 1);
   read(directory, { recursive: true, hidden: true }).then(
     ({ node }) => setText(byId('delete-below'), `This deletes ${formatPlural(count(node), 'key')} below it.`),

@@ -29,6 +29,17 @@ export function showMessage(target, message) {
   target.hidden = !message;
 }
 
+/** Call `save` when a form is submitted, which Ctrl+Enter does too. */
+export function whenSubmitted(form, save) {
+  form.addEventListener('submit', (event) => {
+    event.preventDefault();
+    save();
+  });
+  form.addEventListener('keydown', (event) => {
+    if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) form.requestSubmit();
+  });
+}
+
 /** An integer with separators. */
 export const formatCount = (number) => number.toLocaleString('en');
 

@@ -4,7 +4,7 @@
 // changed meanwhile, and the user decides.
 
 import { COMPARE_FAILED, KEY_NOT_FOUND, read, write } from './api.js';
-import { byId, element, setText, showMessage } from './dom.js';
+import { byId, element, setText, showMessage, whenSubmitted } from './dom.js';
 import { parseJson, showDifference } from './value.js';
 
 /** What the API sends for bytes that are not UTF-8. */
@@ -22,13 +22,7 @@ export class Editor {
   /** `actions.saved(event)` is called after a change, `actions.closed()` when the form is to be hidden. */
   constructor(actions) {
     this.#actions = actions;
-    byId('edit').addEventListener('submit', (event) => {
-      event.preventDefault();
-      this.#save();
-    });
-    byId('edit').addEventListener('keydown', (event) => {
-      if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) byId('edit').requestSubmit();
-    });
+    whenSubmitted(byId('edit'), () => this.#save());
     byId('edit-cancel').addEventListener('click', () => actions.closed());
     byId('edit-ttl').addEventListener('input', () => { this.#ttlIsOwn = true; });
     byId('edit-value').addEventListener('input', () => this.#checkJson());

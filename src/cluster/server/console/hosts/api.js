@@ -88,8 +88,8 @@ import { createRecorded, readRecorded } from '../recorded.js';
 /** The time limit of a request, in milliseconds. The member first asks the others. */
 const TIMEOUT = 10_000;
 
-/** @type {(path: string) => Promise<any>} */
-const read = async (path) => (await send(path, { signal: AbortSignal.timeout(TIMEOUT) })).json();
+/** @type {(path: string, options?: object) => Promise<any>} */
+export const read = async (path, options) => (await send(path, { ...options, signal: AbortSignal.timeout(TIMEOUT) })).json();
 
 /** @type {() => Promise<Fleet>} */
 export const readFleet = () => read('/v2/fleet');

@@ -1,12 +1,12 @@
 // @ts-check
 // The list of changes. Each outcome and each host's stage is shown as the cluster has recorded it.
 
-import { send } from '../api.js';
 import { element, formatCount, formatPlural } from '../dom.js';
 import { describeOutcome } from '../outcome.js';
 import { createAuthor, createTime, describeAction } from '../recorded.js';
 import { fromText, toDisplay } from '../v3/bytes.js';
-import { createLines, createMark, toHash } from './elements.js';
+import { read } from './api.js';
+import { createCells, createHead, createLines, createMark, toHash } from './elements.js';
 import { labelHost } from './names.js';
 import { nameSteps } from './steps.js';
 
@@ -24,9 +24,6 @@ const PAGE = 20;
 /** The number of a change's hooks that are shown without a click. */
 const HOOKS_MAX = 6;
 
-/** The time limit of a request, in milliseconds. */
-const TIMEOUT = 10_000;
-
 /** @type {Record<string, import('./api.js').Level>} The marks of outcomes and stages. Any other gets a neutral one. */
 const MARKS = {
   succeeded: 'ok', applied: 'ok', failed: 'problem', unable: 'problem', 'rolling-back': 'problem', halted: 'warning', silent: 'warning',
@@ -34,9 +31,6 @@ const MARKS = {
 
 /** The stages that are listed first, so that they stay in sight in a large fleet. */
 const PROMINENT = ['failed', 'unable', 'rolling-back', 'changing', 'observing', 'silent'];
-
-/** @type {(path: string, options?: object) => Promise<any>} */
-const read = async (path, options) => (await send(path, { ...options, signal: AbortSignal.timeout(TIMEOUT) })).json();
 
 /**
  * Reads the latest changes, or those before an ID. The hooks of a finished change are taken from `known`.
@@ -74,11 +68,10 @@ async function readHooks({ id, outcome }, known) {
  */
 export function createChanges({ changes, more }, { before }, wanted) {
   const rows = changes.map(createRow).filter((row) => row.textContent?.toLowerCase().includes(wanted));
-  const head = element('tr', {}, ...COLUMNS.map((title) => element('th', { scope: 'col' }, title)));
 
   const nodes = [];
   if (before) nodes.push(element('p', { class: 'empty' }, element('a', { href: '#changes' }, 'Latest changes')));
-  if (rows.length > 0) nodes.push(element('table', {}, element('thead', {}, head), element('tbody', {}, ...rows)));
+  if (rows.length > 0) nodes.push(element('table', {}, createHead(COLUMNS), element('tbody', {}, ...rows)));
   if (more) {
     const href = toHash({ list: 'changes', before: String(changes.at(-1)?.id) });
     nodes.push(element('p', { class: 'empty' }, element('a', { href, rel: 'next' }, 'Older changes')));
@@ -101,7 +94,7 @@ function createRow(change) {
     'tr',
     { 'data-change': id },
     element('th', { scope: 'row' }, element('strong', {}, id), ' ', element('bdi', { class: 'hint' }, describeAction(change))),
-    ...cells.map((cell, index) => element('td', { 'data-column': COLUMNS[index + 1] }, cell)),
+    ...createCells(COLUMNS, cells),
   );
 }
 

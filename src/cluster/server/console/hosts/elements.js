@@ -36,6 +36,18 @@ export const createMark = (level, ...content) => element('span', { class: 'mark'
  */
 export const createLines = (lines) => (lines.length > 0 ? element('ul', {}, ...lines.map((line) => element('li', {}, line))) : null);
 
+/** @type {(columns: string[]) => HTMLElement} */
+export const createHead = (columns) => element('thead', {}, element('tr', {}, ...columns.map((title) => element('th', { scope: 'col' }, title))));
+
+/**
+ * Creates the cells of a row after its heading.
+ * @type {(columns: string[], cells: (Content | undefined)[]) => HTMLElement[]}
+ */
+export const createCells = (columns, cells) => cells.map((cell, index) => element('td', { 'data-column': columns[index + 1] }, cell || null));
+
+/** @type {<T extends {level: string}>(subjects: T[]) => T[]} */
+export const sortByLevel = (subjects) => ['problem', 'warning', 'ok'].flatMap((level) => subjects.filter((subject) => subject.level === level));
+
 /**
  * Creates the table of a list.
  * @type {(list: List, place: Place) => HTMLElement}
@@ -46,12 +58,12 @@ export function createTable({ columns, groups }, place) {
     'tr',
     { 'data-host': host, 'aria-current': host === place.host ? 'true' : null },
     element('th', { scope: 'row' }, createMark(level, element('a', { href: toHash({ ...place, host }) }, host))),
-    ...cells.map((cell, index) => element('td', { 'data-column': columns[index + 1] }, cell || null)),
+    ...createCells(columns, cells),
   );
   return element(
     'table',
     {},
-    element('thead', {}, element('tr', {}, ...columns.map((title) => element('th', { scope: 'col' }, title)))),
+    createHead(columns),
     ...groups.map(({ title, rows }) => element(
       'tbody',
       {},

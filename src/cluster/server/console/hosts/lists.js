@@ -2,7 +2,7 @@
 // The lists of hosts, announcers and locks, made of the hosts' reports.
 
 import { element, formatCount, formatPlural, formatSeconds } from '../dom.js';
-import { createLines, createMark } from './elements.js';
+import { createLines, createMark, sortByLevel } from './elements.js';
 import { MACHINE_ID } from './names.js';
 
 /**
@@ -33,8 +33,7 @@ export const createItem = ({ name, state, level }) => createMark(level, element(
  * @returns {List}
  */
 export function listHosts(hosts) {
-  const sorted = ['problem', 'warning', 'ok'].flatMap((level) => hosts.filter((host) => host.level === level));
-  const rows = sorted.map((host) => {
+  const rows = sortByLevel(hosts).map((host) => {
     // The other problems are those of the items in the next cells.
     const problems = host.problems.filter(({ check }) => !['hook', 'service', 'lock'].includes(check));
     const status = [

@@ -2,7 +2,7 @@
 // The view of the services. The member computes it, so that "etcdctl status SITE" says the same.
 
 import { element, formatCount, formatPlural } from '../dom.js';
-import { createMark, toHash } from './elements.js';
+import { createCells, createHead, createMark, sortByLevel, toHash } from './elements.js';
 import { createLog } from './log.js';
 import { labelHost } from './names.js';
 import { createAdvice } from './waits.js';
@@ -13,7 +13,6 @@ import { createAdvice } from './waits.js';
  */
 
 const COLUMNS = ['Service', 'Condition', 'Healthy', 'Applied', 'Hosts'];
-const LEVELS = ['problem', 'warning', 'ok'];
 
 /** The states that get a green mark. Any other state without a fault gets a neutral one. */
 const GOOD = ['healthy', 'applied'];
@@ -23,9 +22,6 @@ const HOSTS_MAX = 8;
 
 /** @type {(subject: {level: import('./api.js').Level, state: string}) => import('./api.js').Level | 'unknown'} */
 const toMarkLevel = ({ level, state }) => (level === 'ok' && !GOOD.includes(state) ? 'unknown' : level);
-
-/** @type {<T extends {level: string}>(subjects: T[]) => T[]} */
-const sortByLevel = (subjects) => LEVELS.flatMap((level) => subjects.filter((subject) => subject.level === level));
 
 /**
  * Creates the findings and the table, as far as they contain the lower-case text `wanted`.
@@ -38,10 +34,9 @@ export function createServices({ services, findings }, wanted) {
   const rows = sortByLevel(services).map(createRow).filter(matches);
   if (items.length + rows.length === 0) return [];
 
-  const head = element('tr', {}, ...COLUMNS.map((title) => element('th', { scope: 'col' }, title)));
   return [
     element('ul', { class: 'findings', 'aria-label': 'Faults and changes' }, ...items),
-    element('table', {}, element('thead', {}, head), element('tbody', {}, ...rows)),
+    element('table', {}, createHead(COLUMNS), element('tbody', {}, ...rows)),
   ];
 }
 
@@ -77,7 +72,7 @@ function createRow(service) {
     'tr',
     { 'data-service': name },
     element('th', { scope: 'row' }, title),
-    ...cells.map((cell, index) => element('td', { 'data-column': COLUMNS[index + 1] }, cell)),
+    ...createCells(COLUMNS, cells),
   );
 }
 

@@ -1,8 +1,8 @@
 // @ts-check
 // Creating, changing and deleting a key. Each write is guarded by the revision of the key that the user has seen.
 
-import { ask } from '../dialogs.js';
-import { byId, element, setText, showMessage } from '../dom.js';
+import { ask, describeDeletion } from '../dialogs.js';
+import { element, showMessage, whenSubmitted } from '../dom.js';
 import { showDifference } from '../value.js';
 import { messageOf, writeKey } from './api.js';
 import { fromEscaped, fromText, toDisplay, toEscaped, toText } from './bytes.js';
@@ -79,9 +79,7 @@ export async function createKey(prefix) {
  */
 export function deleteKey(shown) {
   let seen = shown;
-  setText(byId('delete-title'), 'Delete key');
-  setText(byId('delete-what'), toEscaped(shown.key));
-  setText(byId('delete-below'), '');
+  describeDeletion('Delete key', toEscaped(shown.key));
   return ask('delete', async () => {
     const { current } = await writeKey(shown.key, seen, null);
     if (!current) return;
@@ -101,14 +99,7 @@ export class Editor {
   /** @param {() => void} close Called when the form is saved or cancelled. */
   constructor(close) {
     this.#close = close;
-    const form = typed('edit', HTMLFormElement);
-    form.addEventListener('submit', (event) => {
-      event.preventDefault();
-      this.#save();
-    });
-    form.addEventListener('keydown', (event) => {
-      if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) form.requestSubmit();
-    });
+    whenSubmitted(part('edit'), () => this.#save());
     part('edit-cancel').addEventListener('click', close);
   }
 

@@ -107,8 +107,11 @@ impl Administration {
     /// - [`Refusal::Unavailable`]: there was no leader that could do it in time; it may still happen.
     pub async fn remove(&self, name: &str, is_forwarded: bool) -> Result<(), Refusal> {
         self.catch_up().await?;
-        let member = self.find_member(|member| member.name == name);
-        let id = member.map(|member| member.id);
+        let id = {
+            let store = &self.handle.applied().store;
+            let member = store.members().find(|member| member.name == name);
+            member.map(|member| member.id)
+        };
         let id = id.ok_or(Refusal::UnknownMember)?;
         self.remove_member(id, is_forwarded).await
     }
@@ -120,7 +123,7 @@ impl Administration {
     /// The errors of [`Administration::remove`].
     pub async fn remove_id(&self, id: MemberId) -> Result<(), Refusal> {
         self.catch_up().await?;
-        let member = self.find_member(|member| member.id == id);
+        let member = self.find_member(id);
         if member.is_none() && self.handle.applied().store.permit(id).is_some() {
             return self.change_member(&MemberChange::Remove(id)).await;
         }
@@ -165,10 +168,10 @@ impl Administration {
     }
 
     async fn remove_member(&self, id: MemberId, is_forwarded: bool) -> Result<(), Refusal> {
-        let removed = self.find_member(|member| member.id == id);
+        let removed = self.find_member(id);
         let attempt = || async {
             // An earlier attempt may have removed it without a response.
-            let Some(member) = self.find_member(|member| member.id == id) else {
+            let Some(member) = self.find_member(id) else {
                 return Ok(());
             };
             match self.find_leader(is_forwarded)? {
@@ -232,7 +235,7 @@ impl Administration {
             let applied = self.handle.applied();
             (applied.raft_status.role, applied.raft_status.leader)
         };
-        match leader.and_then(|id| self.find_member(|member| member.id == id)) {
+        match leader.and_then(|id| self.find_member(id)) {
             _ if role == Role::Leader => Ok(Leader::ThisMember),
             Some(leader) if is_forwarded => Err(Refusal::NotLeader {
                 leader: Some(leader.peer_url),
@@ -242,13 +245,8 @@ impl Administration {
         }
     }
 
-    fn find_member(&self, matches: impl Fn(&Member) -> bool) -> Option<Member> {
-        let applied = self.handle.applied();
-        applied
-            .store
-            .members()
-            .find(|member| matches(member))
-            .cloned()
+    fn find_member(&self, id: MemberId) -> Option<Member> {
+        self.handle.applied().store.member(id).cloned()
     }
 
     /// Waits until everything committed before now is applied here.

@@ -11,6 +11,7 @@ use oxetcd_system::host::{Failure, exit, memory, signals, stderr, systemd};
 use oxetcd_system::net::tls::{self, Acceptor, Connector};
 
 use super::Service;
+use crate::server::daemon;
 
 /// Runs `etcd-discovery`.
 pub fn main() -> ExitCode {
@@ -53,12 +54,7 @@ pub fn main() -> ExitCode {
 /// The errors of [`Service::start`] and [`Service::run`], and [`Failure::Other`]: the runtime or the signal handlers
 /// cannot be set up.
 pub(crate) fn run_until_signal(config: DiscoveryConfig) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Runtime::new()
-        .map_err(|error| format!("cannot start the async runtime: {error}"))?;
-    let result = runtime.block_on(serve(config));
-    // Responses to clients that do not read are not waited for.
-    runtime.shutdown_background();
-    result
+    daemon::block_on(serve(config))
 }
 
 async fn serve(config: DiscoveryConfig) -> Result<(), Failure> {

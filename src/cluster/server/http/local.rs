@@ -6,14 +6,13 @@ use hyper::{Method, Request};
 
 use oxetcd_fleet::contact::CONTACT_PATH;
 use oxetcd_fleet::report::own::Reporter;
-use oxetcd_fleet::report::{OWN_REPORT_PATH, STATUS_PATH, WITHOUT_HOOKS, to_json};
+use oxetcd_fleet::report::{ITEMS_BYTES_MAX, OWN_REPORT_PATH, STATUS_PATH, WITHOUT_HOOKS, to_json};
 
 use super::auth::caller::{is_from_here, is_via_proxy};
 use super::http1::body;
 use super::ops::contact;
 use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
-use super::v2::fleet::LIMITS;
 use super::{Endpoint, Source};
 
 /// Handles a request of root, or of the user of this daemon, who could replace the daemon anyway.
@@ -47,7 +46,7 @@ pub(super) async fn handle(
 }
 
 async fn push(reporter: &Reporter, request: &mut Request<Incoming>) -> Reply {
-    let json = match body::whole(request, &LIMITS).await {
+    let json = match body::read_message(request, ITEMS_BYTES_MAX).await {
         Ok(json) => json,
         Err(rejection) => return reply::rejected(rejection, 0),
     };

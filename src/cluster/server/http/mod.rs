@@ -16,7 +16,7 @@ mod ops;
 pub mod port;
 pub(crate) mod proxy;
 mod renewals;
-mod reply;
+pub(crate) mod reply;
 mod route;
 mod standby;
 mod starting;
@@ -280,7 +280,10 @@ impl ApiState {
             Route::Fleet if request.method() == Method::PUT => {
                 Box::pin(v2::fleet::store(self, port, source, request)).await
             }
-            Route::Site(route) => Box::pin(v2::sites::handle(self, route, caller, request)).await,
+            Route::Site(route) => {
+                let result = Box::pin(v2::sites::respond(self, route, caller, request)).await;
+                v2::history::to_reply(result)
+            }
             Route::Failures => {
                 let query = request.uri().query();
                 let reader = v2::fleet::to_reader(&caller, request);
@@ -379,8 +382,10 @@ impl ApiState {
     ) -> Result<(), Reply> {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
         let changes_cluster = route.need(request.method()) == Some(Need::ChangeCluster) && !reads;
+        // A backup has every write that was acknowledged before the request, unless it is local.
         let needs_latest = matches!(route, Route::Auth(_) | Route::History(_) | Route::Site(_))
-            || matches!(route, Route::Backup) && !v2::backup::is_local(request.uri().query())
+            || matches!(route, Route::Backup)
+                && !params::has_pair(request.uri().query(), "local=true")
             || changes_cluster;
         if !needs_latest {
             return Ok(());

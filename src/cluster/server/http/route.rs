@@ -12,7 +12,7 @@ use oxetcd_fleet::report::inputs::{RENDERING_HOOKS_PATH, UNCHECKED_HOOKS_PATH};
 use oxetcd_fleet::report::{
     ACTIVITY_PATH, FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH,
 };
-use oxetcd_lifecycle::membership::api::{PeerPage, TAKEOVER_PATH};
+use oxetcd_lifecycle::membership::api::{PeerPage, TAKEOVER_PATH, part};
 use oxetcd_lifecycle::membership::enrolment::ENROLMENT_PATH;
 use oxetcd_store::count_names;
 
@@ -249,12 +249,6 @@ pub(super) fn peer(path: &str) -> Option<Route<'_>> {
         ENROLMENT_PATH => Some(Route::Enrolment),
         _ => PeerPage::parse(path).map(Route::Peer),
     }
-}
-
-/// Returns the one part of the path between `before` and `after`.
-fn part<'a>(path: &'a str, before: &str, after: &str) -> Option<&'a str> {
-    let part = path.strip_prefix(before)?.strip_suffix(after)?;
-    (!part.is_empty() && !part.contains('/')).then_some(part)
 }
 
 impl Route<'_> {

@@ -102,14 +102,13 @@ impl StandbyPages {
             Ok(path) => path,
             Err(rejection) => return reply::rejected(rejection, 0),
         };
-        if let (Port::Client, Some(endpoint)) = (port, MonitoringRoute::parse(&path)) {
+        if let (Port::Client | Port::Monitoring, Some(endpoint)) =
+            (port, MonitoringRoute::parse(&path))
+        {
             return self.monitor(endpoint, request).await;
         }
         match port {
-            Port::Monitoring => match MonitoringRoute::parse(&path) {
-                Some(endpoint) => self.monitor(endpoint, request).await,
-                None => reply::not_found(),
-            },
+            Port::Monitoring => reply::not_found(),
             Port::Client if self.forwards(source, &path) => self.forward(source, request).await,
             Port::Client => self.redirect(request),
             Port::Peer(peer) => match PeerPage::parse(&path) {
@@ -163,17 +162,12 @@ impl StandbyPages {
         } else {
             Some("no leader is known".to_owned())
         };
-        match endpoint {
-            MonitoringRoute::Health => self.health(fault, request.uri().query()),
-            MonitoringRoute::Metrics
-            | MonitoringRoute::Live
-            | MonitoringRoute::LiveCheck
-            | MonitoringRoute::Ready
-            | MonitoringRoute::ReadyCheck(_) => {
-                let ready = Check::new("leader", fault);
-                monitoring::server(&self.policy, endpoint, request, ready).await
-            }
+        if endpoint == MonitoringRoute::Health {
+            return self.health(fault, request.uri().query());
         }
+
+        let ready = Check::new("leader", fault);
+        monitoring::server(&self.policy, endpoint, request, ready).await
     }
 
     /// Returns the response to `/health`.

@@ -77,9 +77,14 @@ pub(crate) fn run_until_signal(
     // variables, and changing the environment is not thread-safe.
     let sockets = Sockets::inherited()?;
 
+    block_on(serve(config, sockets, logging, read))
+}
+
+/// Runs a daemon's main task in a new runtime.
+pub(crate) fn block_on(serving: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Runtime::new()
         .map_err(|error| format!("cannot start the async runtime: {error}"))?;
-    let result = runtime.block_on(serve(config, sockets, logging, read));
+    let result = runtime.block_on(serving);
 
     // Do not wait for the remaining tasks, because a client that does not read its response could block the exit.
     runtime.shutdown_background();
@@ -398,16 +403,12 @@ fn describe(condition: &Condition) -> Status {
 fn describe_member(view: &AppliedState) -> Status {
     let status = &view.raft_status;
     let members = view.configuration.voters.len();
-    let leader = view
-        .store
-        .members()
-        .find(|member| Some(member.id) == status.leader)
-        .map(|member| member.name.as_str());
+    let leader = status.leader.and_then(|id| view.store.member(id));
 
     let mut role = match (status.role, status.leader, leader) {
         (Role::Leader, _, _) => format!("{LEADER} of {members}"),
         (Role::Follower | Role::Candidate, Some(_), Some(leader)) => {
-            format!("{FOLLOWER} of {leader}, one of {members}")
+            format!("{FOLLOWER} of {}, one of {members}", leader.name)
         }
         (Role::Follower | Role::Candidate, Some(_), None) => {
             format!("{FOLLOWER}, one of {members}")

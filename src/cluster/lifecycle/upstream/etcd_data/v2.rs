@@ -9,6 +9,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use oxetcd_base::util::lossy::lossy;
 use oxetcd_client::clean_key;
 
 use super::message::{ConfChange, V2Request, WrappedV2};
@@ -236,12 +237,7 @@ fn widen(bytes: &[u8]) -> String {
 fn to_text(widened: &str) -> String {
     let narrow = |character| u8::try_from(character).unwrap_or(u8::MAX);
     let bytes: Vec<u8> = widened.chars().map(narrow).collect();
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
-    }
-    text
+    lossy(&bytes).into_owned()
 }
 
 fn removed_key(id: u64) -> String {

@@ -3,16 +3,28 @@
 
 pub mod peer;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use hyper::Method;
+use serde::Serialize;
 
-use oxetcd_base::cluster::{Member, MemberId, Refusal};
+use oxetcd_base::cluster::Refusal;
 use oxetcd_lifecycle::membership::api::PeerPage;
 
 use super::ops::status;
 use super::reply::{self, Reply};
-use super::v2::json;
+use super::v2::about::list_members;
 use super::{ApiState, Port};
+
+/// A member in the form of etcd 0.4.
+#[derive(Serialize)]
+struct MachineJson {
+    name: String,
+    state: &'static str,
+    #[serde(rename = "clientURL")]
+    client_url: String,
+    #[serde(rename = "peerURL")]
+    peer_url: String,
+}
 
 /// Handles a request for an endpoint of the peer port, with the body of a `PUT`.
 pub(super) async fn handle(
@@ -23,12 +35,12 @@ pub(super) async fn handle(
     body: Bytes,
 ) -> Reply {
     match route {
-        PeerPage::Name => name(api),
+        PeerPage::Name => reply::text(api.member.name.clone()),
         PeerPage::Version => version(),
         PeerPage::VersionCheck(version) => version_check(version),
-        PeerPage::ClientUrl => client_url(api),
+        PeerPage::ClientUrl => reply::text(api.member.client_url.clone()),
         PeerPage::Settings => settings(api, method, body).await,
-        PeerPage::Members => members(api),
+        PeerPage::Members => reply::json_line(&list_machines(api)),
         PeerPage::Member(name) => member(api, name, method).await,
         PeerPage::Remove(name) => remove(api, name).await,
         PeerPage::Hash => hash(api),
@@ -38,11 +50,6 @@ pub(super) async fn handle(
             Port::Peer(peer) => peer.member_list(),
         },
     }
-}
-
-/// This member's name.
-fn name(api: &ApiState) -> Reply {
-    reply::text(api.member.name.clone())
 }
 
 /// Returns the version of 0.4's peer protocol, which tools ask for.
@@ -57,11 +64,6 @@ fn version_check(version: &str) -> Reply {
         Ok(_) => reply::forbidden(),
         Err(_) => reply::not_found(),
     }
-}
-
-/// Returns the URL of this member's client port.
-fn client_url(api: &ApiState) -> Reply {
-    reply::text(api.member.client_url.clone())
 }
 
 /// Returns the cluster's settings, after a change if the request asks for one.
@@ -79,35 +81,13 @@ async fn settings(api: &ApiState, method: &Method, json: Bytes) -> Reply {
     reply::json(format!("{settings}\n"))
 }
 
-/// Returns all members.
-fn members(api: &ApiState) -> Reply {
-    let (mut members, leader) = members_and_leader(api);
-    members.sort_by(|one, other| one.name.cmp(&other.name));
-    let mut out = BytesMut::with_capacity(256);
-    out.put_u8(b'[');
-    for (position, member) in members.iter().enumerate() {
-        if position > 0 {
-            out.put_u8(b',');
-        }
-        write_member(&mut out, member, leader);
-    }
-    out.extend_from_slice(b"]\n");
-    reply::json(out.freeze())
-}
-
 /// Returns or removes one member.
 async fn member(api: &ApiState, name: &str, method: &Method) -> Reply {
     if *method == Method::DELETE {
         return remove(api, name).await;
     }
-    let (members, leader) = members_and_leader(api);
-    match members.iter().find(|member| member.name == name) {
-        Some(member) => {
-            let mut out = BytesMut::with_capacity(256);
-            write_member(&mut out, member, leader);
-            out.put_u8(b'\n');
-            reply::json(out.freeze())
-        }
+    match list_machines(api).iter().find(|member| member.name == name) {
+        Some(member) => reply::json_line(member),
         None => reply::refused_change(&Refusal::UnknownMember, &key(name), api.index()),
     }
 }
@@ -127,41 +107,25 @@ fn hash(api: &ApiState) -> Reply {
         (view.store.clone(), view.position())
     };
     let hash = store.hash();
-    let mut out = BytesMut::new();
-    out.extend_from_slice(b"{\"index\":");
-    json::integer(&mut out, position.raft_index);
-    out.extend_from_slice(b",\"etcdIndex\":");
-    json::integer(&mut out, position.index);
-    out.extend_from_slice(b",\"hash\":");
-    json::string(&mut out, format!("{hash:016x}").as_bytes());
-    out.extend_from_slice(b"}\n");
-    reply::json(out.freeze())
+    reply::json(format!(
+        "{{\"index\":{},\"etcdIndex\":{},\"hash\":\"{hash:016x}\"}}\n",
+        position.raft_index, position.index
+    ))
 }
 
-fn members_and_leader(api: &ApiState) -> (Vec<Member>, Option<MemberId>) {
-    let view = api.service.applied();
-    (
-        view.store.members().cloned().collect(),
-        view.raft_status.leader,
-    )
-}
-
-fn write_member(out: &mut BytesMut, member: &Member, leader: Option<MemberId>) {
-    let state = if leader == Some(member.id) {
-        "leader"
-    } else {
-        "follower"
-    };
-    for (before, text) in [
-        ("{\"name\":", member.name.as_str()),
-        (",\"state\":", state),
-        (",\"clientURL\":", &member.client_url),
-        (",\"peerURL\":", &member.peer_url),
-    ] {
-        out.extend_from_slice(before.as_bytes());
-        json::string(out, text.as_bytes());
-    }
-    out.put_u8(b'}');
+fn list_machines(api: &ApiState) -> Vec<MachineJson> {
+    let (members, leader) = list_members(api);
+    let machines = members.into_iter().map(|member| MachineJson {
+        name: member.name,
+        state: if leader == Some(member.id) {
+            "leader"
+        } else {
+            "follower"
+        },
+        client_url: member.client_url,
+        peer_url: member.peer_url,
+    });
+    machines.collect()
 }
 
 /// Returns the member's key in the tree.

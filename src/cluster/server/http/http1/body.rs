@@ -275,6 +275,19 @@ pub(crate) async fn whole(
     body.unwrap_or(Err(Rejection::Slow))
 }
 
+/// Reads the body of a host's message, whose limits do not depend on the options for clients.
+pub(crate) async fn read_message(
+    request: &mut hyper::Request<Incoming>,
+    value_bytes: usize,
+) -> Result<Bytes, Rejection> {
+    let limits = Limits {
+        read: Duration::from_secs(10),
+        write: Duration::ZERO,
+        value_bytes,
+    };
+    whole(request, &limits).await
+}
+
 /// Skips the rest of a request of HTTP/2 that was refused. Otherwise its stream is reset, and curl then drops the response.
 pub(crate) async fn discard(body: &mut Incoming) {
     let skip = async { while let Ok(Some(_)) = next(body).await {} };

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
@@ -11,7 +10,7 @@ use oxetcd_store::Alarm;
 
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
-use crate::http::v2::json;
+use crate::http::v2::{json, params};
 
 /// The version of oxetcd.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -135,8 +134,7 @@ fn is_from_etcd3(api: &ApiState) -> bool {
 
 /// Returns whether a request for `/health` is etcd's liveness probe, which does not depend on other members.
 pub(crate) fn is_serializable(query: Option<&str>) -> bool {
-    let mut parameters = query.unwrap_or_default().split('&');
-    parameters.any(|parameter| parameter == "serializable=true")
+    params::has_pair(query, "serializable=true")
 }
 
 /// Returns whether an `exclude` parameter names this check or alarm, or etcd's check for the same. It may be repeated, or
@@ -320,9 +318,7 @@ pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
         etcd_index,
         votes,
     };
-    let mut json = json::encode(&health);
-    json.put_u8(b'\n');
-    reply::health(is_healthy, BytesMut::freeze(json))
+    reply::health(is_healthy, json::encode_line(&health))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
-use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_base::cluster::{ClusterVersion, Member};
 use oxetcd_base::metrics::{Format, Sample, WAL_WRITES, rare};
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::report::view::{Check, Host, Presence};
@@ -75,8 +75,7 @@ fn sample_raft(sample: &mut Sample, api: &ApiState, view: &AppliedState) {
     let id = member.id.to_string();
     sample.set_for("oxetcd_member_info", [&member.name, &id], 1);
     sample.set_for("etcd_server_id", [&format!("{:x}", member.id.get())], 1);
-    let mut members = view.store.members();
-    let leader = members.find(|member| Some(member.id) == status.leader);
+    let leader = status.leader.and_then(|id| view.store.member(id));
     let leader = leader.map_or("", |leader| &leader.name);
     sample.set_for("oxetcd_leader_info", [leader], 1);
     let missing = view.store.name_missing_voters();
@@ -230,14 +229,8 @@ fn sample_driver(sample: &mut Sample, metrics: &Metrics, now: Duration) {
 }
 
 fn sample_peers(sample: &mut Sample, api: &ApiState, reading: &Reading) {
-    let members: Vec<_> = {
-        let view = api.service.applied();
-        let members = view.store.members();
-        members
-            .map(|member| (member.id, member.name.clone()))
-            .collect()
-    };
-    for (id, name) in members {
+    let members = Vec::from_iter(api.service.applied().store.members().cloned());
+    for Member { id, name, .. } in members {
         let ids = [api.member.id, id].map(|id| format!("{:x}", id.get()));
         sample.set_for(
             "etcd_network_known_peers",

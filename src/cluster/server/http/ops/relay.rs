@@ -14,7 +14,6 @@ use oxetcd_replication::transport::http::{self, Answer};
 
 use super::monitoring::{self, MonitoringRoute};
 use crate::http::reply::{self, Reply};
-use crate::http::v2::about::member_by_id;
 use crate::http::{ApiState, Source};
 
 /// The time for a relayed request, in addition to one election timeout.
@@ -64,7 +63,7 @@ pub(crate) async fn respond<B>(
     if id == api.member.id {
         return monitoring::member(api, endpoint, request).await;
     }
-    let member = member_by_id(&api.service.applied(), id);
+    let member = api.service.applied().store.member(id).cloned();
     let Some(member) = member else {
         return reply::not_found();
     };

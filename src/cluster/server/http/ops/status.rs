@@ -22,8 +22,8 @@ use oxetcd_lifecycle::membership::status::{MemberStatus, request_status};
 
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
-use crate::http::v2::about::member_by_id;
-use crate::http::v2::{json, stats};
+use crate::http::v2::about::find_leader;
+use crate::http::v2::stats;
 
 /// Cache lifetime of the other members' responses: however many browsers show them, the members are asked at
 /// most once in this time.
@@ -130,9 +130,7 @@ impl Default for Survey {
 
 /// Returns the status of this member.
 pub(crate) fn member(api: &ApiState) -> Reply {
-    let mut json = json::encode(&own(api));
-    json.extend_from_slice(b"\n");
-    reply::json(json)
+    reply::json_line(&own(api))
 }
 
 /// Returns the status of all members, and what the caller may do. Members that do not respond within a second are listed with
@@ -152,7 +150,7 @@ pub(crate) async fn console(api: &ApiState, caller: &Principal, request: &Header
         Principal::User { name, .. } => Some(name.as_str()),
         Principal::Anonymous | Principal::Root | Principal::Host(_) => None,
     };
-    let mut json = json::encode(&ConsoleStatus {
+    reply::json_line(&ConsoleStatus {
         edit: !permissions.write.is_empty() && may_edit,
         access_control: rules.enabled,
         user,
@@ -161,9 +159,7 @@ pub(crate) async fn console(api: &ApiState, caller: &Principal, request: &Header
         may_read,
         v3: v3_status(api, caller, may_edit),
         cluster: &cluster,
-    });
-    json.extend_from_slice(b"\n");
-    reply::json(json)
+    })
 }
 
 fn find_certificate_holder(api: &ApiState, caller: &Principal) -> Option<CertificateHolder> {
@@ -282,7 +278,7 @@ async fn measure_read(api: &ApiState) -> Option<f64> {
 fn own(api: &ApiState) -> MemberStatus {
     let view = api.service.applied();
     let status = view.raft_status;
-    let leader = status.leader.and_then(|id| member_by_id(&view, id));
+    let leader = find_leader(&view);
     let uptime = Timestamp::now().duration_since(api.member.started);
     MemberStatus {
         name: api.member.name.clone(),

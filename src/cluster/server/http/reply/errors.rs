@@ -92,11 +92,7 @@ pub(in crate::http) fn rejected(rejection: Rejection, index: u64) -> Reply {
 
 /// Returns the response to a client that uses too much.
 pub(in crate::http) fn exceeded(exceeded: &Exceeded, index: u64) -> Reply {
-    unavailable(&oxetcd_store::Error {
-        code: Code::RaftInternal,
-        cause: exceeded.to_string(),
-        index,
-    })
+    unavailable(Code::RaftInternal, exceeded.to_string(), index)
 }
 
 /// Returns the response to a body with another transfer coding than `chunked`.
@@ -107,30 +103,18 @@ pub(in crate::http) fn unknown_coding(index: u64) -> Reply {
 
 /// Returns the response to a request that the cluster did not carry out.
 pub(in crate::http) fn refused(refused: Refused, index: u64) -> Reply {
-    unavailable(&oxetcd_store::Error {
-        code: Code::RaftInternal,
-        cause: explain(refused).to_owned(),
-        index,
-    })
+    unavailable(Code::RaftInternal, explain(refused).to_owned(), index)
 }
 
 /// Returns the response of endpoints about the leader when there is none.
 pub(in crate::http) fn leaderless(index: u64) -> Reply {
-    unavailable(&oxetcd_store::Error {
-        code: Code::LeaderElection,
-        cause: String::new(),
-        index,
-    })
+    unavailable(Code::LeaderElection, String::new(), index)
 }
 
 /// Reports an internal error of this member.
 pub(in crate::http) fn unmade(index: u64) -> Reply {
     let cause = "internal error of this member; retry the request".to_owned();
-    unavailable(&oxetcd_store::Error {
-        code: Code::RaftInternal,
-        cause,
-        index,
-    })
+    unavailable(Code::RaftInternal, cause, index)
 }
 
 /// Returns the refusal of a change to the cluster, on an administration endpoint about what is at `key`.
@@ -168,21 +152,12 @@ pub(in crate::http) fn denied(denied: &Denied, index: u64) -> Reply {
 
 /// Reports that too many passwords are waiting to be checked.
 pub(in crate::http) fn busy_passwords(index: u64) -> Reply {
-    unavailable(&oxetcd_store::Error {
-        code: Code::RaftInternal,
-        cause: BUSY_PASSWORDS.to_owned(),
-        index,
-    })
+    unavailable(Code::RaftInternal, BUSY_PASSWORDS.to_owned(), index)
 }
 
 /// Returns the response of a proxy that has none from a member.
 pub(in crate::http) fn not_forwarded(cause: String) -> Reply {
-    let code = Code::RaftInternal;
-    unavailable(&oxetcd_store::Error {
-        code,
-        cause,
-        index: 0,
-    })
+    unavailable(Code::RaftInternal, cause, 0)
 }
 
 /// Returns the response of a read-only proxy to a write, with the status that etcd 2 uses.
@@ -207,8 +182,8 @@ pub(super) fn unread(status: StatusCode, cause: String, index: u64) -> Reply {
     )
 }
 
-fn unavailable(failure: &oxetcd_store::Error) -> Reply {
-    let mut reply = error(failure);
+fn unavailable(code: Code, cause: String, index: u64) -> Reply {
+    let mut reply = error(&oxetcd_store::Error { code, cause, index });
     ask_to_retry(&mut reply);
     reply
 }

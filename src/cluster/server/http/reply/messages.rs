@@ -1,6 +1,5 @@
 //! Errors in the form of etcd 2's endpoints for members, users and roles: only a `message`.
 
-use bytes::BytesMut;
 use hyper::StatusCode;
 
 use oxetcd_base::access;
@@ -208,19 +207,13 @@ pub(in crate::http) fn bad_gateway(why: String, expired: Option<Expired>) -> Rep
         }
     };
     let body = serde_json::json!({"message": why, "expired": expired});
-    whole(
-        StatusCode::BAD_GATEWAY,
-        JSON,
-        bytes::Bytes::from(format!("{body}\n")),
-    )
+    whole(StatusCode::BAD_GATEWAY, JSON, format!("{body}\n"))
 }
 
 /// Returns an error with a message.
 fn message(status: StatusCode, text: impl ToString) -> Reply {
-    let mut out = BytesMut::from("{\"message\":");
-    json::string(&mut out, text.to_string().as_bytes());
-    out.extend_from_slice(b"}\n");
-    let mut reply = whole(status, JSON, out.freeze());
+    let body = serde_json::json!({"message": text.to_string()});
+    let mut reply = whole(status, JSON, json::encode_line(&body));
     if status == StatusCode::SERVICE_UNAVAILABLE {
         ask_to_retry(&mut reply);
     }

@@ -19,7 +19,7 @@ use oxetcd_base::cluster::ClusterId;
 use oxetcd_store::{FoundNode, Outcome};
 
 use super::http1::body::Body;
-use super::v2::json::encode;
+use super::v2::json::encode_line;
 use super::v2::nodes;
 use crate::service::{Clock, Position};
 pub(super) use errors::{
@@ -34,7 +34,7 @@ pub(super) use messages::{
 };
 
 /// A response.
-pub(super) type Reply = Response<Body>;
+pub(crate) type Reply = Response<Body>;
 
 const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 const ETCD_INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
@@ -46,7 +46,7 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 pub(super) const SERVER_NAME: HeaderValue =
     HeaderValue::from_static(concat!("oxetcd/", env!("CARGO_PKG_VERSION")));
 
-const JSON: HeaderValue = HeaderValue::from_static("application/json");
+pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// Returns the response to a read.
@@ -96,35 +96,31 @@ pub(super) fn unbuffered(mut reply: Reply) -> Reply {
     reply
 }
 
-fn ask_to_retry(reply: &mut Reply) {
+pub(crate) fn ask_to_retry(reply: &mut Reply) {
     let seconds = HeaderValue::from_static("1");
     reply.headers_mut().insert(RETRY_AFTER, seconds);
 }
 
 /// Returns success without content.
 pub(super) fn done() -> Reply {
-    let mut reply = empty();
-    *reply.status_mut() = StatusCode::NO_CONTENT;
-    reply
+    without_body(StatusCode::NO_CONTENT)
 }
 
 /// Reports that the browser has the current content.
 pub(super) fn not_modified() -> Reply {
-    let mut reply = empty();
-    *reply.status_mut() = StatusCode::NOT_MODIFIED;
-    reply
+    without_body(StatusCode::NOT_MODIFIED)
 }
 
 /// Returns 403, without content.
 pub(super) fn forbidden() -> Reply {
-    let mut reply = empty();
-    *reply.status_mut() = StatusCode::FORBIDDEN;
-    reply
+    without_body(StatusCode::FORBIDDEN)
 }
 
-/// Sets the status of a response to 201.
-pub(super) fn created(mut reply: Reply) -> Reply {
-    *reply.status_mut() = StatusCode::CREATED;
+/// Sets the status of a response to 201 if the request has created something.
+pub(super) fn mark_created(mut reply: Reply, is_created: bool) -> Reply {
+    if is_created {
+        *reply.status_mut() = StatusCode::CREATED;
+    }
     reply
 }
 
@@ -139,7 +135,7 @@ pub(super) fn name_cluster(reply: &mut Reply, id: HeaderValue) {
 }
 
 /// Returns a response of plain text.
-pub(super) fn text(text: impl Into<Bytes>) -> Reply {
+pub(crate) fn text(text: impl Into<Bytes>) -> Reply {
     plain(StatusCode::OK, text)
 }
 
@@ -150,9 +146,7 @@ pub(super) fn json(text: impl Into<Bytes>) -> Reply {
 
 /// Returns `value` as JSON with a line end.
 pub(super) fn json_line(value: &impl Serialize) -> Reply {
-    let mut line = encode(value);
-    line.extend_from_slice(b"\n");
-    json(line)
+    json(encode_line(value))
 }
 
 /// Returns the response of `/health`.
@@ -224,8 +218,7 @@ pub(super) fn not_allowed(allow: &'static str) -> Reply {
 /// Redirects the request, with the same method; none if `url` is not valid in a header.
 pub(super) fn redirect(url: &str) -> Option<Reply> {
     let location = HeaderValue::from_str(url).ok()?;
-    let mut reply = empty();
-    *reply.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+    let mut reply = without_body(StatusCode::TEMPORARY_REDIRECT);
     reply.headers_mut().insert(LOCATION, location);
     Some(reply)
 }
@@ -247,11 +240,21 @@ fn number(number: u64) -> HeaderValue {
     HeaderValue::from_str(itoa::Buffer::new().format(number)).unwrap_or_else(|_| number.into())
 }
 
-fn plain(status: StatusCode, text: impl Into<Bytes>) -> Reply {
+fn without_body(status: StatusCode) -> Reply {
+    let mut reply = empty();
+    *reply.status_mut() = status;
+    reply
+}
+
+pub(crate) fn plain(status: StatusCode, text: impl Into<Bytes>) -> Reply {
     whole(status, TEXT, text)
 }
 
-fn whole(status: StatusCode, content_type: HeaderValue, text: impl Into<Bytes>) -> Reply {
+pub(crate) fn whole(
+    status: StatusCode,
+    content_type: HeaderValue,
+    text: impl Into<Bytes>,
+) -> Reply {
     let mut reply = Response::new(Body::whole(text));
     *reply.status_mut() = status;
     reply.headers_mut().insert(CONTENT_TYPE, content_type);

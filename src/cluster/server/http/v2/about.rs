@@ -39,36 +39,17 @@ pub(crate) async fn cluster_version(api: &ApiState, method: &Method) -> Reply {
 
 /// Returns the leader's peer URL.
 pub(crate) fn leader(api: &ApiState) -> Reply {
-    let (leader, index) = {
-        let view = api.service.applied();
-        (
-            view.raft_status
-                .leader
-                .and_then(|id| member_by_id(&view, id)),
-            view.store.index(),
-        )
-    };
+    let leader = find_leader(&api.service.applied());
     match leader {
         Some(leader) => reply::text(leader.peer_url),
-        None => reply::leaderless(index),
+        None => reply::leaderless(api.index()),
     }
 }
 
 /// Returns the client URLs of all members, on one line, the leader's first.
 pub(crate) fn machines(api: &ApiState) -> Reply {
-    let (mut members, leader) = {
-        let view = api.service.applied();
-        (
-            view.store.members().cloned().collect::<Vec<Member>>(),
-            view.raft_status.leader,
-        )
-    };
-    members.sort_by(|one, other| {
-        let leads = |member: &Member| Some(member.id) == leader;
-        leads(other)
-            .cmp(&leads(one))
-            .then_with(|| one.name.cmp(&other.name))
-    });
+    let (mut members, leader) = list_members(api);
+    members.sort_by_key(|member| Some(member.id) != leader);
     let urls: Vec<_> = members
         .into_iter()
         .map(|member| member.client_url)
@@ -76,9 +57,17 @@ pub(crate) fn machines(api: &ApiState) -> Reply {
     reply::text(urls.join(", "))
 }
 
-/// Returns the member with this id, if it is in the store.
-pub(crate) fn member_by_id(view: &AppliedState, id: MemberId) -> Option<Member> {
-    view.store.members().find(|member| member.id == id).cloned()
+/// Returns the members in the order of their names, and the id of the leader.
+pub(crate) fn list_members(api: &ApiState) -> (Vec<Member>, Option<MemberId>) {
+    let view = api.service.applied();
+    let mut members = Vec::from_iter(view.store.members().cloned());
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    (members, view.raft_status.leader)
+}
+
+/// Returns the leader, if there is one and it is in the store.
+pub(crate) fn find_leader(view: &AppliedState) -> Option<Member> {
+    view.store.member(view.raft_status.leader?).cloned()
 }
 
 /// Returns `url` with the path and query of `request`.

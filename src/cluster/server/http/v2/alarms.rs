@@ -7,8 +7,6 @@ use oxetcd_base::cluster::MemberId;
 use oxetcd_replication::consensus::{AppliedState, DiskStatus};
 use oxetcd_store::Alarm;
 
-use super::about::member_by_id;
-use super::json;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 
@@ -34,7 +32,10 @@ pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
         let alarms: Vec<_> = view.store.alarms().collect();
         let active = alarms.iter().map(|&(id, alarm)| Active {
             member_id: id.to_string(),
-            name: member_by_id(&view, id).map_or_else(String::new, |member| member.name),
+            name: view
+                .store
+                .member(id)
+                .map_or_else(String::new, |member| member.name.clone()),
             alarm: alarm.name(),
             reason: view.store.explain_alarm(alarm),
         });
@@ -48,9 +49,7 @@ pub(crate) async fn handle(api: &ApiState, method: &Method) -> Reply {
     {
         return reply::refused(refused, api.index());
     }
-    let mut json = json::encode(&list);
-    json.extend_from_slice(b"\n");
-    reply::json(json)
+    reply::json_line(&list)
 }
 
 /// Returns whether a member has an alarm of each name. Its own disk counts at once, before the others know.

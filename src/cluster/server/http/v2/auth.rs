@@ -165,20 +165,12 @@ async fn put(api: &ApiState, route: AuthRoute<'_>, body: &[u8]) -> Result<Reply,
             let roles = &user.roles;
             let json = json::encode(&UserJson { user: name, roles });
             let response = reply::json(json.freeze());
-            Ok(if created {
-                reply::created(response)
-            } else {
-                response
-            })
+            Ok(reply::mark_created(response, created))
         }
         AuthRoute::Role(name) => {
             let created = commit(api, role_change(name, body)?).await?;
             let response = read(&api.service.rules(), route)?;
-            Ok(if created {
-                reply::created(response)
-            } else {
-                response
-            })
+            Ok(reply::mark_created(response, created))
         }
         AuthRoute::Enable | AuthRoute::Users | AuthRoute::Roles => {
             commit(api, Change::Enable).await?;

@@ -13,13 +13,6 @@ use crate::http::reply::{self, Reply};
 /// Number of pieces that are encoded ahead of the client.
 const PIECES_MAX: usize = 4;
 
-/// Returns whether a request wants what this member has applied. Otherwise the file has everything that was acknowledged
-/// before the request.
-pub(crate) fn is_local(query: Option<&str>) -> bool {
-    let mut queries = query.unwrap_or_default().split('&');
-    queries.any(|query| query == "local=true")
-}
-
 /// Returns a snapshot file of the store at one index.
 pub(crate) fn handle(api: &ApiState) -> Reply {
     let backup = api.service.backup();

@@ -1,7 +1,5 @@
 //! `/v2/fleet`: the view of all hosts, and the reports of workers and standbys.
 
-use std::time::Duration;
-
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::header::{HeaderValue, ORIGIN};
@@ -22,16 +20,9 @@ use crate::http::auth::enrolled::EnrolledHost;
 use crate::http::auth::own_host::read_instance;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
-use crate::http::{ApiState, Limits, Port, Source};
+use crate::http::{ApiState, Port, Source};
 use crate::service::OutputReader;
 use crate::service::hosts::{Application, HostError};
-
-/// The limits of a report, and of the status of one process.
-pub(in crate::http) const LIMITS: Limits = Limits {
-    read: Duration::from_secs(10),
-    write: Duration::ZERO,
-    value_bytes: ITEMS_BYTES_MAX,
-};
 
 /// Returns the view. Without access control it is as open as the keys are.
 pub(crate) async fn view(api: &ApiState, caller: &Principal) -> Reply {
@@ -131,7 +122,7 @@ pub(crate) async fn store(
     source: &Source,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    let json = match body::whole(request, &LIMITS).await {
+    let json = match body::read_message(request, ITEMS_BYTES_MAX).await {
         Ok(json) => json,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };

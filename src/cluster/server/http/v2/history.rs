@@ -105,7 +105,7 @@ pub(crate) async fn handle(
     to_reply(respond(api, route, caller, (request, body), key).await)
 }
 
-pub(super) fn to_reply(result: Result<Bytes, HistoryFailure>) -> Reply {
+pub(crate) fn to_reply(result: Result<Bytes, HistoryFailure>) -> Reply {
     match result {
         Ok(json) => reply::json(json),
         Err(HistoryFailure::Refused(refusal)) => reply::refused_history(refusal),
@@ -244,8 +244,6 @@ async fn parse<T: DeserializeOwned + Send + 'static>(body: Bytes) -> Result<T, H
 pub(super) async fn encode(
     value: impl Serialize + Send + 'static,
 ) -> Result<Bytes, HistoryFailure> {
-    let encoded = tokio::task::spawn_blocking(move || json::encode(&value)).await;
-    let mut json = encoded.map_err(|_| Refused::Stopping)?;
-    json.extend_from_slice(b"\n");
-    Ok(json.into())
+    let encoded = tokio::task::spawn_blocking(move || json::encode_line(&value)).await;
+    Ok(encoded.map_err(|_| Refused::Stopping)?)
 }

@@ -1,7 +1,6 @@
 //! `/v2/enrolment`, `/v2/hosts`, `/v2/ca` and `/v2/tokens`: the hosts of managed TLS.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request};
@@ -15,23 +14,19 @@ use oxetcd_lifecycle::membership::enrolment::{
     CheckIn, HostList, Issued, ListedHost, ListedToken, NewClient, Verdict, to_timestamp,
 };
 
-use super::secrets;
+use super::{params, secrets};
 use crate::http::auth::caller::is_via_proxy;
 use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::EnrolledHost;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
-use crate::http::{ApiState, Limits, Source};
+use crate::http::{ApiState, Source};
 use crate::service::authorship::AUTHOR;
 use crate::service::hosts::{Application, CATCH_UP_TIMEOUT, HostError};
 use crate::service::unix_time;
 
-/// The limits of a check-in, which needs no rights.
-const CHECK_IN_LIMITS: Limits = Limits {
-    read: Duration::from_secs(10),
-    write: Duration::ZERO,
-    value_bytes: 4096,
-};
+/// The size limit of a check-in, which needs no rights.
+const CHECK_IN_BYTES_MAX: usize = 4096;
 
 /// An endpoint for administrators, or that of the CAs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,75 +74,68 @@ pub(crate) async fn handle(
     query: Option<&str>,
     body: &[u8],
 ) -> Reply {
-    let change = match route {
-        HostRoute::List => return list(api).await,
-        HostRoute::Ca => return export_cas(api),
-        HostRoute::Secrets => return secrets::list(api).await,
-        HostRoute::NextSecret => return secrets::add(api, body).await,
-        HostRoute::CurrentSecret => return secrets::make_current(api, body).await,
-        HostRoute::Host(name) if method == Method::PUT => return add_client(api, name, body).await,
-        HostRoute::Host(name) => {
-            let is_forced = query
-                .unwrap_or_default()
-                .split('&')
-                .any(|part| part == "force=true");
-            return match api.service.check_forgettable(name) {
-                Err(error) if !is_forced => reply::refused_host(&error),
-                Ok(()) | Err(_) => forget(api, name).await,
-            };
-        }
-        HostRoute::Revocation(name) => HostChange::Revoke(name.to_owned()),
-        HostRoute::TokenRevocation(id) => HostChange::RevokeToken(id),
+    let handled = match route {
+        HostRoute::List => Ok(list(api).await),
+        HostRoute::Ca => export_cas(api),
+        HostRoute::Secrets => secrets::list(api).await,
+        HostRoute::NextSecret => secrets::add(api, body).await,
+        HostRoute::CurrentSecret => secrets::make_current(api, body).await,
+        HostRoute::Host(name) if method == Method::PUT => add_client(api, name, body).await,
+        HostRoute::Host(name) => forget(api, name, params::has_pair(query, "force=true")).await,
+        HostRoute::Revocation(name) => revoke(api, name).await,
+        HostRoute::TokenRevocation(id) => revoke_token(api, id).await,
     };
-    if let Err(error) = api.service.change_hosts(&change).await {
-        return reply::refused_host(&error);
-    }
-    match route {
-        HostRoute::Revocation(name) => {
-            info!(name, "host revoked");
-            let view = api.administration.reports.local_view();
-            if let Err(error) = api.service.evict(name, &view).await {
-                return reply::refused_record(&error);
-            }
-        }
-        HostRoute::TokenRevocation(id) => info!(token = %id, "join token revoked"),
-        HostRoute::List
-        | HostRoute::Ca
-        | HostRoute::Host(_)
-        | HostRoute::Secrets
-        | HostRoute::NextSecret
-        | HostRoute::CurrentSecret => {}
-    }
-    reply::done()
+    handled.unwrap_or_else(|error| reply::refused_host(&error))
+}
+
+async fn revoke(api: &ApiState, name: &str) -> Result<Reply, HostError> {
+    let change = HostChange::Revoke(name.to_owned());
+    api.service.change_hosts(&change).await?;
+    info!(name, "host revoked");
+
+    let view = api.administration.reports.local_view();
+    Ok(match api.service.evict(name, &view).await {
+        Ok(_) => reply::done(),
+        Err(error) => reply::refused_record(&error),
+    })
+}
+
+async fn revoke_token(api: &ApiState, id: ShortId) -> Result<Reply, HostError> {
+    api.service
+        .change_hosts(&HostChange::RevokeToken(id))
+        .await?;
+    info!(token = %id, "join token revoked");
+    Ok(reply::done())
 }
 
 /// Removes the records, the enrolment and the report of a host. A member loses only its records.
-async fn forget(api: &ApiState, name: &str) -> Reply {
+async fn forget(api: &ApiState, name: &str, is_forced: bool) -> Result<Reply, HostError> {
+    if !is_forced {
+        api.service.check_forgettable(name)?;
+    }
+
     let reports = &api.administration.reports;
     let view = reports.gather_view().await;
     let had_records = match api.service.evict(name, &view).await {
         Ok(had_records) => had_records,
-        Err(error) => return reply::refused_record(&error),
+        Err(error) => return Ok(reply::refused_record(&error)),
     };
-    let result = match view.host(name) {
+    match view.host(name) {
         Some(host) if host.role.is_member() && !had_records => {
-            return reply::refused_member_change(&format!(
+            return Ok(reply::refused_member_change(&format!(
                 "{name} is a member: remove it with etcdctl member remove"
-            ));
+            )));
         }
         _ if api.service.hosts().get(name).is_some() => {
             let change = HostChange::Forget(name.to_owned());
-            api.service.change_hosts(&change).await
+            api.service.change_hosts(&change).await?;
         }
-        None if !had_records => Err(HostRefusal::UnknownHost(name.to_owned()).into()),
-        Some(_) | None => Ok(()),
-    };
-    if let Err(error) = result {
-        return reply::refused_host(&error);
+        None if !had_records => return Err(HostRefusal::UnknownHost(name.to_owned()).into()),
+        Some(_) | None => {}
     }
     reports.forget(name);
     info!(name, "host forgotten");
-    reply::done()
+    Ok(reply::done())
 }
 
 /// Handles a check-in on a connection that has passed the gate.
@@ -173,7 +161,7 @@ pub(crate) async fn check_in(
     source: &Source,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    let body = body::whole(request, &CHECK_IN_LIMITS).await;
+    let body = body::read_message(request, CHECK_IN_BYTES_MAX).await;
     let Some(application) = body.ok().and_then(|body| parse_check_in(key, &body)) else {
         return reply::invalid_message("expected a JSON object with name, token and cas");
     };
@@ -221,34 +209,27 @@ fn parse_check_in(key: KeyId, body: &[u8]) -> Option<Application> {
     })
 }
 
-async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Reply {
+async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Result<Reply, HostError> {
     let client = serde_json::from_slice(body).ok();
     let client = client.and_then(|NewClient { role, key, ttl }| match key {
         Some(key) => Some((role, Some(P256Key::parse(&key)?), ttl)),
         None => Some((role, None, ttl)),
     });
     let Some((role, key, ttl)) = client else {
-        return reply::invalid_message(
+        return Ok(reply::invalid_message(
             "expected a JSON object with role, and a P-256 public key in hex as key; ttl is in seconds",
-        );
+        ));
     };
-    match api.service.add_client(name, role.clone(), key, ttl).await {
-        Ok(issued) => {
-            info!(name, role, ttl, "client enrolled");
-            reply::json_line(&issued)
-        }
-        Err(error) => reply::refused_host(&error),
-    }
+    let issued = api.service.add_client(name, role.clone(), key, ttl).await?;
+    info!(name, role, ttl, "client enrolled");
+    Ok(reply::json_line(&issued))
 }
 
-fn export_cas(api: &ApiState) -> Reply {
-    match api.service.export_cas() {
-        Ok(ca) => reply::json_line(&Issued {
-            certificate: None,
-            ca,
-        }),
-        Err(error) => reply::refused_host(&error),
-    }
+fn export_cas(api: &ApiState) -> Result<Reply, HostError> {
+    Ok(reply::json_line(&Issued {
+        certificate: None,
+        ca: api.service.export_cas()?,
+    }))
 }
 
 async fn list(api: &ApiState) -> Reply {

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde_json::ser::{CharEscape, Formatter, Serializer};
 
@@ -20,6 +20,13 @@ pub(crate) fn encode(value: &impl Serialize) -> BytesMut {
     // Ignore the result, because serializing a struct of plain fields to memory cannot fail.
     let _ = value.serialize(&mut serializer);
     out
+}
+
+/// Serializes `value` as [`encode`] does, with a line end.
+pub(crate) fn encode_line(value: &impl Serialize) -> Bytes {
+    let mut line = encode(value);
+    line.put_u8(b'\n');
+    line.freeze()
 }
 
 /// A `serde_json` formatter that writes strings and floats as Go's encoder does.

@@ -108,8 +108,7 @@ pub(crate) async fn handle(
 }
 
 fn read_value_form(request: &Request<Incoming>) -> ValueForm {
-    let mut parameters = request.uri().query().unwrap_or_default().split('&');
-    if parameters.any(|parameter| parameter == EXACT_PARAMETER) {
+    if super::params::has_pair(request.uri().query(), EXACT_PARAMETER) {
         ValueForm::Exact
     } else {
         ValueForm::Lossy

@@ -1,32 +1,38 @@
 //! The `/v2/members` endpoints of 2.x, which later clients use.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use hyper::Method;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use oxetcd_base::cluster::{Member, MemberId, Refusal};
 use oxetcd_store::Store;
 
-use super::about::member_by_id;
+use super::about::find_leader;
 use super::json;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
+
+/// A member in the form of etcd 2.
+#[derive(Serialize)]
+struct MemberJson {
+    id: String,
+    name: String,
+    #[serde(rename = "peerURLs")]
+    peer_urls: [String; 1],
+    #[serde(rename = "clientURLs")]
+    client_urls: [String; 1],
+}
 
 /// Returns all members.
 pub(crate) fn list(api: &ApiState) -> Reply {
     let (members, additions) = {
         let store = &api.service.applied().store;
-        let members: Vec<_> = store.members().cloned().collect();
+        let members: Vec<_> = store.members().cloned().map(describe).collect();
         (members, list_additions(store))
     };
-    let mut out = BytesMut::from("{\"members\":[");
-    for (position, member) in members.iter().enumerate() {
-        if position > 0 {
-            out.put_u8(b',');
-        }
-        write_member(&mut out, member);
-    }
-    out.put_u8(b']');
+    let mut out = BytesMut::from("{\"members\":");
+    out.extend(json::encode(&members));
     for (name, value) in additions {
         out.extend_from_slice(format!(",\"{name}\":{value}").as_bytes());
     }
@@ -56,19 +62,9 @@ fn list_additions(store: &Store) -> Vec<(&'static str, Value)> {
 
 /// Returns the leader.
 pub(crate) fn leader(api: &ApiState) -> Reply {
-    let leader = {
-        let view = api.service.applied();
-        view.raft_status
-            .leader
-            .and_then(|id| member_by_id(&view, id))
-    };
+    let leader = find_leader(&api.service.applied());
     match leader {
-        Some(leader) => {
-            let mut out = BytesMut::new();
-            write_member(&mut out, &leader);
-            out.put_u8(b'\n');
-            reply::json(out.freeze())
-        }
+        Some(leader) => reply::json_line(&describe(leader)),
         None => {
             let election = Refusal::Unavailable("During election".to_owned());
             reply::refused_member(&election, "")
@@ -106,17 +102,11 @@ async fn remove(api: &ApiState, id: &str) -> Reply {
     }
 }
 
-/// Writes a member as 2.x does.
-fn write_member(out: &mut BytesMut, member: &Member) {
-    let id = member.id.to_short();
-    for (before, text) in [
-        ("{\"id\":", id.as_str()),
-        (",\"name\":", &member.name),
-        (",\"peerURLs\":[", &member.peer_url),
-        ("],\"clientURLs\":[", &member.client_url),
-    ] {
-        out.extend_from_slice(before.as_bytes());
-        json::string(out, text.as_bytes());
+fn describe(member: Member) -> MemberJson {
+    MemberJson {
+        id: member.id.to_short(),
+        name: member.name,
+        peer_urls: [member.peer_url],
+        client_urls: [member.client_url],
     }
-    out.extend_from_slice(b"]}");
 }

@@ -466,6 +466,11 @@ pub(super) fn find_parameter(query: &str, wanted: &str) -> Option<String> {
     Some(value.into_owned())
 }
 
+/// Returns whether a query contains `pair`, such as `force=true`, in exactly that spelling.
+pub(crate) fn has_pair(query: Option<&str>, pair: &str) -> bool {
+    query.is_some_and(|query| query.split('&').any(|given| given == pair))
+}
+
 #[cfg(test)]
 #[path = "params_tests.rs"]
 mod tests;

@@ -7,30 +7,26 @@ use bytes::Bytes;
 use futures_util::stream;
 use hyper::body::Incoming;
 use hyper::{Method, Request};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use oxetcd_base::access::{Need, Principal};
 use oxetcd_fleet::rollout::{Change, DrainCommand, Group, OperatorCommand, OwnName, Verdict};
 
 use super::json;
-use super::params::find_parameter;
+use super::params::{find_parameter, has_pair};
 use crate::http::auth::denied::Denied;
 use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
-use crate::http::{ApiState, Limits, Source};
+use crate::http::{ApiState, Source};
 use crate::service::drains::DrainMode;
 use crate::service::names::OwnHost;
 use crate::service::records::RecordError;
 
-/// The limits of a request, which may need no rights.
-const LIMITS: Limits = Limits {
-    read: Duration::from_secs(10),
-    write: Duration::ZERO,
-    value_bytes: 64 << 10,
-};
+/// The size limit of a request, which may need no rights.
+const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The longest wait for a change of the drains, or for a turn.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -302,7 +298,7 @@ async fn respond(
 
 /// Returns whether a request for the name also asks for the address, for which a worker may need DNS.
 pub(in crate::http) fn is_address_wanted(query: Option<&str>) -> bool {
-    query.is_some_and(|query| query.split('&').any(|pair| pair == "address=true"))
+    has_pair(query, "address=true")
 }
 
 /// Responds with the name of the caller's host.
@@ -340,8 +336,8 @@ async fn read_own(
     let records = stream::once(async move {
         let waiting = async {
             match turn {
-                Some(watch) => encode(&service.wait_for_turn(host, watch, limit).await),
-                None => encode(&service.wait_for_drains(&host, after, limit).await),
+                Some(watch) => json::encode_line(&service.wait_for_turn(host, watch, limit).await),
+                None => json::encode_line(&service.wait_for_drains(&host, after, limit).await),
             }
         };
         tokio::select! {
@@ -366,15 +362,9 @@ fn parse_drain_mode(query: Option<&str>) -> Result<DrainMode, Failure> {
 }
 
 async fn parse<T: DeserializeOwned>(request: &mut Request<Incoming>) -> Result<T, Failure> {
-    let body = body::whole(request, &LIMITS).await;
+    let body = body::read_message(request, BODY_BYTES_MAX).await;
     let body =
         body.map_err(|_| Failure::Invalid("the body is too long, or incomplete".to_owned()))?;
     serde_json::from_slice(&body)
         .map_err(|error| Failure::Invalid(format!("invalid body: {error}")))
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    let mut json = json::encode(value);
-    json.extend_from_slice(b"\n");
-    json.into()
 }

@@ -1,7 +1,6 @@
 //! `/v2/renewals` and `/v2/self/renewal` at a member.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hyper::Request;
 use hyper::body::Incoming;
@@ -14,14 +13,10 @@ use crate::http::auth::own_host;
 use crate::http::http1::body;
 use crate::http::renewals::RENEWAL_BYTES_MAX;
 use crate::http::reply::{self, Reply};
-use crate::http::{ApiState, Limits, Source};
+use crate::http::{ApiState, Source};
 use crate::service::Service;
 
-const LIMITS: Limits = Limits {
-    read: Duration::from_secs(10),
-    write: Duration::ZERO,
-    value_bytes: (RENEWALS_MAX + 1) * RENEWAL_BYTES_MAX,
-};
+const BODY_BYTES_MAX: usize = (RENEWALS_MAX + 1) * RENEWAL_BYTES_MAX;
 
 /// The properties of a request that decide which keys it may renew.
 #[derive(Clone, PartialEq)]
@@ -36,7 +31,7 @@ pub(in crate::http) async fn renew_batch(
     principal: Principal,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    let json = match body::whole(request, &LIMITS).await {
+    let json = match body::read_message(request, BODY_BYTES_MAX).await {
         Ok(json) => json,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };
@@ -59,7 +54,7 @@ pub(in crate::http) async fn renew_own(
     principal: Principal,
     request: &mut Request<Incoming>,
 ) -> Reply {
-    let json = match body::whole(request, &LIMITS).await {
+    let json = match body::read_message(request, BODY_BYTES_MAX).await {
         Ok(json) => json,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };

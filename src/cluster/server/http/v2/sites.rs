@@ -11,10 +11,9 @@ use oxetcd_fleet::history::ChangeRefusal;
 use oxetcd_fleet::services::view::SERVICES_PATH;
 use oxetcd_fleet::site::{REFUSED_DIFF_PATH, SITES_PATH};
 
-use super::history::{check_keyspace, encode, to_reply};
+use super::history::{check_keyspace, encode};
 use super::params::find_parameter;
 use crate::http::ApiState;
-use crate::http::reply::Reply;
 use crate::service::history::HistoryFailure;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,16 +48,7 @@ impl<'a> SiteRoute<'a> {
     }
 }
 
-pub(crate) async fn handle(
-    api: &ApiState,
-    route: SiteRoute<'_>,
-    caller: Principal,
-    request: &Request<Incoming>,
-) -> Reply {
-    to_reply(respond(api, route, caller, request).await)
-}
-
-async fn respond(
+pub(crate) async fn respond(
     api: &ApiState,
     route: SiteRoute<'_>,
     caller: Principal,

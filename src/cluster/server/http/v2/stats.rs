@@ -11,7 +11,7 @@ use oxetcd_replication::consensus::Role;
 use oxetcd_replication::transport::stats::Follower;
 use oxetcd_store::Counts;
 
-use super::about::{member_by_id, with_target};
+use super::about::{find_leader, with_target};
 use super::json;
 use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
@@ -105,10 +105,7 @@ pub(crate) fn own(api: &ApiState) -> Reply {
             .origin
             .elapsed()
             .saturating_sub(view.raft_status.led_since);
-        let leader = view
-            .raft_status
-            .leader
-            .and_then(|id| member_by_id(&view, id));
+        let leader = find_leader(&view);
         (view.raft_status, led_for, leader)
     };
     let led_since = Timestamp::now()
@@ -161,10 +158,7 @@ pub(crate) fn store(api: &ApiState) -> Reply {
 pub(crate) fn leader<B>(api: &ApiState, request: &Request<B>) -> Reply {
     let (leads, leader, members, index) = {
         let view = api.service.applied();
-        let leader = view
-            .raft_status
-            .leader
-            .and_then(|id| member_by_id(&view, id));
+        let leader = find_leader(&view);
         let members: Vec<_> = view.store.members().cloned().collect();
         (
             view.raft_status.role == Role::Leader,

@@ -39,11 +39,11 @@ pub(crate) struct Options {
 impl Options {
     pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
         let is_own_client = is_own_client(request.headers());
-        let mut parameters = request.uri().query().unwrap_or_default().split('&');
         Self {
             is_head: request.method() == Method::HEAD,
             is_own_client,
-            is_peek: is_own_client && parameters.any(|parameter| parameter == PEEK_PARAMETER),
+            is_peek: is_own_client
+                && super::params::has_pair(request.uri().query(), PEEK_PARAMETER),
         }
     }
 }

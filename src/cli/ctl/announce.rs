@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use futures_util::FutureExt;
 
 use oxetcd_agent::announce::health::{CheckIntervals, Thresholds};
@@ -30,9 +30,7 @@ pub(super) fn command() -> Command {
     };
     let arguments = [
         args::key("Key to announce."),
-        Arg::new("value")
-            .value_name("VALUE")
-            .help("Value of the key, such as the address of the service."),
+        args::positional("value", "VALUE", "Value of the key, such as the address of the service."),
         args::option(
             "api",
             "API",
@@ -184,9 +182,9 @@ fn warn_of_keyspace(mode: Mode, matches: &ArgMatches) {
     if matches.value_source("api") == Some(ValueSource::DefaultValue)
         && (mode == Mode::Etcd || mode != Mode::OwnByRequest && has_host_setting())
     {
-        stderr::line(format_args!(
-            "warning: announcing a v2 key, which etcdctl get and v3 clients do not see; set --api or ETCD_ANNOUNCE_API to v3 or v2"
-        ));
+        stderr::line(
+            "warning: announcing a v2 key, which etcdctl get and v3 clients do not see; set --api or ETCD_ANNOUNCE_API to v3 or v2",
+        );
     }
 }
 

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io::{Read, stdin};
 use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
 use clap::builder::{BoolishValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, ValueHint};
@@ -25,15 +26,25 @@ pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
 
 /// A flag with a value. If it is given twice, the last one wins.
 pub(crate) fn option(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
-    let flag = Arg::new(name)
-        .long(name)
-        .overrides_with(name)
-        .value_name(placeholder)
-        .help(help);
+    plain_option(name, placeholder, help).overrides_with(name)
+}
+
+/// Returns a flag with a value. Giving it twice is an error, unless the caller sets another action.
+pub(crate) fn plain_option(
+    name: &'static str,
+    placeholder: &'static str,
+    help: &'static str,
+) -> Arg {
+    positional(name, placeholder, help).long(name)
+}
+
+/// Returns a positional argument. The placeholders `FILE`, `DIR` and `DIRECTORY` mark it as a path.
+pub(crate) fn positional(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
+    let argument = Arg::new(name).value_name(placeholder).help(help);
     match placeholder {
-        "FILE" => flag.value_hint(ValueHint::FilePath),
-        "DIR" | "DIRECTORY" => flag.value_hint(ValueHint::DirPath),
-        _ => flag,
+        "FILE" => argument.value_hint(ValueHint::FilePath),
+        "DIR" | "DIRECTORY" => argument.value_hint(ValueHint::DirPath),
+        _ => argument,
     }
 }
 
@@ -67,32 +78,27 @@ pub(crate) fn ttl() -> Arg {
 
 /// The key. clap does not require it, since an unreachable cluster is reported before a missing key.
 pub(crate) fn key(help: &'static str) -> Arg {
-    Arg::new("key").value_name("KEY").help(help)
+    positional("key", "KEY", help)
 }
 
 /// Returns a positional argument that must be given.
 pub(crate) fn required(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .value_name(placeholder)
-        .required(true)
-        .help(help)
+    positional(name, placeholder, help).required(true)
 }
 
 /// Returns the positional argument `file`, which is a path.
 pub(crate) fn file(help: &'static str) -> Arg {
-    Arg::new("file")
-        .value_name("FILE")
-        .value_parser(ValueParser::path_buf())
-        .value_hint(ValueHint::FilePath)
-        .help(help)
+    positional("file", "FILE", help).value_parser(ValueParser::path_buf())
 }
 
 /// The value, any bytes; read from stdin if it is omitted.
 fn value() -> Arg {
-    Arg::new("value")
-        .value_name("VALUE")
-        .value_parser(ValueParser::os_string())
-        .help("Value to write (default: read from stdin).")
+    positional(
+        "value",
+        "VALUE",
+        "Value to write (default: read from stdin).",
+    )
+    .value_parser(ValueParser::os_string())
 }
 
 /// Returns the switch for a value that must not be shown.
@@ -103,12 +109,10 @@ pub(crate) fn secret() -> Arg {
 
 /// A command to run, after `--`.
 pub(crate) fn command() -> Arg {
-    Arg::new("command")
-        .value_name("COMMAND")
+    positional("command", "COMMAND", "Command to run, with its arguments.")
         .last(true)
         .num_args(1..)
         .value_parser(ValueParser::os_string())
-        .help("Command to run, with its arguments.")
 }
 
 /// Surplus arguments, which are ignored as in 0.4, but with a warning.
@@ -186,9 +190,16 @@ pub(crate) fn text<'a>(matches: &'a ArgMatches, name: &str) -> Option<&'a str> {
     matches.get_one::<String>(name).map(String::as_str)
 }
 
+/// Returns the path of an argument that is required or has a default.
+pub(crate) fn read_path<'a>(matches: &'a ArgMatches, name: &str) -> &'a Path {
+    matches
+        .get_one(name)
+        .map_or(Path::new(""), PathBuf::as_path)
+}
+
 /// Reads the flags of a command that derives its parser.
 pub(crate) fn parse<T: FromArgMatches>(matches: &ArgMatches) -> Result<T, Exit> {
-    T::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))
+    T::from_arg_matches(matches).map_err(Exit::from_local)
 }
 
 /// Returns the subcommand of a command that requires one.

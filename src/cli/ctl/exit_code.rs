@@ -1,5 +1,6 @@
 //! The exit codes of `etcdctl`, and the line on stderr.
 
+use std::fmt::Display;
 use std::io;
 
 use serde_json::json;
@@ -51,6 +52,16 @@ impl Exit {
     pub fn usage(message: impl Into<String>) -> Self {
         // It may quote an argument, such as a secret in place of its file.
         Self::error(USAGE, oxetcd_base::util::redact::message(&message.into()))
+    }
+
+    /// Converts a local error whose text is the whole message.
+    pub(super) fn from_local(error: impl Display) -> Self {
+        Self::usage(error.to_string())
+    }
+
+    /// Returns the conversion of an I/O error to `cannot VERB OBJECT: ERROR`.
+    pub(super) fn cannot(verb: &'static str, object: impl Display) -> impl Fn(io::Error) -> Self {
+        move |error| Self::usage(format!("cannot {verb} {object}: {error}"))
     }
 
     /// No member could be reached.

@@ -95,14 +95,14 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
             "no-sync",
             "Use only the members of --peers; do not fetch the list of members.",
         ),
-        Arg::new("output")
-            .short('o')
-            .long("output")
-            .overrides_with("output")
-            .value_name("FORMAT")
-            .value_parser(PossibleValuesParser::new(Output::NAMES))
-            .default_value("simple")
-            .help("Output format: simple prints the value, extended adds keys and indices, json prints the server's response."),
+        args::option(
+            "output",
+            "FORMAT",
+            "Output format: simple prints the value, extended adds keys and indices, json prints the server's response.",
+        )
+        .short('o')
+        .value_parser(Output::NAMES)
+        .default_value("simple"),
         args::switch(
             "debug",
             "Print each request as a curl command, and why a member did not respond.",

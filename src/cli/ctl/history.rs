@@ -119,9 +119,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let changes_tracking = args.track.is_some() || args.untrack.is_some();
     if changes_tracking && api.is_none() && global.mode == Mode::Etcd {
-        stderr::line(format_args!(
-            "etcdctl: warning: this is a prefix of v2 keys, which etcdctl put does not write; add --api v3 or --api v2"
-        ));
+        stderr::line(
+            "etcdctl: warning: this is a prefix of v2 keys, which etcdctl put does not write; add --api v3 or --api v2",
+        );
     }
 
     session::run_v3(global, async |session| match (args.show, key) {

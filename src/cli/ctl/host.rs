@@ -69,7 +69,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     match verb {
         "drain" | "resume" => return drain::run(global, verb, matches),
         "report" => return fleet::report(global, matches),
-        "add" | "revoke" => check_name(name).map_err(|refusal| Exit::usage(refusal.to_string()))?,
+        "add" | "revoke" => check_name(name).map_err(Exit::from_local)?,
         _ => {}
     }
     session::run(global, async |session| match verb {

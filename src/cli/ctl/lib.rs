@@ -38,6 +38,7 @@ mod mode;
 mod notation;
 mod number;
 mod policy;
+mod private_directory;
 mod reboot;
 mod review;
 mod rollout;
@@ -381,7 +382,7 @@ impl Parser {
             return self.parse(&moved);
         }
         let words = argv::normalize(&command, arguments.iter().cloned());
-        let words = words.map_err(|error| Exit::usage(error.to_string()))?;
+        let words = words.map_err(Exit::from_local)?;
         let error = match Parsed::new(&mut command, &words, false) {
             Ok(parsed) => return Ok(parsed),
             Err(error) => explain_missing(argv::correct_tip(error, arguments), &command, &words),

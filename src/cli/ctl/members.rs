@@ -65,7 +65,7 @@ pub(crate) async fn list(session: &Session) -> Result<Vec<Member>, Exit> {
 ///
 /// Returns the errors of [`list`].
 pub(crate) async fn read_list(session: &Session) -> Result<MemberList, Exit> {
-    let answer = session.client.send(&Request::page("/v2/members")).await?;
+    let answer = session.fetch("/v2/members").await?;
     let list = serde_json::from_slice::<MemberList>(&answer.body);
     let mut list = match list.ok().filter(|_| answer.is_success()) {
         Some(list) => list,
@@ -113,10 +113,7 @@ async fn list_of_0_4(session: &Session) -> Result<Vec<Member>, Exit> {
 
 /// The leader's id or peer URL; none if there is no leader, or no endpoint that names it.
 async fn find_leader(session: &Session) -> Result<Option<String>, Exit> {
-    let answer = session
-        .client
-        .send(&Request::page("/v2/members/leader"))
-        .await?;
+    let answer = session.fetch("/v2/members/leader").await?;
     let member = serde_json::from_slice::<Member>(&answer.body);
     if let Ok(member) = member
         && answer.is_success()
@@ -124,7 +121,7 @@ async fn find_leader(session: &Session) -> Result<Option<String>, Exit> {
     {
         return Ok(Some(member.id));
     }
-    let answer = session.client.send(&Request::page("/v2/leader")).await?;
+    let answer = session.fetch("/v2/leader").await?;
     let text = String::from_utf8_lossy(&answer.body);
     let url = Some(text.trim()).filter(|text| answer.is_success() && text.contains("://"));
     Ok(url.map(String::from))

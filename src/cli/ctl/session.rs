@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use hyper::Method;
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
@@ -22,6 +23,7 @@ use super::terminal::unreachable;
 use super::{Exit, GlobalOptions, Output};
 
 /// A session with the cluster.
+#[derive(Clone)]
 pub(crate) struct Session {
     /// The client.
     pub(crate) client: Arc<Client>,
@@ -104,7 +106,7 @@ pub(crate) fn runtime() -> Result<Runtime, Exit> {
     Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Exit::usage(format!("cannot start the runtime: {error}")))
+        .map_err(Exit::cannot("start", "the runtime"))
 }
 
 impl Session {
@@ -145,11 +147,9 @@ impl Session {
     async fn lacks_v2(&self, error: &Error) -> bool {
         let has_no_list = matches!(error, Error::NoMember(tried)
             if tried.iter().any(|(_, cause)| *cause == Cause::NoMembers(404)));
-        let version = Request::page("/version");
         has_no_list
             && self
-                .client
-                .send(&version)
+                .fetch("/version")
                 .await
                 .is_ok_and(|response| is_etcd_3(&response.body))
     }
@@ -234,47 +234,30 @@ impl Session {
 
     /// Returns the session for requests outside the v3 API, which a client of gRPC cannot send over TLS.
     pub(super) fn over_http1(&self) -> Self {
-        let global = self.global.clone();
-        if !global.is_etcd_command {
-            let (client, output) = (Arc::clone(&self.client), self.output);
-            return Self {
-                client,
-                output,
-                global,
-            };
+        if !self.global.is_etcd_command {
+            return self.clone();
         }
         Self::new(&GlobalOptions {
             is_etcd_command: false,
-            tls: global.tls.without_h2(),
-            ..global
+            tls: self.global.tls.without_h2(),
+            ..self.global.clone()
         })
     }
 
     /// Returns this session, which also hides values if the keys have turned out to be secret.
     pub(super) fn with_secrecy(&self, is_secret: bool) -> Self {
-        let mut global = self.global.clone();
-        global.hides_values |= is_secret;
-
-        let client = if is_secret && self.prints_bodies() {
-            let flags = GlobalOptions {
-                hides_values: true,
-                ..self.derived_flags()
-            };
-            Arc::new(client(&flags, self.client.members()))
-        } else {
-            Arc::clone(&self.client)
-        };
-        Self {
-            client,
-            output: self.output,
-            global,
+        let mut session = self.clone();
+        session.global.hides_values |= is_secret;
+        if is_secret && self.prints_bodies() {
+            session.client = Arc::new(session.client_of(self.client.members()));
         }
+        session
     }
 
     /// Returns this session, which also masks `secrets` in the output of hooks. A host before 0.6.0
     /// masks none, and the members forget a secret once it is replaced.
     pub(super) fn with_masking(&self, secrets: Secrets) -> Self {
-        let mut session = self.with_secrecy(false);
+        let mut session = self.clone();
         session.global.masked = Arc::new(secrets);
         session
     }
@@ -330,6 +313,26 @@ impl Session {
             ..self.derived_flags()
         };
         client(&global, self.client.members())
+    }
+
+    /// Sends a GET request for an endpoint, and returns the response whatever its status.
+    pub(crate) async fn fetch(&self, path: &str) -> Result<Answer, Error> {
+        self.client.send(&Request::page(path)).await
+    }
+
+    /// Sends a request with any method, as [`Self::fetch`] does.
+    pub(crate) async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        json: Option<Value>,
+    ) -> Result<Answer, Error> {
+        let request = Request {
+            method,
+            body: json.map(|json| Body::Json(json.to_string().into())),
+            ..Request::page(path)
+        };
+        self.client.send(&request).await
     }
 
     /// Send a request, and return the response and its event.

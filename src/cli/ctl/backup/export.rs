@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write, stdout};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::Value;
@@ -72,10 +72,11 @@ pub(crate) fn command() -> Command {
              /_etcd/registry, export them with --prefix.",
         )
         .args([
-            Arg::new("file")
-                .value_name("FILE")
-                .value_hint(ValueHint::FilePath)
-                .help("Output file, replaced atomically with mode 0600; - for stdout (the default). With --format keys and no --prefix, the prefix."),
+            args::positional(
+                "file",
+                "FILE",
+                "Output file, replaced atomically with mode 0600; - for stdout (the default). With --format keys and no --prefix, the prefix.",
+            ),
             args::option("format", "FORMAT", "json for import (the default), or keys for diff and apply.")
                 .value_parser(["json", "keys"]),
             args::option("prefix", "KEY", "Directory or key to export (default: /)."),
@@ -86,8 +87,7 @@ pub(crate) fn command() -> Command {
                 "Read the data directory of a stopped etcd 0.4, 2 or 3 (keys of the v2 API) instead of a server; nothing in it \
                  is changed.",
             )
-            .value_parser(value_parser!(PathBuf))
-            .value_hint(ValueHint::DirPath),
+            .value_parser(value_parser!(PathBuf)),
             args::switch(
                 "local",
                 "Read the local state of one member, for a cluster that has lost its quorum.",
@@ -222,7 +222,7 @@ async fn may_have_v2_users(session: &Session) -> bool {
         name.is_none_or(is_custom_role)
     };
     for path in ["/v2/auth/enable", "/v2/auth/users", "/v2/auth/roles"] {
-        let Ok(response) = session.client.send(&Request::page(path)).await else {
+        let Ok(response) = session.fetch(path).await else {
             return true;
         };
         let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -283,7 +283,7 @@ async fn read(
     apis: Apis,
     local: bool,
 ) -> Result<(Dump, Vec<String>), Exit> {
-    let version = session.client.send(&Request::page("/version")).await?;
+    let version = session.fetch("/version").await?;
     let is_etcd_3 = !version.is_oxetcd && oxetcd_client::v3::is_etcd_3(&version.body);
     let mut dump = Dump {
         format: String::from(FORMAT),
@@ -309,14 +309,12 @@ async fn read(
             Err(Error::Api(error)) if error.error_code == NOT_FOUND => not_found = Some(error),
             Err(Error::InvalidResponse { status: 404, .. }) if is_etcd_3 && apis.v3 => {}
             Err(Error::InvalidResponse { status: 404, .. }) if apis.v3 && version.is_oxetcd => {
-                stderr::line(format_args!(
-                    "the v2 API is off at this address, so its keys are left out; the unix socket has them"
-                ));
+                stderr::line(
+                    "the v2 API is off at this address, so its keys are left out; the unix socket has them",
+                );
             }
             Err(Error::Api(error)) if error.error_code == UNAUTHORIZED && apis.v3 => {
-                stderr::line(format_args!(
-                    "the tree may not be read; --api v3 exports only the v3 keys"
-                ));
+                stderr::line("the tree may not be read; --api v3 exports only the v3 keys");
                 return Err(error.into());
             }
             Err(error) => return Err(error.into()),
@@ -367,15 +365,15 @@ async fn lacks_v3(session: &Session, version: &Answer, error: &V3Error) -> bool 
         return true;
     }
     // A user of the tree alone needs no v3 permission while that keyspace is empty.
-    if let Ok(response) = session.client.send(&Request::page("/metrics")).await {
+    if let Ok(response) = session.fetch("/metrics").await {
         let metrics = Metrics::parse(&String::from_utf8_lossy(&response.body));
         if ["oxetcd_v3_keys", "oxetcd_v3_leases"].map(|name| metrics.number(name)) == [Some(0.0); 2]
         {
             return true;
         }
     }
-    let page = Request::page("/v2/cluster-version");
-    session.client.send(&page).await.is_ok_and(|response| {
+    let response = session.fetch("/v2/cluster-version").await;
+    response.is_ok_and(|response| {
         let json: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         // The first release does not have the endpoint.
         response.is_oxetcd && response.status == 404

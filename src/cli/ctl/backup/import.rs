@@ -5,7 +5,7 @@ use std::io::{Cursor, stdin};
 use std::path::Path;
 
 use bytes::Bytes;
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -50,10 +50,11 @@ pub(crate) fn command() -> Command {
              and the waiters of locks and elections their order.",
         )
         .args([
-            Arg::new("file")
-                .value_name("FILE")
-                .value_hint(ValueHint::FilePath)
-                .help("File written by etcdctl export or etcdctl snapshot save, or a snapshot of etcd 3.4 to 3.7; - for stdin (the default)."),
+            args::positional(
+                "file",
+                "FILE",
+                "File written by etcdctl export or etcdctl snapshot save, or a snapshot of etcd 3.4 to 3.7; - for stdin (the default).",
+            ),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
             Apis::flag(),
         ])

@@ -5,14 +5,14 @@ use std::io::{self, Cursor, IsTerminal, Read, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command, ValueHint, value_parser};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::{Answer, Request};
-use oxetcd_lifecycle::backup::{self, Backup, BackupError, Description, Summary, V3Summary};
+use oxetcd_lifecycle::backup::{self, Backup, Description, Summary, V3Summary};
 use oxetcd_lifecycle::bootstrap::RestoreInputs;
 use oxetcd_system::config::hostname;
 use oxetcd_system::host::atomic_file;
@@ -32,13 +32,10 @@ const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";
 
 /// The command line.
 pub(crate) fn command() -> Command {
-    let file = |help: &'static str| {
-        Arg::new("file")
-            .value_name("FILE")
+    let file = |help| {
+        args::file(help)
             .required(true)
-            .value_parser(value_parser!(PathBuf))
             .value_hint(ValueHint::AnyPath)
-            .help(help)
     };
     Command::new("snapshot")
         .about("Back up the whole cluster, check a backup, or restore it.")
@@ -85,8 +82,7 @@ pub(crate) fn command() -> Command {
                     file("Backup, or snapshot of etcd 3.4 to 3.7; - for stdin."),
                     args::option("data-dir", "DIR", "Data directory to create; it must be empty.")
                         .required(true)
-                        .value_parser(value_parser!(PathBuf))
-                        .value_hint(ValueHint::DirPath),
+                        .value_parser(value_parser!(PathBuf)),
                     args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else the host name)."),
                     args::option(
                         "bump-revision",
@@ -103,9 +99,7 @@ pub(crate) fn command() -> Command {
 /// Save, check or restore a backup.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let (verb, matches) = args::subcommand(matches)?;
-    let Some(file) = matches.get_one::<PathBuf>("file") else {
-        return Err(Exit::usage("snapshot: expected a file"));
-    };
+    let file = args::read_path(matches, "file");
     match verb {
         "save" => session::run(global, async |session| save(session, file, matches).await),
         "restore" => restore(global.output, file, matches),
@@ -124,7 +118,7 @@ fn check<T>(read: impl FnOnce() -> T) -> T {
 /// Opens a backup, or reads stdin into memory if `file` is `-`.
 pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
     if !is_dash(file) {
-        return backup::open(file).map_err(invalid);
+        return backup::open(file).map_err(Exit::from_local);
     }
     if io::stdin().is_terminal() {
         return Err(Exit::usage(
@@ -134,7 +128,7 @@ pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
 
     let mut bytes = Vec::new();
     let read = io::stdin().read_to_end(&mut bytes);
-    read.map_err(|error| Exit::usage(format!("cannot read stdin: {error}")))?;
+    read.map_err(Exit::cannot("read", "stdin"))?;
     Ok(Box::new(Cursor::new(bytes)))
 }
 
@@ -142,17 +136,13 @@ pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
 pub(crate) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Backup, Exit> {
     match check(|| etcd_snapshot::read(file, &mut input))? {
         Some(backup) => Ok(backup),
-        None => check(|| Backup::read_from(file, input)).map_err(invalid),
+        None => check(|| Backup::read_from(file, input)).map_err(Exit::from_local),
     }
 }
 
 /// Checks a backup of oxetcd, without holding its keys in memory.
 pub(crate) fn inspect(file: &Path, input: impl backup::Input) -> Result<Description, Exit> {
-    check(|| Description::read_from(file, input)).map_err(invalid)
-}
-
-fn invalid(error: BackupError) -> Exit {
-    Exit::usage(error.to_string())
+    check(|| Description::read_from(file, input)).map_err(Exit::from_local)
 }
 
 pub(crate) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
@@ -161,7 +151,7 @@ pub(crate) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
     } else {
         path.display().to_string()
     };
-    move |error| Exit::usage(format!("cannot write {target}: {error}"))
+    Exit::cannot("write", target)
 }
 
 async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
@@ -218,9 +208,9 @@ fn verify_download(path: &Path, mut file: impl backup::Input) -> Result<(String,
             let Some(format) = error.later_format() else {
                 return Err(Exit::usage(format!("not saved: {error}")));
             };
-            stderr::line(format_args!(
-                "warning: the backup is of a later release, so only its checksum was verified; upgrade etcdctl to read or restore it"
-            ));
+            stderr::line(
+                "warning: the backup is of a later release, so only its checksum was verified; upgrade etcdctl to read or restore it",
+            );
             let text = format!("format {format}, {size}");
             Ok((text, json!({"format": format, "bytes": bytes})))
         }
@@ -309,9 +299,7 @@ fn remove_old(directory: &Path, keep: u64, latest: &Path) -> io::Result<()> {
 }
 
 fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some(data_dir) = matches.get_one::<PathBuf>("data-dir") else {
-        return Err(Exit::usage("snapshot restore: --data-dir is required"));
-    };
+    let data_dir = args::read_path(matches, "data-dir");
     let given = args::text(matches, "name").map(String::from);
     let name = given
         .or_else(|| systemd::member_name(data_dir))
@@ -351,7 +339,7 @@ pub(crate) fn restore_as(
     progress.show("writing the data directory");
     let cluster = backup.restore_among(data_dir, name, joint.as_ref());
     progress.clear();
-    let cluster = cluster.map_err(|failure| Exit::usage(failure.to_string()))?;
+    let cluster = cluster.map_err(Exit::from_local)?;
     let restored = match backup.origin() {
         Some(origin) => {
             etcd_snapshot::warn_of_defects(origin);
@@ -388,30 +376,17 @@ pub(crate) fn restore_as(
 
 /// Returns the end of a line about a backup; empty if it never used the v3 API.
 fn describe_v3(summary: Option<V3Summary>) -> String {
-    summary.map_or_else(
-        String::new,
-        |V3Summary {
-             revision,
-             keys,
-             leases,
-         }| {
-            let (keys, leases) = (
-                counted(keys, "v3 key", "v3 keys"),
-                counted(leases, "lease", "leases"),
-            );
-            format!(", with {keys} and {leases} at revision {revision}")
-        },
-    )
+    let Some(v3) = summary else {
+        return String::new();
+    };
+    let keys = counted(v3.keys, "v3 key", "v3 keys");
+    let leases = counted(v3.leases, "lease", "leases");
+    format!(", with {keys} and {leases} at revision {}", v3.revision)
 }
 
 fn with_v3(mut json: Value, summary: Option<V3Summary>) -> Value {
-    if let Some(V3Summary {
-        revision,
-        keys,
-        leases,
-    }) = summary
-    {
-        json["v3"] = json!({ "revision": revision, "keys": keys, "leases": leases });
+    if let Some(v3) = summary {
+        json["v3"] = json!({ "revision": v3.revision, "keys": v3.keys, "leases": v3.leases });
     }
     json
 }
@@ -448,13 +423,12 @@ fn print_status(file: &Path, format: Output) -> Result<(), Exit> {
     ];
     let head = ["INDEX", "RAFT INDEX", "TERM", "KEYS", "SIZE", "MEMBERS"];
     let mut text = table::aligned(head, &[row]);
-    if let Some(V3Summary {
-        revision,
-        keys,
-        leases,
-    }) = backup.v3
-    {
-        let row = [revision.to_string(), keys.to_string(), leases.to_string()];
+    if let Some(v3) = backup.v3 {
+        let row = [
+            v3.revision.to_string(),
+            v3.keys.to_string(),
+            v3.leases.to_string(),
+        ];
         text += &format!(
             "\n{}",
             table::aligned(["REVISION", "V3 KEYS", "LEASES"], &[row])

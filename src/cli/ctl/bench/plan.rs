@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 
 use oxetcd_base::cluster::Address;
 
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 /// The largest number of clients.
 const CLIENTS_MAX: u64 = 20_000;
@@ -105,30 +105,24 @@ pub fn command() -> Command {
             "Example: etcdctl -C http://10.0.0.1:4001 bench --workload put --clients 64 --duration 10",
         )
         .args([
-            Arg::new("workload")
-                .long("workload").value_name("KIND")
+            args::plain_option("workload", "KIND", "Requests to send; mixed is nine reads for each write.")
                 .value_parser(Workload::ALL.map(Workload::name))
-                .default_value("put")
-                .help("Requests to send; mixed is nine reads for each write."),
+                .default_value("put"),
             number("clients", CLIENTS_MAX)
                 .value_name("N")
                 .default_value("1")
                 .help("Number of concurrent clients, each with its own connection."),
-            Arg::new("rate")
-                .long("rate")
-                .value_name("R")
-                .value_parser(value_parser!(f64))
-                .help(
-                    "Requests per second of all clients, sent independently of the responses; latency \
-                     counts from the time a request was due (default: each client sends its next \
-                     request after the response).",
-                ),
-            Arg::new("duration")
-                .long("duration")
-                .value_name("SECONDS")
+            args::plain_option(
+                "rate",
+                "R",
+                "Requests per second of all clients, sent independently of the responses; latency \
+                 counts from the time a request was due (default: each client sends its next \
+                 request after the response).",
+            )
+            .value_parser(value_parser!(f64)),
+            args::plain_option("duration", "SECONDS", "Duration of the run, in seconds or with a unit (default: 10).")
                 .value_parser(crate::global::parse_seconds)
-                .conflicts_with("total")
-                .help("Duration of the run, in seconds or with a unit (default: 10)."),
+                .conflicts_with("total"),
             number("total", u64::MAX)
                 .value_name("N")
                 .help("Number of requests, instead of a duration."),
@@ -159,10 +153,9 @@ impl Plan {
         let number = |name: &str| matches.get_one::<u64>(name).copied();
         // The parser checks the bounds, so every number fits.
         let size = |name: &str| number(name).map_or(1, |n| usize::try_from(n).unwrap_or(1));
-        let workload = matches.get_one::<String>("workload");
         let workload = Workload::ALL
             .into_iter()
-            .find(|known| Some(known.name()) == workload.map(String::as_str))
+            .find(|known| Some(known.name()) == args::text(matches, "workload"))
             .unwrap_or(Workload::Put);
         let rate = matches.get_one::<f64>("rate").copied();
         if rate.is_some_and(|rate| !(0.001..=1e8).contains(&rate)) {
@@ -180,11 +173,7 @@ impl Plan {
             limit,
             value_size: size("value-size"),
             keys: number("keys").unwrap_or(1),
-            directory: directory(
-                matches
-                    .get_one::<String>("below")
-                    .map_or("", String::as_str),
-            ),
+            directory: directory(args::text(matches, "below").unwrap_or_default()),
         })
     }
 }

@@ -187,8 +187,8 @@ impl ClientConfig {
     fn from_file(path: &Path) -> Result<Self, Exit> {
         let shown = path.display();
         let invalid = |problem: &str| Exit::usage(format!("{shown}: {problem}"));
-        let text = user_file::read(path, user_file::SIZE_MAX)
-            .map_err(|error| Exit::usage(format!("cannot read {shown}: {error}")))?;
+        let text =
+            user_file::read(path, user_file::SIZE_MAX).map_err(Exit::cannot("read", &shown))?;
         // Not the parser's own report: it quotes the line, which may hold a password.
         let document: Document = toml::from_str(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
@@ -249,8 +249,7 @@ impl ClientConfig {
                 PORT
             };
             let url = normalize_endpoint(&name);
-            let mut address =
-                parse_endpoint(&url, port).map_err(|error| Exit::usage(error.to_string()))?;
+            let mut address = parse_endpoint(&url, port).map_err(Exit::from_local)?;
             address.tls |= is_tls && !url.contains("://");
             Ok((name, address))
         };
@@ -282,7 +281,7 @@ impl ClientConfig {
             }
             Ok(connector)
         });
-        adjusted.map_err(|error| Exit::usage(error.to_string()))
+        adjusted.map_err(Exit::from_local)
     }
 
     /// Returns the name and the password of the user; prompts for a password that no source has.

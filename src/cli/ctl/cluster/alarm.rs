@@ -4,8 +4,6 @@ use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
 
-use oxetcd_client::Request;
-
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, Output, session};
 
@@ -53,11 +51,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         _ => Method::GET,
     };
     session::run(global, async |session| {
-        let request = Request {
-            method,
-            ..Request::page(PAGE)
-        };
-        let answer = session.client.send(&request).await?;
+        let answer = session.request(method, PAGE, None).await?;
         Exit::unless_success(&answer)?;
         if session.output == Output::Json {
             return Ok(output::print(&String::from_utf8_lossy(&answer.body))?);

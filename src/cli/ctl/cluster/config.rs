@@ -51,11 +51,12 @@ pub(crate) fn command() -> Command {
                 .after_help("Example: etcdctl config set activeSize 5")
                 .args([
                     setting().required(true),
-                    Arg::new("value")
-                        .value_name("VALUE")
-                        .required(true)
-                        .value_parser(parse_number)
-                        .help("New value: a number, or for a time also a duration such as 30m; a value below the minimum is raised to it."),
+                    args::required(
+                        "value",
+                        "VALUE",
+                        "New value: a number, or for a time also a duration such as 30m; a value below the minimum is raised to it.",
+                    )
+                    .value_parser(parse_number),
                     args::rest(),
                 ]),
         ])

@@ -128,14 +128,14 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     let json = json!({ "removed": { "name": member.name, "id": member.id } });
     session.output.print_result(&text, &json)?;
     if has_joined && list.is_etcd3 {
-        stderr::line(format_args!(
-            "if etcd still runs on that host, it exits; to use the host again, empty its data directory and run member add"
-        ));
+        stderr::line(
+            "if etcd still runs on that host, it exits; to use the host again, empty its data directory and run member add",
+        );
     } else if has_joined {
-        stderr::line(format_args!(
+        stderr::line(
             "if etcd still runs on that host, it becomes a standby and joins again when the cluster has room; to remove the \
-             host for good, stop its etcd; if it is not to be trusted, also replace the secret"
-        ));
+             host for good, stop its etcd; if it is not to be trusted, also replace the secret",
+        );
     }
     Ok(())
 }
@@ -148,19 +148,10 @@ fn name_or_id(member: &Member) -> &str {
     }
 }
 
-fn delete(path: &str) -> Request {
-    Request {
-        method: Method::DELETE,
-        ..Request::page(path)
-    }
-}
-
 async fn send_removal_by_id(session: &Session, member: &Member) -> Result<Answer, Exit> {
     let id = utf8_percent_encode(&member.id, NON_ALPHANUMERIC);
-    Ok(session
-        .client
-        .send(&delete(&format!("/v2/members/{id}")))
-        .await?)
+    let path = format!("/v2/members/{id}");
+    Ok(session.request(Method::DELETE, &path, None).await?)
 }
 
 /// Sends the removal by name, or by id to etcd 2 and 3.
@@ -172,7 +163,10 @@ async fn send_removal(
     // The member to be removed is tried last: it may not respond.
     let mut members = members.to_vec();
     members.sort_by_key(|other| other == member);
-    let request = delete(&PeerPage::member_path(&member.name));
+    let request = Request {
+        method: Method::DELETE,
+        ..Request::page(&PeerPage::member_path(&member.name))
+    };
     let answer = members::send_admin(session, &members, &request).await?;
     if members::is_unsupported(&answer) && !member.id.is_empty() {
         return send_removal_by_id(session, member).await;

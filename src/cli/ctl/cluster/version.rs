@@ -4,8 +4,6 @@ use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
 
-use oxetcd_client::Request;
-
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, Output, session};
 
@@ -36,11 +34,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         None => Method::GET,
     };
     session::run(global, async |session| {
-        let request = Request {
-            method,
-            ..Request::page(ENDPOINT)
-        };
-        let response = session.client.send(&request).await?;
+        let response = session.request(method, ENDPOINT, None).await?;
         if response.status == 404 {
             return Err(Exit::refused(format!(
                 "{} runs a release without cluster versions: upgrade all members first",

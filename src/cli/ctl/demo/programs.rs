@@ -17,8 +17,7 @@ pub(super) struct Programs {
 impl Programs {
     /// Returns this program and the `etcd` beside it.
     pub(super) fn find() -> Result<Self, Exit> {
-        let etcdctl = env::current_exe()
-            .map_err(|error| Exit::usage(format!("cannot find the path of etcdctl: {error}")))?;
+        let etcdctl = env::current_exe().map_err(Exit::cannot("find", "the path of etcdctl"))?;
         let etcd = etcdctl.with_file_name("etcd");
 
         // `cargo run` builds only one program, so the daemon may be missing or outdated.

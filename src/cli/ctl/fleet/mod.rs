@@ -45,8 +45,8 @@ pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         Err(error) => return Err(Exit::usage(format!("cannot read {directory}: {error}"))),
     };
     hooks.retain(|_, hook| hook.process.is_none());
-    let backups = BackupStatus::read()
-        .map_err(|error| Exit::usage(format!("cannot read the status of the backups: {error}")))?;
+    let backups =
+        BackupStatus::read().map_err(Exit::cannot("read", "the status of the backups"))?;
     let mut items = Items {
         backups: backups.iter().map(BackupStatus::to_item).collect(),
         ..status::to_items(&hooks)

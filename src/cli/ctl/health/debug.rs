@@ -1,7 +1,7 @@
 //! `etcdctl debug`: what one needs to know to find a fault, in one file.
 
 use std::fmt::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command as Process;
 
 use clap::{ArgMatches, Command};
@@ -61,9 +61,7 @@ pub(crate) fn command() -> Command {
 
 /// Collect and write.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some(file) = matches.get_one::<PathBuf>("file") else {
-        return Err(Exit::usage("debug: expected a file"));
-    };
+    let file = args::read_path(matches, "file");
     session::run(global, async |session| {
         let mut progress = Progress::new();
         progress.show("asking the members");
@@ -74,8 +72,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             return Ok(output::print(&text)?);
         }
 
-        std::fs::write(file, text)
-            .map_err(|error| Exit::usage(format!("cannot write {}: {error}", file.display())))?;
+        std::fs::write(file, text).map_err(Exit::cannot("write", file.display()))?;
         let text = format!("written to {}\n", file.display());
         let json = json!({ "file": file });
         session.output.print_result(&text, &json)

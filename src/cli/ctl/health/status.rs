@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command, ValueHint, value_parser};
 use tokio::time::timeout;
 
 use oxetcd_system::host::stderr;
@@ -42,11 +42,13 @@ pub(crate) fn command() -> Command {
              CLUSTER-VERSION is the cluster version in effect, then the highest that the member supports.",
         )
         .arg(
-            Arg::new("file")
-                .value_name("SITE|SERVICE")
-                .value_parser(value_parser!(PathBuf))
-                .value_hint(ValueHint::AnyPath)
-                .help("Site file, a directory with a site.yaml, or a service of the current site."),
+            args::positional(
+                "file",
+                "SITE|SERVICE",
+                "Site file, a directory with a site.yaml, or a service of the current site.",
+            )
+            .value_parser(value_parser!(PathBuf))
+            .value_hint(ValueHint::AnyPath),
         )
         .arg(args::switch(
             "watch",

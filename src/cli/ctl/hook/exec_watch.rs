@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 
 use oxetcd_agent::hook::{CommandSpec, OnFailure, Plan, Rules, run_watch};
 use oxetcd_base::api::Api;
@@ -59,8 +59,7 @@ pub(crate) fn command() -> Command {
                 "FILE",
                 "Record the handled changes in this file, and resume after them at the next start.",
             )
-            .value_parser(value_parser!(PathBuf))
-            .value_hint(ValueHint::FilePath),
+            .value_parser(value_parser!(PathBuf)),
             args::switch("initial", "At start, run the command for every existing key (action get); with --state, a \
                  key that has changed meanwhile runs for its changes instead."),
             args::switch("json", "Write the event to the command's stdin, as JSON."),

@@ -38,9 +38,7 @@ pub(crate) fn command() -> Command {
 
 /// Converts a confd template resource to a hook and prints it, with remarks about anything that could not be converted.
 pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
-    let file = matches
-        .get_one::<PathBuf>("file")
-        .map_or(Path::new(""), PathBuf::as_path);
+    let file = args::read_path(matches, "file");
     let resource = Resource::parse(
         &read(file)?,
         args::text(matches, "prefix").unwrap_or_default(),
@@ -96,5 +94,5 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
 fn read(path: &Path) -> Result<String, Exit> {
     user_file::read_bytes(path, user_file::SIZE_MAX)
         .and_then(user_file::decode)
-        .map_err(|error| Exit::usage(format!("cannot read {}: {error}", path.display())))
+        .map_err(Exit::cannot("read", path.display()))
 }

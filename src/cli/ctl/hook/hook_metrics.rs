@@ -35,7 +35,7 @@ pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
         return Ok(output::print(&text)?);
     };
     atomic_file::write_unsynced(file, text.as_bytes(), 0o644)
-        .map_err(|error| Exit::usage(format!("cannot write {}: {error}", file.display())))
+        .map_err(Exit::cannot("write", file.display()))
 }
 
 fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {

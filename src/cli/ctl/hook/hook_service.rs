@@ -41,8 +41,7 @@ where
 {
     let runtime = session::runtime()?;
     let outcome = LocalSet::new().block_on(&runtime, async {
-        let shutdown = Shutdown::listen()
-            .map_err(|error| Exit::usage(format!("cannot install signal handlers: {error}")))?;
+        let shutdown = Shutdown::listen().map_err(Exit::cannot("install", "signal handlers"))?;
         match connect(global, uses_v2, retry, &shutdown).await? {
             Some(client) => work(client, &shutdown).await,
             None => Ok(0),

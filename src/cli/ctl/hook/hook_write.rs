@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
 use oxetcd_agent::hook::{HookPlan, OnceError, StatePlan, write_once};
 use oxetcd_hookfile::schema::directory::HookDirectory;
@@ -35,11 +35,7 @@ pub(super) fn command() -> Command {
         .long_about(format!("{ABOUT}\n\n{DETAILS}"))
         .after_help("Example: etcdctl hook write proxy")
         .args([
-            Arg::new("name")
-                .value_name("NAME")
-                .num_args(1..)
-                .required(true)
-                .help("Hooks whose files are written."),
+            args::required("name", "NAME", "Hooks whose files are written.").num_args(1..),
             args::seconds(
                 "wait",
                 "Longest wait for missing files, in seconds or with a unit (default: 60).",
@@ -57,8 +53,7 @@ pub(super) fn run(
 ) -> Result<(), Exit> {
     let plans = names.iter().map(|name| read_plan(hooks, name, state));
     let plans: Vec<StatePlan> = plans.collect::<Result<_, _>>()?;
-    std::fs::create_dir_all(state)
-        .map_err(|error| Exit::usage(format!("cannot create {}: {error}", state.display())))?;
+    std::fs::create_dir_all(state).map_err(Exit::cannot("create", state.display()))?;
 
     // Each staged path of a copied tree keeps a descriptor open.
     oxetcd_agent::hook::raise_open_files();

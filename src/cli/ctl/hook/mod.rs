@@ -170,13 +170,9 @@ pub(super) fn command() -> Command {
 }
 
 fn directory_option() -> Arg {
-    Arg::new("dir")
-        .long("dir")
-        .value_name("DIRECTORY")
+    args::plain_option("dir", "DIRECTORY", "Directory of the hooks.")
         .default_value(DIRECTORY)
         .value_parser(value_parser!(PathBuf))
-        .value_hint(ValueHint::DirPath)
-        .help("Directory of the hooks.")
 }
 
 fn api_option(help: &'static str) -> Arg {
@@ -203,29 +199,30 @@ fn state_option() -> Arg {
 }
 
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    match matches.subcommand() {
-        Some(("check", matches)) => check(global, matches),
-        Some(("accept", matches)) => hook_accept::run(global, matches, &state_directory(matches)),
-        Some(("convert", matches)) => hook_convert::run(matches),
-        Some(("list", matches)) => list(global, matches),
-        Some(("metrics", matches)) => hook_metrics::run(matches, &state_directory(matches)),
-        Some(("new", matches)) => hook_new::run(global, matches, directory(matches)),
-        Some(("retry", matches)) => hook_retry::run(global, matches, &state_directory(matches)),
-        Some(("run", matches)) if matches.get_flag("once") => {
+    let (verb, matches) = args::subcommand(matches)?;
+    match verb {
+        "check" => check(global, matches),
+        "accept" => hook_accept::run(global, matches, &state_directory(matches)),
+        "convert" => hook_convert::run(matches),
+        "list" => list(global, matches),
+        "metrics" => hook_metrics::run(matches, &state_directory(matches)),
+        "new" => hook_new::run(global, matches, directory(matches)),
+        "retry" => hook_retry::run(global, matches, &state_directory(matches)),
+        "run" if matches.get_flag("once") => {
             let state = state_directory(matches);
             let hooks = open_all(matches, &state)?;
             let names = names_or_all(&hooks, matches)?;
             let printing = hook_check::print_differences(global, &hooks, &names, &state);
             session::block_on(None, printing)
         }
-        Some(("run", matches)) => run_until_stopped(global, matches),
-        Some(("schema", _)) => {
+        "run" => run_until_stopped(global, matches),
+        "schema" => {
             let mut schema = describe_hook();
             schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
             Ok(output::print(&format!("{schema:#}\n"))?)
         }
-        Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
-        Some(("write", matches)) => {
+        "status" => hook_status::run(global, &state_directory(matches)),
+        "write" => {
             // Use `--state-dir` or the default path, but not the `STATE_DIRECTORY` environment
             // variable. `hook write` runs in another service's `ExecStartPre=`, so that variable
             // names the other service's directory.
@@ -292,8 +289,7 @@ fn check_paths(global: &GlobalOptions, paths: &[&String], must_render: bool) -> 
 }
 
 fn directory(matches: &ArgMatches) -> &Path {
-    let directory = matches.get_one::<PathBuf>("dir");
-    directory.map_or(Path::new(DIRECTORY), PathBuf::as_path)
+    args::read_path(matches, "dir")
 }
 
 /// Creates a directory and its parents. Hooks refuse one that others can write, as under umask 002.

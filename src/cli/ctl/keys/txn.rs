@@ -52,10 +52,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let file = matches.get_one::<PathBuf>("file");
     let file = file.filter(|file| file.as_path() != Path::new("-"));
     let json = match file {
-        Some(file) => user_file::read(file, SIZE_MAX)
-            .map_err(|error| Exit::usage(format!("cannot read {}: {error}", file.display())))?,
+        Some(file) => {
+            user_file::read(file, SIZE_MAX).map_err(Exit::cannot("read", file.display()))?
+        }
         None => user_file::read_from(std::io::stdin(), SIZE_MAX)
-            .map_err(|error| Exit::usage(format!("cannot read stdin: {error}")))?,
+            .map_err(Exit::cannot("read", "stdin"))?,
     };
     session::run(global, async |session| {
         let request = Request {

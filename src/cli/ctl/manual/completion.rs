@@ -1,10 +1,10 @@
 //! `etcdctl completion`: a shell's completion script for commands and flags.
 
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -17,11 +17,8 @@ pub(crate) fn command() -> Command {
              etcdctl completion fish > ~/.config/fish/completions/etcdctl.fish",
         )
         .arg(
-            Arg::new("shell")
-                .value_name("SHELL")
-                .required(true)
-                .value_parser(value_parser!(Shell))
-                .help("Shell to print the script for."),
+            args::required("shell", "SHELL", "Shell to print the script for.")
+                .value_parser(value_parser!(Shell)),
         )
 }
 

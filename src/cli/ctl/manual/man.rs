@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
@@ -18,7 +18,7 @@ use super::description::describe;
 use super::{man_files, markdown};
 use crate::mode::Mode;
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 /// The pages that every page of a program refers to.
 const SEE_ALSO: &str = "etcd(1), etcdctl(1), etcdutl(1), etcd.conf(5), etcd-site(5), etcd-hooks(5), etcd-cloud-config(5), etcd-cloudinit(1), etcd-discovery(1)";
@@ -30,12 +30,12 @@ pub(crate) fn command() -> Command {
         .hide(true)
         .after_help("Example: etcdctl man target/man")
         .arg(
-            Arg::new("directory")
-                .value_name("DIR")
-                .required(true)
-                .value_parser(value_parser!(PathBuf))
-                .value_hint(ValueHint::DirPath)
-                .help("Directory for man1 and man5; it is created if it does not exist."),
+            args::required(
+                "directory",
+                "DIR",
+                "Directory for man1 and man5; it is created if it does not exist.",
+            )
+            .value_parser(value_parser!(PathBuf)),
         )
         .arg(
             Arg::new("markdown")
@@ -47,9 +47,7 @@ pub(crate) fn command() -> Command {
 
 /// Write the pages.
 pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let Some(directory) = matches.get_one::<PathBuf>("directory") else {
-        return Err(Exit::usage("man: expected a directory"));
-    };
+    let directory = args::read_path(matches, "directory");
 
     let written = if matches.get_flag("markdown") {
         markdown::write_all(directory)

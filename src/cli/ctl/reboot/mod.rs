@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgGroup, ArgMatches, Command};
+use clap::{ArgGroup, ArgMatches, Command};
 use nix::sys::signal::Signal;
 
 use oxetcd_agent::lock::{CODE_SIGNALLED, is_service};
@@ -49,11 +49,9 @@ pub(super) fn command() -> Command {
                 .env("REBOOT_WINDOW_FILE"),
             args::switch("status", "Print the maximum and the holders of the lock."),
             args::switch("release", "Release the lock of a host that does not come back, and end the drain of its reboot."),
-            Arg::new("host")
-                .value_name("HOST")
+            args::positional("host", "HOST", "Name or machine id for --release (default: this host).")
                 .requires("release")
-                .conflicts_with_all(["force", "status", "max", "finish"])
-                .help("Name or machine id for --release (default: this host)."),
+                .conflicts_with_all(["force", "status", "max", "finish"]),
             args::option("max", "COUNT", "Set how many hosts may hold the lock (at first: 1). 0 pauses all reboots.")
                 .value_parser(clap::value_parser!(u16)),
             args::switch("finish", "Complete a reboot, or clean up after a killed one, as etcd-reboot-finish.service does."),

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use oxetcd_client::{Answer, Body, Request};
+use oxetcd_client::Answer;
 
 use crate::session::{self, Session};
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, args};
 
 /// The exit status of these commands for any error.
 const FAILED: u8 = 1;
@@ -53,9 +53,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
 /// The argument with the name of a user or a role.
 pub(crate) fn name(placeholder: &'static str, help: &'static str) -> Arg {
-    let name = Arg::new("name").value_name(placeholder);
-    let not_empty = NonEmptyStringValueParser::new();
-    name.required(true).value_parser(not_empty).help(help)
+    args::required("name", placeholder, help).value_parser(NonEmptyStringValueParser::new())
 }
 
 /// The name of a user or a role; empty for a command without one.
@@ -75,30 +73,17 @@ pub(crate) async fn send(
     path: &str,
     json: Option<Value>,
 ) -> Result<Answer, Exit> {
-    let answer = request(session, method, &format!("auth/{path}"), json).await?;
+    let answer = session
+        .request(method, &format!("/v2/auth/{path}"), json)
+        .await?;
     expect(&answer)?;
     Ok(answer)
 }
 
 /// Returns whether the user or the role at `path` can be read.
 pub(super) async fn exists(session: &Session, path: &str) -> Result<bool, Exit> {
-    let answer = request(session, Method::GET, &format!("auth/{path}"), None).await?;
+    let answer = session.fetch(&format!("/v2/auth/{path}")).await?;
     Ok(answer.is_success())
-}
-
-/// Sends a request to `path` below `/v2`, and returns the response whatever its status.
-pub(super) async fn request(
-    session: &Session,
-    method: Method,
-    path: &str,
-    json: Option<Value>,
-) -> Result<Answer, Exit> {
-    let request = Request {
-        method,
-        body: json.map(|json| Body::Json(json.to_string().into())),
-        ..Request::page(&format!("/v2/{path}"))
-    };
-    Ok(session.client.send(&request).await?)
 }
 
 /// The path of a user or a role.

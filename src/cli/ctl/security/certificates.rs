@@ -1,10 +1,9 @@
 //! A CA in a directory, and the certificates that it signs, each in a directory of its holder. No file is
 //! overwritten, and none is readable by other users.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,6 +19,8 @@ use x509_parser::pem::parse_x509_pem;
 
 use oxetcd_system::host::atomic_file::{self, Attributes, PRIVATE};
 use oxetcd_system::net::tls::{Connector, Trust};
+
+use crate::private_directory;
 
 /// The name in the certificate of the CA. It must not change: renewed certificates name it as their issuer.
 const AUTHORITY: &str = "etcd CA";
@@ -364,14 +365,7 @@ fn new_params(name: &str, hosts: Vec<String>, days: u16) -> Result<CertificatePa
 }
 
 fn create_directory(directory: &Path) -> Result<(), Error> {
-    if directory.is_dir() {
-        return Ok(());
-    }
-    let created = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory);
-    created.map_err(|error| Error::File(directory.to_owned(), error))
+    private_directory::create(directory).map_err(|error| Error::File(directory.to_owned(), error))
 }
 
 /// The key in a file; a new one if neither it nor its certificate exists.

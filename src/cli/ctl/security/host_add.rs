@@ -1,9 +1,8 @@
 //! `etcdctl host add`: the files of a client of managed TLS.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use clap::ArgMatches;
@@ -23,7 +22,7 @@ use oxetcd_system::net::managed::{HostKey, read_public_key};
 use super::certificates::{CA, CERTIFICATE, KEY};
 use super::{auth, browser, host_api};
 use crate::session::Session;
-use crate::{Exit, args};
+use crate::{Exit, args, private_directory};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
 
@@ -210,14 +209,15 @@ async fn enrol(
     files: &Files<'_>,
 ) -> Result<Issued, Exit> {
     let (directory, had_directory) = (files.directory, files.directory.exists());
-    let key = HostKey::generate().map_err(|error| Exit::usage(error.to_string()))?;
+    let key = HostKey::generate().map_err(Exit::from_local)?;
     if files.key.is_some() {
         files.rename(KEY, OLD_KEY)?;
     }
     files.write(KEY, &key.to_pem())?;
     let key = Some(key.public().to_string());
     let client = Some(json!(NewClient { role, key, ttl }));
-    let answer = auth::request(session, Method::PUT, &format!("hosts/{name}"), client).await;
+    let path = format!("/v2/hosts/{name}");
+    let answer = session.request(Method::PUT, &path, client).await;
     // After another failure the key may be enrolled.
     let is_refused = answer
         .as_ref()
@@ -260,10 +260,7 @@ impl<'a> Files<'a> {
 
     fn write(&self, file: &str, text: &str) -> Result<(), Exit> {
         let path = self.directory.join(file);
-        let created = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(self.directory);
+        let created = private_directory::create(self.directory);
         let written = created.and_then(|()| atomic_file::write(&path, text.as_bytes(), PRIVATE));
         written.map(drop).map_err(|error| failed(&path, &error))
     }

@@ -20,7 +20,7 @@ pub(crate) async fn list(session: &Session) -> Result<HostList, Exit> {
 
 /// Fetches the enrolled hosts; none if the caller may not list them.
 pub(crate) async fn list_if_allowed(session: &Session) -> Result<Option<HostList>, Exit> {
-    let answer = auth::request(session, Method::GET, "hosts", None).await?;
+    let answer = session.fetch("/v2/hosts").await?;
     (answer.status != UNAUTHORIZED)
         .then(|| auth::parse(&expect(answer)?))
         .transpose()
@@ -28,7 +28,7 @@ pub(crate) async fn list_if_allowed(session: &Session) -> Result<Option<HostList
 
 /// Fetches the secrets of all members, by the ids of their CAs.
 pub(crate) async fn list_secrets(session: &Session) -> Result<SecretList, Exit> {
-    let answer = auth::request(session, Method::GET, "secrets", None).await?;
+    let answer = session.fetch("/v2/secrets").await?;
     if answer.status == 404 {
         return Err(Exit::refused(format!(
             "{}: replacing the secret needs release 0.6.0 and cluster version 8: upgrade all members, then run etcdctl cluster-version raise",
@@ -51,7 +51,8 @@ pub(crate) async fn send(
     path: &str,
     json: Option<Value>,
 ) -> Result<Answer, Exit> {
-    expect(auth::request(session, method, path, json).await?)
+    let path = format!("/v2/{path}");
+    expect(session.request(method, &path, json).await?)
 }
 
 /// Fails unless a request has succeeded.

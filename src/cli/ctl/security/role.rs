@@ -47,10 +47,11 @@ pub(crate) fn command() -> Command {
             .about(about)
             .after_help(format!("Example: etcdctl role {example}"))
     };
+    let role = || name("ROLE", "Name of the role.");
     let change = |command: Command| {
         command
             .args([
-                name("ROLE", "Name of the role."),
+                role(),
                 args::option(
                     "path",
                     "PATH",
@@ -69,12 +70,10 @@ pub(crate) fn command() -> Command {
         .subcommand_required(true)
         .after_help("Example: etcdctl role grant web --path '/web/*' --readwrite")
         .subcommands([
-            verb("add", "Create a role without permissions.", "add web")
-                .arg(name("ROLE", "Name of the role.")),
-            verb("get", "Print a role with its permissions.", "get web")
-                .arg(name("ROLE", "Name of the role.")),
+            verb("add", "Create a role without permissions.", "add web").arg(role()),
+            verb("get", "Print a role with its permissions.", "get web").arg(role()),
             verb("list", "List all roles.", "list"),
-            verb("remove", "Remove a role.", "remove web").arg(name("ROLE", "Name of the role.")),
+            verb("remove", "Remove a role.", "remove web").arg(role()),
             change(verb(
                 "grant",
                 "Grant a permission to a role.",
@@ -182,14 +181,14 @@ async fn change(
 ) -> Result<(), Exit> {
     if let Some(range) = role_ranges::read_range(matches) {
         if verb == "grant" && range.0.ends_with(b"*") {
-            stderr::line(format_args!(
-                "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix"
-            ));
+            stderr::line(
+                "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix",
+            );
         }
         if verb == "grant" && name == GUEST {
-            stderr::line(format_args!(
-                "warning: v3 keys of guest are only for users with that role, not for callers without a user"
-            ));
+            stderr::line(
+                "warning: v3 keys of guest are only for users with that role, not for callers without a user",
+            );
         }
         let named = read_rights(matches)?;
         role_ranges::change(session, name, range.clone(), named, verb == "grant").await?;

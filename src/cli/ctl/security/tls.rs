@@ -53,20 +53,18 @@ pub(crate) fn command() -> Command {
                 .after_help(EXAMPLE)
                 .args([
                     directory("Directory for the files; it is created if it does not exist."),
-                    Arg::new("hosts")
-                        .long("hosts")
-                        .value_name("[NAME=]HOST,...")
-                        .value_delimiter(',')
-                        .value_parser(ValueParser::new(names))
-                        .required_unless_present_all(["renew", "clients"])
-                        .help("Hosts of the members, by address or DNS name, each optionally with a name."),
-                    Arg::new("clients")
-                        .long("clients")
-                        .value_name("NAME,...")
+                    args::plain_option(
+                        "hosts",
+                        "[NAME=]HOST,...",
+                        "Hosts of the members, by address or DNS name, each optionally with a name.",
+                    )
+                    .value_delimiter(',')
+                    .value_parser(ValueParser::new(names))
+                    .required_unless_present_all(["renew", "clients"]),
+                    args::plain_option("clients", "NAME,...", "Common names of the client certificates.")
                         .value_delimiter(',')
                         .value_parser(ValueParser::new(|text: &str| Subject::parse_client(text)))
-                        .default_value("client")
-                        .help("Common names of the client certificates."),
+                        .default_value("client"),
                     days(),
                     Arg::new("browser")
                         .long("browser")
@@ -98,26 +96,24 @@ fn directory(help: &'static str) -> Arg {
 }
 
 fn days() -> Arg {
-    Arg::new("days")
-        .long("days")
-        .value_name("DAYS")
-        .value_parser(|text: &str| {
-            match number::parse_duration(text, Unit::DAYS, str::parse::<u16>)? {
-                days @ 1..=3650 => Ok(days),
-                _ => Err(String::from("expected 1 to 3650 days")),
-            }
-        })
-        .default_value("365")
-        .help(
-            "Validity of new certificates, in days or with a unit. The CA is valid for ten years.",
-        )
+    args::plain_option(
+        "days",
+        "DAYS",
+        "Validity of new certificates, in days or with a unit. The CA is valid for ten years.",
+    )
+    .value_parser(
+        |text: &str| match number::parse_duration(text, Unit::DAYS, str::parse::<u16>)? {
+            days @ 1..=3650 => Ok(days),
+            _ => Err(String::from("expected 1 to 3650 days")),
+        },
+    )
+    .default_value("365")
 }
 
 /// Creates or renews the certificates.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let (verb, matches) = args::subcommand(matches)?;
-    let directory = matches.get_one::<PathBuf>("directory");
-    let directory = directory.map_or(Path::new("."), PathBuf::as_path);
+    let directory = args::read_path(matches, "directory");
     let days = matches.get_one::<u16>("days").copied().unwrap_or(365);
     if verb == "renew" {
         return renew(global, directory, days);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use hyper::Method;
 use jiff::Timestamp;
 use ring::rand::{SystemRandom, generate};
@@ -20,7 +20,8 @@ use oxetcd_system::host::systemd::sandbox::DATA_DIRECTORY;
 use oxetcd_system::net::managed::Ca;
 
 use super::{auth, host_api, host_print};
-use crate::{Exit, GlobalOptions, args, session};
+use crate::session::{self, Session};
+use crate::{Exit, GlobalOptions, args};
 
 const MEMBER_SECRET_FILE: &str = "/etc/credstore/etcd.peer-secret";
 
@@ -63,22 +64,18 @@ pub(crate) fn command() -> Command {
                 .about("Stop further enrolments with a token. Its hosts stay enrolled.")
                 .after_help("Example: etcdctl token revoke 6f1c0b7e52d9a384")
                 .arg(
-                    Arg::new("id")
-                        .value_name("ID")
-                        .value_parser(id)
-                        .required(true)
-                        .help("Id of the token, as in etcdctl token list, or the token."),
+                    args::required("id", "ID", "Id of the token, as in etcdctl token list, or the token.")
+                        .value_parser(id),
                 ),
         ])
 }
 
 /// Runs a subcommand.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    match matches.subcommand() {
-        Some(("new", matches)) => create(global, matches),
-        Some(("list", _)) => list(global),
-        Some((_, matches)) => revoke(global, matches),
-        None => Err(Exit::usage("token: expected new, list or revoke")),
+    match args::subcommand(matches)? {
+        ("new", matches) => create(global, matches),
+        ("list", _) => session::run(global, list),
+        (_, matches) => revoke(global, matches),
     }
 }
 
@@ -112,7 +109,7 @@ pub(crate) fn make_claims(secret: &Secret, role: String, ttl: Option<u64>) -> Re
     let now = Timestamp::now().as_second().unsigned_abs();
     let id = generate(&SystemRandom::new())
         .map_err(|_| Exit::usage("the system has no random numbers"))?;
-    let ca = Ca::derive(secret).map_err(|error| Exit::usage(error.to_string()))?;
+    let ca = Ca::derive(secret).map_err(Exit::from_local)?;
 
     Ok(Claims {
         id: ShortId(id.expose()),
@@ -145,15 +142,13 @@ pub(crate) fn read_secret(path: &Path) -> Result<Secret, Exit> {
     })
 }
 
-fn list(global: &GlobalOptions) -> Result<(), Exit> {
-    session::run(global, async |session| {
-        let tokens = host_api::list(session).await?.tokens;
-        let tokens = tokens.ok_or_else(|| host_api::outdated("token list"))?;
-        let text = host_print::format_tokens(&tokens);
-        session
-            .output
-            .print_result(&text, &json!({ "tokens": tokens }))
-    })
+async fn list(session: &Session) -> Result<(), Exit> {
+    let tokens = host_api::list(session).await?.tokens;
+    let tokens = tokens.ok_or_else(|| host_api::outdated("token list"))?;
+    let text = host_print::format_tokens(&tokens);
+    session
+        .output
+        .print_result(&text, &json!({ "tokens": tokens }))
 }
 
 fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {

@@ -1,6 +1,6 @@
 //! `etcdctl user`: the users of access control.
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgAction, ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
 use serde_json::json;
@@ -32,13 +32,10 @@ struct Users {
 pub(crate) fn command() -> Command {
     let user = || name("USER", "Name of the user.");
     let roles = || {
-        Arg::new("roles")
-            .long("roles")
+        args::plain_option("roles", "ROLE,...", "Names of roles, comma-separated.")
             .action(ArgAction::Append)
             .value_delimiter(',')
-            .value_name("ROLE,...")
             .required(true)
-            .help("Names of roles, comma-separated.")
     };
     let verb = |name: &'static str, about: &'static str, example: &'static str| {
         Command::new(name)

@@ -1,10 +1,8 @@
 //! The fleet's secret and the client certificate of a site. They are kept outside its repository.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches, ValueHint};
+use clap::{Arg, ArgMatches};
 use x509_parser::pem::Pem;
 
 use oxetcd_base::cluster::Address;
@@ -20,7 +18,7 @@ use oxetcd_system::net::tls::Connector;
 
 use crate::security::certificates::{CA, CERTIFICATE, KEY};
 use crate::security::token::read_secret;
-use crate::{Exit, GlobalOptions, args};
+use crate::{Exit, GlobalOptions, args, private_directory};
 
 /// The directory with this user's credentials for one site.
 pub(super) struct Credentials {
@@ -94,7 +92,7 @@ pub(super) fn list_members(header: &Header) -> Result<Vec<Address>, Exit> {
 
 pub(super) fn secret_file_option() -> Arg {
     let help = "File with the fleet's secret. A copy is kept in ~/.config/etcdctl/sites/NAME/; only site login replaces that copy.";
-    args::option("secret-file", "FILE", help).value_hint(ValueHint::FilePath)
+    args::option("secret-file", "FILE", help)
 }
 
 /// Reads the secret that `--secret-file` names.
@@ -208,19 +206,16 @@ impl Credentials {
     /// Writes a secret durably to a file in the directory.
     pub(super) fn write_secret(&self, path: &Path, secret: &Secret) -> Result<(), Exit> {
         let text = format!("{}\n", secret.to_hex());
-        let created = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&self.directory);
+        let created = private_directory::create(&self.directory);
         let written = created.and_then(|()| atomic_file::write(path, text.as_bytes(), PRIVATE));
         written
             .map(drop)
-            .map_err(|error| Exit::usage(format!("cannot write {}: {error}", path.display())))
+            .map_err(Exit::cannot("write", path.display()))
     }
 }
 
 /// Returns the public key of a secret's CA.
 pub(super) fn derive_ca(secret: &Secret) -> Result<P256Key, Exit> {
-    let ca = Ca::derive(secret).map_err(|error| Exit::usage(error.to_string()))?;
+    let ca = Ca::derive(secret).map_err(Exit::from_local)?;
     Ok(ca.key)
 }

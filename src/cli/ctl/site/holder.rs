@@ -51,8 +51,7 @@ impl Holder {
         header: &Header,
         secret: &Secret,
     ) -> Result<Self, Exit> {
-        let tls = MemberTls::open(vec![secret.clone()], Vec::new())
-            .map_err(|error| Exit::usage(error.to_string()))?;
+        let tls = MemberTls::open(vec![secret.clone()], Vec::new()).map_err(Exit::from_local)?;
 
         let mut options = with_members(global, header)?;
         options.tls = tls.connector.clone();

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use oxetcd_base::access::site_layout::is_valid_name;
@@ -47,7 +47,7 @@ pub(crate) fn command() -> Command {
              No file is overwritten.",
         )
         .args([
-            Arg::new("directory").value_name("DIR").value_hint(ValueHint::DirPath).required(true).help("Directory of the site."),
+            args::required("directory", "DIR", "Directory of the site."),
             args::option("name", "NAME", "Name of the site in the cluster.").default_value(DEFAULT_NAME),
             secret_file_option(),
         ])
@@ -72,9 +72,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let secret = choose_secret(&credentials, matches)?;
 
     // Save the secret last, because it would block another attempt after a mistyped directory.
-    write_files(directory, &files).map_err(|error| {
-        Exit::usage(format!("cannot write to {}: {error}", directory.display()))
-    })?;
+    write_files(directory, &files).map_err(Exit::cannot("write to", directory.display()))?;
     credentials.keep_secret(&secret)?;
 
     let site_file = directory.join(SITE_FILE).display().to_string();

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
 
 use oxetcd_base::util::user_file;
 use oxetcd_fleet::history::APPLY_BYTES_MAX;
@@ -60,12 +60,12 @@ impl LoadedSite {
 
 pub(super) fn secrets_option() -> Arg {
     // Do not let a second file replace the first, which would skip its secrets in silence.
-    Arg::new("secrets")
-        .long("secrets")
-        .value_name("FILE")
-        .value_parser(value_parser!(PathBuf))
-        .value_hint(ValueHint::FilePath)
-        .help("Secrets of a site, as a YAML or JSON mapping; - for stdin. Omitted secrets keep their values.")
+    args::plain_option(
+        "secrets",
+        "FILE",
+        "Secrets of a site, as a YAML or JSON mapping; - for stdin. Omitted secrets keep their values.",
+    )
+    .value_parser(value_parser!(PathBuf))
 }
 
 pub(super) fn allow_missing_option() -> Arg {
@@ -83,12 +83,9 @@ pub(super) fn allow_older_option() -> Arg {
 }
 
 pub(super) fn hosts_option(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .long(name)
-        .value_name("HOST")
+    args::plain_option(name, "HOST", help)
         .action(ArgAction::Append)
         .value_delimiter(',')
-        .help(help)
 }
 
 /// Fails if one of `flags` is given, because it applies only to `subject`.

@@ -34,7 +34,7 @@ mod waits;
 
 use clap::{ArgMatches, Command};
 
-use super::{Exit, GlobalOptions};
+use super::{Exit, GlobalOptions, args};
 
 pub(crate) fn command() -> Command {
     Command::new("site")
@@ -52,14 +52,15 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    match matches.subcommand() {
-        Some(("join", inner)) => join::run(global, inner),
-        Some(("user-data", inner)) => user_data::run(global, inner),
-        Some(("login", inner)) => login::run(global, inner),
-        Some(("replace-secret", inner)) => replace_secret::run(global, inner),
-        Some(("diff", inner)) => diff::run(global, inner),
-        Some(("probe", inner)) => probe::run(global, inner),
-        Some(_) | None => Err(Exit::usage(
+    let (verb, matches) = args::subcommand(matches)?;
+    match verb {
+        "join" => join::run(global, matches),
+        "user-data" => user_data::run(global, matches),
+        "login" => login::run(global, matches),
+        "replace-secret" => replace_secret::run(global, matches),
+        "diff" => diff::run(global, matches),
+        "probe" => probe::run(global, matches),
+        _ => Err(Exit::usage(
             "site: expected join, user-data, login, replace-secret or diff",
         )),
     }

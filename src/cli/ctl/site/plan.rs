@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
+use clap::{ArgMatches, Command, ValueHint, value_parser};
 use serde_json::{Map, Value};
 
 use oxetcd_base::access::site_layout as layout;
@@ -30,11 +30,13 @@ pub(crate) fn command() -> Command {
         .about("Show the files, commands and rights that applying a site would change.")
         .after_help(HELP)
         .args([
-            Arg::new("file")
-                .value_name("SITE")
-                .value_parser(value_parser!(PathBuf))
-                .value_hint(ValueHint::AnyPath)
-                .help("Site file, or a directory with a site.yaml (default: --site, or the site in or above the current directory)."),
+            args::positional(
+                "file",
+                "SITE",
+                "Site file, or a directory with a site.yaml (default: --site, or the site in or above the current directory).",
+            )
+            .value_parser(value_parser!(PathBuf))
+            .value_hint(ValueHint::AnyPath),
             secrets_option(),
             allow_missing_option(),
             allow_older_option(),

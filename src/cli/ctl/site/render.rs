@@ -94,8 +94,7 @@ fn render(global: &GlobalOptions, site: &LoadedSite, matches: &ArgMatches) -> Re
 /// Creates `paths` below `out`, and returns their names there.
 fn write_paths(out: &Path, paths: &[Rendered]) -> Result<Vec<String>, Exit> {
     let root = keys_render::create_root(out)?;
-    let written =
-        CheckoutHook::write(&root, paths).map_err(|error| Exit::usage(error.to_string()))?;
+    let written = CheckoutHook::write(&root, paths).map_err(Exit::from_local)?;
 
     let names = written
         .iter()

@@ -249,9 +249,8 @@ impl Replacement<'_> {
         }
 
         let pending = self.credentials.pending_path();
-        fs::rename(&pending, self.credentials.secret_path()).map_err(|error| {
-            Exit::usage(format!("cannot rename {}: {error}", pending.display()))
-        })?;
+        fs::rename(&pending, self.credentials.secret_path())
+            .map_err(Exit::cannot("rename", pending.display()))?;
         Ok(names)
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::{Arg, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use oxetcd_base::access::{Permissions, site_layout as layout};
@@ -69,7 +69,7 @@ pub(crate) fn command() -> Command {
              A member opts in to the site only if a group names it.",
         )
         .args([
-            Arg::new("host").value_name("HOST").required_unless_present("role").help("Name of a member, or of a host in a group."),
+            args::positional("host", "HOST", "Name of a member, or of a host in a group.").required_unless_present("role"),
             args::option("role", "ROLE", "Role of a group, for hosts that the site does not name.").conflicts_with("host"),
             secret_file_option(),
         ])

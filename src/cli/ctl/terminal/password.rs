@@ -35,8 +35,7 @@ const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Reads the password on the first line of a file. Further lines must be blank or comments.
 pub(crate) fn read_file(path: &Path) -> Result<String, Exit> {
-    let text = user_file::read(path, SIZE_MAX)
-        .map_err(|error| Exit::usage(format!("cannot read {}: {error}", path.display())))?;
+    let text = user_file::read(path, SIZE_MAX).map_err(Exit::cannot("read", path.display()))?;
     let mut lines = text.lines().zip(1..);
     let (password, _) = lines.next().unwrap_or_default();
     match lines.find(|(line, _)| !user_file::strip_comment(line).trim().is_empty()) {
@@ -94,7 +93,7 @@ pub(crate) fn read_secret(is_debug: bool, matches: &ArgMatches) -> Result<Option
     }
     let value = if stdin().is_terminal() {
         read_hidden("Value: ", read_only_line)
-            .map_err(|error| Exit::usage(format!("cannot read the value: {error}")))?
+            .map_err(Exit::cannot("read", "the value"))?
             .into_bytes()
     } else {
         args::read_stdin()?

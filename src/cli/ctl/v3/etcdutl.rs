@@ -62,7 +62,7 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<(), Exit> {
     let mut command = command();
     let moved = etcd::move_early_flags(Mode::Etcd, &command, arguments);
     let words = argv::normalize(&command, moved.unwrap_or_else(|| arguments.to_vec()));
-    let words = words.map_err(|error| Exit::usage(error.to_string()))?;
+    let words = words.map_err(Exit::from_local)?;
     let error = match command.try_get_matches_from_mut(&words) {
         Ok(matches) => {
             dash::check(&command, &matches)?;

@@ -11,7 +11,7 @@ use oxetcd_base::proto::{
 use super::failure::Status;
 use super::print::Format;
 use super::{
-    Context, Outcome, bytes_arg, hints, number_arg, parse_lease, range_args, read_bytes,
+    Context, Outcome, bytes_arg, describe, hints, number_arg, parse_lease, range_args, read_bytes,
     read_number, read_range,
 };
 use crate::args;
@@ -32,27 +32,24 @@ const SORT_TARGETS: [(&str, i32); 5] = [
 ];
 
 pub(super) fn put_command() -> Command {
-    Command::new("put")
-        .about("Write a key.")
-        .after_help("Example: etcdctl v3 put /service/leader node1")
-        .args([
-            bytes_arg("key", "KEY", "Key to write.").required(true),
-            bytes_arg(
-                "value",
-                "VALUE",
-                "Value to write (default: read from stdin).",
-            ),
-            args::option(
-                "lease",
-                "ID",
-                "ID of the lease to attach the key to, in hexadecimal (default: none).",
-            )
-            .value_parser(parse_lease),
-            args::switch("prev-kv", "Print the previous key and value."),
-            args::switch("ignore-value", "Keep the current value.").conflicts_with("value"),
-            args::switch("ignore-lease", "Keep the current lease."),
-            args::secret().conflicts_with_all(["prev-kv", "ignore-value"]),
-        ])
+    describe("put /service/leader node1", "Write a key.", 0).args([
+        bytes_arg("key", "KEY", "Key to write.").required(true),
+        bytes_arg(
+            "value",
+            "VALUE",
+            "Value to write (default: read from stdin).",
+        ),
+        args::option(
+            "lease",
+            "ID",
+            "ID of the lease to attach the key to, in hexadecimal (default: none).",
+        )
+        .value_parser(parse_lease),
+        args::switch("prev-kv", "Print the previous key and value."),
+        args::switch("ignore-value", "Keep the current value.").conflicts_with("value"),
+        args::switch("ignore-lease", "Keep the current lease."),
+        args::secret().conflicts_with_all(["prev-kv", "ignore-value"]),
+    ])
 }
 
 /// Returns the request, if it needs no value from stdin.
@@ -102,57 +99,59 @@ pub(super) fn get_command() -> Command {
         flag.value_parser(PossibleValuesParser::new(names))
             .ignore_case(true)
     };
-    Command::new("get")
-        .about("Print a key or a range of keys, each followed by its value.")
-        .after_help("Example: etcdctl v3 get --prefix /service/")
-        .args(range_args())
-        .args([
-            number_arg(
-                "rev",
-                "REVISION",
-                "Revision to read (default: the current one).",
-            ),
-            number_arg("limit", "COUNT", "Maximum number of keys (default: all)."),
-            number_arg(
-                "min-mod-rev",
-                "REVISION",
-                "Omit the keys that were last changed before this revision.",
-            ),
-            number_arg(
-                "max-mod-rev",
-                "REVISION",
-                "Omit the keys that were last changed after this revision.",
-            ),
-            number_arg(
-                "min-create-rev",
-                "REVISION",
-                "Omit the keys that were created before this revision.",
-            ),
-            number_arg(
-                "max-create-rev",
-                "REVISION",
-                "Omit the keys that were created after this revision.",
-            ),
-            choice(
-                args::option("order", "ORDER", "Order of the keys (default: ASCEND)."),
-                &ORDERS,
-            ),
-            choice(
-                args::option("sort-by", "FIELD", "Field to sort by (default: KEY)."),
-                &SORT_TARGETS,
-            ),
-            consistency_flag(),
-            args::switch("keys-only", "Read only the keys, without their values."),
-            args::switch(
-                "count-only",
-                "Read only the number of keys; needs --write-out=fields.",
-            )
-            .conflicts_with("keys-only"),
-            args::switch(
-                "print-value-only",
-                "Print only the values; needs the simple format.",
-            ),
-        ])
+    describe(
+        "get --prefix /service/",
+        "Print a key or a range of keys, each followed by its value.",
+        0,
+    )
+    .args(range_args())
+    .args([
+        number_arg(
+            "rev",
+            "REVISION",
+            "Revision to read (default: the current one).",
+        ),
+        number_arg("limit", "COUNT", "Maximum number of keys (default: all)."),
+        number_arg(
+            "min-mod-rev",
+            "REVISION",
+            "Omit the keys that were last changed before this revision.",
+        ),
+        number_arg(
+            "max-mod-rev",
+            "REVISION",
+            "Omit the keys that were last changed after this revision.",
+        ),
+        number_arg(
+            "min-create-rev",
+            "REVISION",
+            "Omit the keys that were created before this revision.",
+        ),
+        number_arg(
+            "max-create-rev",
+            "REVISION",
+            "Omit the keys that were created after this revision.",
+        ),
+        choice(
+            args::option("order", "ORDER", "Order of the keys (default: ASCEND)."),
+            &ORDERS,
+        ),
+        choice(
+            args::option("sort-by", "FIELD", "Field to sort by (default: KEY)."),
+            &SORT_TARGETS,
+        ),
+        consistency_flag(),
+        args::switch("keys-only", "Read only the keys, without their values."),
+        args::switch(
+            "count-only",
+            "Read only the number of keys; needs --write-out=fields.",
+        )
+        .conflicts_with("keys-only"),
+        args::switch(
+            "print-value-only",
+            "Print only the values; needs the simple format.",
+        ),
+    ])
 }
 
 pub(super) fn consistency_flag() -> Arg {
@@ -161,7 +160,7 @@ pub(super) fn consistency_flag() -> Arg {
         "MODE",
         "l is linearizable (default); s is serializable, which needs no quorum and may be stale.",
     )
-    .value_parser(PossibleValuesParser::new(["l", "s"]))
+    .value_parser(["l", "s"])
 }
 
 pub(super) fn to_range(matches: &ArgMatches) -> RangeRequest {
@@ -210,14 +209,16 @@ pub(super) fn get(context: &Context, matches: &ArgMatches) -> Outcome {
 }
 
 pub(super) fn del_command() -> Command {
-    Command::new("del")
-        .about("Delete a key or a range of keys, and print how many were deleted.")
-        .after_help("Example: etcdctl v3 del --prefix /service/")
-        .args(range_args())
-        .args([
-            args::switch("prev-kv", "Print the deleted keys and values."),
-            args::switch("range", "Fail unless RANGE_END is given.").requires("end"),
-        ])
+    describe(
+        "del --prefix /service/",
+        "Delete a key or a range of keys, and print how many were deleted.",
+        0,
+    )
+    .args(range_args())
+    .args([
+        args::switch("prev-kv", "Print the deleted keys and values."),
+        args::switch("range", "Fail unless RANGE_END is given.").requires("end"),
+    ])
 }
 
 pub(super) fn to_delete(matches: &ArgMatches) -> DeleteRangeRequest {
@@ -235,18 +236,21 @@ pub(super) fn del(context: &Context, matches: &ArgMatches) -> Outcome {
 }
 
 pub(super) fn compact_command() -> Command {
-    Command::new("compact")
-        .visible_alias("compaction")
-        .about("Discard the history of the keys before a revision.")
-        .after_help("Example: etcdctl v3 compact 1234")
-        .args([
-            Arg::new("revision")
-                .value_name("REVISION")
-                .required(true)
-                .value_parser(value_parser!(i64).range(0..))
-                .help("Oldest revision that stays readable."),
-            args::switch("physical", "Wait until the versions are removed."),
-        ])
+    describe(
+        "compact 1234",
+        "Discard the history of the keys before a revision.",
+        0,
+    )
+    .visible_alias("compaction")
+    .args([
+        args::required(
+            "revision",
+            "REVISION",
+            "Oldest revision that stays readable.",
+        )
+        .value_parser(value_parser!(i64).range(0..)),
+        args::switch("physical", "Wait until the versions are removed."),
+    ])
 }
 
 pub(super) fn compact(context: &Context, matches: &ArgMatches) -> Outcome {

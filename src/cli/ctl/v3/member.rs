@@ -54,9 +54,7 @@ pub(super) fn id_arg() -> Arg {
     let parse = |text: &str| {
         u64::from_str_radix(text, 16).map_err(|_| "expected the id of a member, in hexadecimal")
     };
-    let id = Arg::new("id").value_name("ID").required(true);
-    id.value_parser(parse)
-        .help("ID of the member, in hexadecimal.")
+    args::required("id", "ID", "ID of the member, in hexadecimal.").value_parser(parse)
 }
 
 pub(super) fn read_id(matches: &ArgMatches) -> u64 {

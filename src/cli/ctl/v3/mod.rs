@@ -182,10 +182,7 @@ fn print_version_of(program: &str) -> Outcome {
 
 /// Returns a positional argument of any bytes.
 fn bytes_arg(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
-    Arg::new(name)
-        .value_name(placeholder)
-        .value_parser(ValueParser::os_string())
-        .help(help)
+    args::positional(name, placeholder, help).value_parser(ValueParser::os_string())
 }
 
 /// Returns a flag with a number that is not negative.

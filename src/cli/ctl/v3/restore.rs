@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
 use std::io::{self, Read, Seek};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
@@ -21,7 +20,7 @@ use oxetcd_system::host::{LOST_AND_FOUND, stderr, systemd};
 
 use crate::backup::snapshot;
 use crate::client_config::{parse_endpoint, split};
-use crate::{Exit, args};
+use crate::{Exit, args, private_directory};
 
 /// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
 const DEFAULT_NAME: &str = "default";
@@ -83,10 +82,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     // A folder `member/wal` would look like the data of etcd.
     if let Some(wal_dir) = args::text(matches, "wal-dir").map(Path::new)
         && !wal_dir.ends_with("member/wal")
-        && let Err(error) = fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(wal_dir)
+        && let Err(error) = private_directory::create(wal_dir)
     {
         stderr::line(format_args!(
             "warning: cannot create {}, which the member does not need: {error}",

@@ -58,17 +58,14 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     let (verb, matches) = subcommand(matches)?;
-    let file = matches
-        .get_one::<PathBuf>("file")
-        .cloned()
-        .unwrap_or_default();
+    let file = args::read_path(matches, "file");
     match verb {
-        "save" => save(context, &file).map_err(|failure| match failure.status {
+        "save" => save(context, file).map_err(|failure| match failure.status {
             0 => failure,
             _ => Status::Interrupted.of(suggest_local(context, failure)),
         }),
-        "restore" => Ok(restore(&file, matches)?),
-        _ => read_status(&file)?.print(context.printer),
+        "restore" => Ok(restore(file, matches)?),
+        _ => read_status(file)?.print(context.printer),
     }
 }
 

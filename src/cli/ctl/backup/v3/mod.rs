@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches};
 use jiff::Timestamp;
 use serde::de::Error as _;
@@ -107,7 +106,7 @@ impl Apis {
             "API",
             "Copy only the keys of this API (default: both).",
         )
-        .value_parser(PossibleValuesParser::new(["v2", "v3"]))
+        .value_parser(["v2", "v3"])
     }
 
     pub(super) fn read(matches: &ArgMatches) -> Self {

@@ -3,8 +3,6 @@
 mod site;
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -20,7 +18,7 @@ use self::site::{Hooks, SiteKeys};
 use super::DIRECTORY;
 use super::hook_service::print_line;
 use crate::terminal::diff::to_safe_line;
-use crate::{Exit, GlobalOptions, args, session};
+use crate::{Exit, GlobalOptions, args, private_directory, session};
 
 const HELP: &str = "\
 Examples:
@@ -193,10 +191,10 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 pub(crate) fn create_root(out: &Path) -> Result<PathBuf, Exit> {
     // Use 0700, because a rendered file can contain secrets and still be world-readable. On the
     // real host, such a file relies on its directory's permissions.
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
+    let created = private_directory::create(out);
     let root = created
         .and_then(|()| out.canonicalize())
-        .map_err(|error| Exit::usage(format!("cannot create {}: {error}", out.display())))?;
+        .map_err(Exit::cannot("create", out.display()))?;
 
     if root == Path::new("/") {
         return Err(Exit::usage(
@@ -253,8 +251,7 @@ async fn run_checks(
     keys: &SiteKeys,
     results: &mut [HookResult],
 ) -> Result<(), Exit> {
-    let shutdown = Shutdown::listen()
-        .map_err(|error| Exit::usage(format!("cannot install signal handlers: {error}")))?;
+    let shutdown = Shutdown::listen().map_err(Exit::cannot("install", "signal handlers"))?;
     shutdown.set_grace([Duration::ZERO].into_iter());
 
     for result in results.iter_mut().filter(|result| result.error.is_none()) {

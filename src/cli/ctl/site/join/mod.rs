@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command, ValueHint};
+use clap::{ArgMatches, Command, ValueHint};
 use serde_json::{Map, json};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -66,11 +66,13 @@ pub(crate) fn command() -> Command {
         .about("Install or upgrade oxetcd on the site's hosts over SSH, join them, and log in.")
         .after_help(HELP)
         .args([
-            Arg::new("packages")
-                .value_name("PACKAGE")
-                .num_args(1..)
-                .value_hint(ValueHint::FilePath)
-                .help("The .deb or .rpm of oxetcd, one for each kind of host (default: keep the installed version)."),
+            args::positional(
+                "packages",
+                "PACKAGE",
+                "The .deb or .rpm of oxetcd, one for each kind of host (default: keep the installed version).",
+            )
+            .num_args(1..)
+            .value_hint(ValueHint::FilePath),
             hosts_option("host", "Work only on this host. Can be repeated."),
             hosts_option("exclude", "Leave this host out. Can be repeated."),
             args::option("ssh-user", "USER", "User on the hosts (default: the one that ssh chooses)."),

@@ -2,12 +2,7 @@
 
 /// A table with aligned columns, `head` first; the last column is not padded.
 pub(crate) fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let mut widths = head.map(|title| title.chars().count());
-    for row in rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count());
-        }
-    }
+    let widths = measure_columns(head, rows);
     let line = |cells: [&str; N]| {
         let mut line = String::new();
         for (cell, width) in cells.iter().zip(widths) {
@@ -19,6 +14,14 @@ pub(crate) fn aligned<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> 
         .iter()
         .map(|row| line(row.each_ref().map(String::as_str)));
     std::iter::once(line(head)).chain(rows).collect()
+}
+
+/// Returns the width of each column, in characters.
+pub(crate) fn measure_columns<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> [usize; N] {
+    std::array::from_fn(|column| {
+        let cells = rows.iter().map(|row| row[column].chars().count());
+        cells.fold(head[column].chars().count(), usize::max)
+    })
 }
 
 /// Formats a cell that may have no value.

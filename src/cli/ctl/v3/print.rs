@@ -5,14 +5,13 @@ use std::fmt::Display;
 use clap::ArgMatches;
 
 use oxetcd_base::proto::{
-    DeleteRangeResponse, Event, EventType, KeyValue, LeaseGrantResponse, LeaseKeepAliveResponse,
-    LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, OpResponse, PutResponse,
-    RangeResponse, ResponseHeader, TxnResponse, WatchResponse,
+    DeleteRangeResponse, Event, EventType, KeyValue, OpResponse, PutResponse, RangeResponse,
+    ResponseHeader, TxnResponse, WatchResponse,
 };
 
+use super::Outcome;
 use super::failure::{Failure, Status};
 use super::json::{self, Object};
-use super::{Outcome, format_lease};
 use crate::notation::quote;
 use crate::terminal::output;
 use crate::{Output, args};
@@ -45,18 +44,6 @@ pub(super) trait Print {
     fn write_simple(&self, lines: &mut Lines);
     fn write_fields(&self, lines: &mut Lines);
     fn to_json(&self) -> Object;
-}
-
-/// The response to revoking the lease `id`.
-pub(super) struct Revoked {
-    pub(super) id: i64,
-    pub(super) response: LeaseRevokeResponse,
-}
-
-/// The time of a lease, and whether its `keys` were requested.
-pub(super) struct TimeToLive {
-    pub(super) keys: bool,
-    pub(super) response: LeaseTimeToLiveResponse,
 }
 
 impl Printer {
@@ -145,12 +132,6 @@ impl Lines {
             self.field(format_args!("{prefix}Value"), quote(&kv.value));
             self.field(format_args!("{prefix}Lease"), kv.lease);
         }
-    }
-
-    fn lease(&mut self, header: Option<&ResponseHeader>, id: i64, ttl: i64) {
-        self.header(header);
-        self.field("ID", id);
-        self.field("TTL", ttl);
     }
 }
 
@@ -284,134 +265,6 @@ impl Print for WatchResponse {
             .field("CompactRevision", self.compact_revision)
             .field("Canceled", self.canceled)
             .field("Created", self.created)
-    }
-}
-
-impl Print for LeaseGrantResponse {
-    fn write_simple(&self, lines: &mut Lines) {
-        lines.line(format!(
-            "lease {} granted with TTL({}s)",
-            format_lease(self.id),
-            self.ttl
-        ));
-    }
-
-    fn write_fields(&self, lines: &mut Lines) {
-        lines.lease(self.header.as_ref(), self.id, self.ttl);
-    }
-
-    fn to_json(&self) -> Object {
-        Object::from_header(self.header.as_ref())
-            .field("ID", self.id)
-            .field("TTL", self.ttl)
-            .field("Error", serde_json::json!(self.error))
-    }
-}
-
-impl Print for Revoked {
-    fn write_simple(&self, lines: &mut Lines) {
-        lines.line(format!("lease {} revoked", format_lease(self.id)));
-    }
-
-    fn write_fields(&self, lines: &mut Lines) {
-        lines.header(self.response.header.as_ref());
-    }
-
-    fn to_json(&self) -> Object {
-        Object::with_header(self.response.header.as_ref())
-    }
-}
-
-impl Print for LeaseKeepAliveResponse {
-    fn write_simple(&self, lines: &mut Lines) {
-        lines.line(format!(
-            "lease {} keepalived with TTL({})",
-            format_lease(self.id),
-            self.ttl
-        ));
-    }
-
-    fn write_fields(&self, lines: &mut Lines) {
-        lines.lease(self.header.as_ref(), self.id, self.ttl);
-    }
-
-    fn to_json(&self) -> Object {
-        Object::from_header(self.header.as_ref())
-            .field("ID", self.id)
-            .field("TTL", self.ttl)
-    }
-}
-
-impl Print for TimeToLive {
-    fn write_simple(&self, lines: &mut Lines) {
-        let LeaseTimeToLiveResponse {
-            id,
-            ttl,
-            granted_ttl,
-            keys,
-            ..
-        } = &self.response;
-        let id = format_lease(*id);
-        if (*granted_ttl, *ttl) == (0, -1) {
-            return lines.line(format!("lease {id} already expired"));
-        }
-        let mut line =
-            format!("lease {id} granted with TTL({granted_ttl}s), remaining({ttl}s)").into_bytes();
-        if self.keys {
-            line.extend([&b", attached keys(["[..], &keys.join(&b' '), b"])"].concat());
-        }
-        lines.line(line);
-    }
-
-    fn write_fields(&self, lines: &mut Lines) {
-        let response = &self.response;
-        lines.lease(response.header.as_ref(), response.id, response.ttl);
-        lines.field("GrantedTTL", response.granted_ttl);
-        for key in &response.keys {
-            lines.field("Key", quote(key));
-        }
-    }
-
-    fn to_json(&self) -> Object {
-        let response = &self.response;
-        let keys = json::list(response.keys.iter().map(|key| json::bytes(key)));
-        Object::from_header(response.header.as_ref())
-            .field("id", response.id)
-            .field("ttl", response.ttl)
-            .field("granted-ttl", response.granted_ttl)
-            .field(
-                "keys",
-                if response.keys.is_empty() {
-                    "null"
-                } else {
-                    &keys
-                },
-            )
-    }
-}
-
-impl Print for LeaseLeasesResponse {
-    fn write_simple(&self, lines: &mut Lines) {
-        // As etcd prints it, also for one lease.
-        lines.line(format!("found {} leases", self.leases.len()));
-        for lease in &self.leases {
-            lines.line(format_lease(lease.id));
-        }
-    }
-
-    fn write_fields(&self, lines: &mut Lines) {
-        lines.header(self.header.as_ref());
-        for lease in &self.leases {
-            lines.field("ID", lease.id);
-        }
-    }
-
-    fn to_json(&self) -> Object {
-        let leases = self
-            .leases
-            .iter()
-            .map(|lease| Object::default().field("id", lease.id));
-        Object::from_header(self.header.as_ref()).field("leases", json::list(leases))
     }
 }
 

@@ -5,7 +5,7 @@ use oxetcd_base::proto::ResponseHeader;
 use super::json::Object;
 use super::print::{Format, Printer};
 use super::{Outcome, print};
-use crate::terminal::output;
+use crate::terminal::{output, table};
 
 /// A result in each format that it has.
 #[derive(Default)]
@@ -25,9 +25,9 @@ impl Report {
         }
     }
 
-    /// Creates a report with a line for each name.
-    pub(super) fn names(names: &[String]) -> Self {
-        let lines = names.iter().map(|name| format!("{name}\n"));
+    /// Creates a report of several lines.
+    pub(super) fn lines(lines: &[String]) -> Self {
+        let lines = lines.iter().map(|line| format!("{line}\n"));
         Self {
             simple: lines.collect::<String>().into_bytes(),
             ..Self::default()
@@ -44,11 +44,10 @@ impl Report {
 
     /// Creates a report whose simple format has the cells of a row separated by commas.
     pub(super) fn rows<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> Self {
-        let lines = rows.iter().map(|row| row.join(", ") + "\n");
+        let lines = Vec::from_iter(rows.iter().map(|row| row.join(", ")));
         Self {
-            simple: lines.collect::<String>().into_bytes(),
             table: Some(format_table(head, rows)),
-            ..Self::default()
+            ..Self::lines(&lines)
         }
     }
 
@@ -76,10 +75,7 @@ impl Report {
 }
 
 fn format_table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.fold(head[column].len(), usize::max)
-    });
+    let widths = table::measure_columns(head, rows);
     let line = |cell: &dyn Fn(usize, usize) -> String| {
         let cells = (0..N).map(|column| format!("| {} ", cell(column, widths[column])));
         cells.collect::<String>() + "|\n"

@@ -1,6 +1,5 @@
 //! `etcdctl v3 role`.
 
-use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgMatches, Command};
 
 use oxetcd_base::proto::{
@@ -22,12 +21,9 @@ pub(super) fn name_arg() -> Arg {
 }
 
 pub(super) fn command() -> Command {
-    let kind = Arg::new("type")
-        .value_name("TYPE")
-        .required(true)
-        .value_parser(PossibleValuesParser::new(["read", "write", "readwrite"]))
-        .ignore_case(true)
-        .help("Kind of access.");
+    let kind = args::required("type", "TYPE", "Kind of access.")
+        .value_parser(["read", "write", "readwrite"])
+        .ignore_case(true);
     describe(
         "role add web",
         "Manage roles and their permissions on v3 keys.",
@@ -127,7 +123,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
                     quoted.collect::<String>()
                 );
                 let json = Object::with_header(header).optional("roles", json::texts(roles));
-                Report::names(roles).fields(fields).json(json)
+                Report::lines(roles).fields(fields).json(json)
             }
         };
         report.print(context.printer)

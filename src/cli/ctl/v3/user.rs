@@ -187,7 +187,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             _ => {
                 let list = client.call(&AuthUserListRequest {}).await?;
                 let json = Object::with_header(list.header.as_ref());
-                Report::names(&list.users).json(json.optional("users", json::texts(&list.users)))
+                Report::lines(&list.users).json(json.optional("users", json::texts(&list.users)))
             }
         };
         report.print(context.printer)

@@ -47,20 +47,6 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// One step: what it does, in words, and how.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Step {
-    explanation: String,
-    action: Action,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Action {
-    Stop,
-    /// Start the daemon once with these arguments besides its own.
-    Start(Vec<String>),
-}
-
 /// Recover.
 pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let join = args::text(matches, "join").map(|text| {
@@ -86,26 +72,32 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         ))
     })?;
     join.as_ref().map(check_reachable).transpose()?;
-    for step in list_steps(join.as_ref()) {
-        output::print(&format!("{}\n", step.explanation))?;
-        if !is_confirmed && !confirm()? {
-            return Err(Exit::usage(match step.action {
-                Action::Stop => "cancelled; nothing was changed",
-                Action::Start(_) => {
-                    "cancelled; etcd is stopped and its data is unchanged (systemctl start etcd starts it again)"
-                }
-            }));
+
+    let announce = |step: &str, cancelled: &str| {
+        output::print(&format!("{step}\n"))?;
+        if is_confirmed || confirm()? {
+            return Ok(());
         }
-        match step.action {
-            Action::Stop => systemctl(&["stop", UNIT])?,
-            Action::Start(arguments) => start_once(command, &arguments).inspect_err(|_| {
-                stderr::line(format_args!(
-                    "{UNIT}: {}",
-                    show("StatusText").unwrap_or_default()
-                ));
-            })?,
-        }
-    }
+        Err(Exit::usage(cancelled))
+    };
+
+    announce(
+        "Step 1: stop etcd on this host.",
+        "cancelled; nothing was changed",
+    )?;
+    systemctl(&["stop", UNIT])?;
+
+    announce(
+        &describe_start(join.as_ref()),
+        "cancelled; etcd is stopped and its data is unchanged (systemctl start etcd starts it again)",
+    )?;
+    start_once(command, &format_flags(join.as_ref())).inspect_err(|_| {
+        stderr::line(format_args!(
+            "{UNIT}: {}",
+            show("StatusText").unwrap_or_default()
+        ));
+    })?;
+
     output::print(&format!(
         "{}: {}\n{}",
         UNIT,
@@ -115,28 +107,25 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     Ok(())
 }
 
-fn list_steps(join: Option<&Address>) -> Vec<Step> {
-    let stop = Step {
-        explanation: String::from("Step 1: stop etcd on this host."),
-        action: Action::Stop,
-    };
-    let start = match join {
-        None => Step {
-            explanation: String::from(
-                "Step 2: start etcd as the only member of a new cluster, with all data that this host has. What the lost \
-                 members had and this one did not receive is lost. Members of the old cluster must not run any more.",
-            ),
-            action: Action::Start(vec![String::from("-force-new-cluster")]),
-        },
-        Some(address) => Step {
-            explanation: format!(
-                "Step 2: start etcd without the old data of this host, as a member of the cluster of {address}."
-            ),
-            // The discovery token stays: it may be the proof. etcd checks the proof before it sets the data aside.
-            action: Action::Start(vec![String::from("-force"), format!("-peers={address}")]),
-        },
-    };
-    vec![stop, start]
+fn describe_start(join: Option<&Address>) -> String {
+    match join {
+        None => String::from(
+            "Step 2: start etcd as the only member of a new cluster, with all data that this host has. What the lost \
+             members had and this one did not receive is lost. Members of the old cluster must not run any more.",
+        ),
+        Some(address) => format!(
+            "Step 2: start etcd without the old data of this host, as a member of the cluster of {address}."
+        ),
+    }
+}
+
+/// Returns the flags that the daemon gets once, besides its own.
+fn format_flags(join: Option<&Address>) -> String {
+    match join {
+        None => String::from("-force-new-cluster"),
+        // The discovery token stays: it may be the proof. etcd checks the proof before it sets the data aside.
+        Some(address) => format!("-force -peers={address}"),
+    }
 }
 
 /// Checks that something listens at `address`, so that a mistyped one costs no data.
@@ -188,7 +177,7 @@ fn show(property: &str) -> Result<String, Exit> {
         .args(["show", "-P", property, UNIT])
         .stdin(Stdio::null())
         .output()
-        .map_err(|error| Exit::usage(format!("cannot run systemctl: {error}")))?;
+        .map_err(Exit::cannot("run", "systemctl"))?;
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -209,13 +198,10 @@ fn systemctl(words: &[&str]) -> Result<(), Exit> {
 }
 
 /// Start the daemon with more arguments, only this time.
-fn start_once(command: &str, arguments: &[String]) -> Result<(), Exit> {
-    let text = format!(
-        "[Service]\nExecStart=\nExecStart={command} {}\n",
-        arguments.join(" ")
-    );
+fn start_once(command: &str, flags: &str) -> Result<(), Exit> {
+    let text = format!("[Service]\nExecStart=\nExecStart={command} {flags}\n");
     let written = std::fs::create_dir_all(DIRECTORY).and_then(|()| std::fs::write(DROP_IN, text));
-    written.map_err(|error| Exit::usage(format!("cannot write {DROP_IN}: {error}")))?;
+    written.map_err(Exit::cannot("write", DROP_IN))?;
     let read = systemctl(&["daemon-reload"]);
     let removed = std::fs::remove_file(DROP_IN);
     removed.map_err(|error| {
@@ -230,7 +216,7 @@ fn start_once(command: &str, arguments: &[String]) -> Result<(), Exit> {
 
 fn confirm() -> Result<bool, Exit> {
     let failed = |error: io::Error| Exit::usage(format!("cannot ask: {error}"));
-    stderr::print(format_args!("Continue? [y/N] "));
+    stderr::print("Continue? [y/N] ");
     io::stderr().flush().map_err(failed)?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer).map_err(failed)?;
@@ -261,9 +247,6 @@ mod tests {
     #[test]
     fn others_join_by_the_address_of_the_recovered_member() {
         let address = Address::parse("10.0.0.1:7001").expect("an address");
-        let steps = list_steps(Some(&address));
-        assert_eq!(steps[0].action, Action::Stop);
-        let expected = ["-force", "-peers=10.0.0.1:7001"].map(String::from);
-        assert_eq!(steps[1].action, Action::Start(expected.into()));
+        assert_eq!(format_flags(Some(&address)), "-force -peers=10.0.0.1:7001");
     }
 }

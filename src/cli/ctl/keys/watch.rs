@@ -60,12 +60,20 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             key: format!("/{}", key.trim_matches('/')),
             recursive,
         };
-        let mut following = Following::new(session, subject, since);
+        let mut following = Following {
+            watch: start(session, &subject, since),
+            session,
+            subject,
+            since: None,
+            at: None,
+            cluster: None,
+            remaining: count,
+        };
         if !forever {
-            return following.print(count).await;
+            return following.print().await;
         }
         tokio::select! {
-            ended = following.print(count) => ended,
+            ended = following.print() => ended,
             interrupted = tokio::signal::ctrl_c() => Ok(interrupted?),
         }
     })
@@ -82,29 +90,16 @@ struct Following<'s> {
     at: Option<Answer>,
     /// The id of the cluster, if a member has told it.
     cluster: Option<String>,
+    /// The number of changes that are still to be printed; none for no limit.
+    remaining: Option<u64>,
 }
 
-impl<'s> Following<'s> {
-    fn new(session: &'s Session, subject: Subject, since: Option<u64>) -> Self {
-        Self {
-            watch: start(session, &subject, since),
-            session,
-            subject,
-            since: None,
-            at: None,
-            cluster: None,
-        }
-    }
-
-    /// Print this number of changes, or all.
-    async fn print(&mut self, count: Option<u64>) -> Result<(), Exit> {
-        let mut seen = 0;
-        while count.is_none_or(|count| seen < count) {
+impl Following<'_> {
+    /// Prints the remaining changes.
+    async fn print(&mut self) -> Result<(), Exit> {
+        while self.remaining != Some(0) {
             match self.watch.next().await {
-                Ok(WatchEvent::Change(change)) => {
-                    self.print_change(&change)?;
-                    seen += 1;
-                }
+                Ok(WatchEvent::Change(change)) => self.print_change(&change)?,
                 Ok(WatchEvent::Established {
                     member,
                     index,
@@ -124,10 +119,8 @@ impl<'s> Following<'s> {
                         body: Bytes::new(),
                     });
                     if self.is_another_cluster() {
-                        let changes = self
-                            .catch_up(0, "the cluster was replaced by another one")
+                        self.catch_up(0, "the cluster was replaced by another one")
                             .await?;
-                        seen += self.print_changes(&changes, count.map(|count| count - seen))?;
                     }
                 }
                 Ok(WatchEvent::Progress { index }) => self.since = Some(index.saturating_add(1)),
@@ -135,8 +128,7 @@ impl<'s> Following<'s> {
                 Err(error) => match self.since {
                     Some(since) if error.is_history_cleared() => {
                         let since = if self.is_another_cluster() { 0 } else { since };
-                        let changes = self.catch_up(since, &error.to_string()).await?;
-                        seen += self.print_changes(&changes, count.map(|count| count - seen))?;
+                        self.catch_up(since, &error.to_string()).await?;
                     }
                     Some(_) | None => return Err(error.into()),
                 },
@@ -152,19 +144,8 @@ impl<'s> Following<'s> {
         before.is_some() && self.cluster.is_some() && before != self.cluster
     }
 
-    /// Print at most `count` changes; returns their number.
-    fn print_changes(&mut self, changes: &[Arc<Change>], count: Option<u64>) -> Result<u64, Exit> {
-        let mut printed = 0;
-        for change in changes {
-            if count.is_none_or(|count| printed < count) {
-                self.print_change(change)?;
-                printed += 1;
-            }
-        }
-        Ok(printed)
-    }
-
     fn print_change(&mut self, change: &Change) -> Result<(), Exit> {
+        self.remaining = self.remaining.map(|count| count - 1);
         let index = change.event.node.modified_index;
         self.since = Some(index.saturating_add(1));
         if let Some(at) = &mut self.at {
@@ -175,9 +156,9 @@ impl<'s> Following<'s> {
         Ok(())
     }
 
-    /// The changes since `since` cannot be received, and why. Returns the keys that changed since then and
+    /// The changes since `since` cannot be received, and why. Prints the keys that changed since then and
     /// still exist, and restarts the watch at the index of that listing.
-    async fn catch_up(&mut self, since: u64, why: &str) -> Result<Vec<Arc<Change>>, Exit> {
+    async fn catch_up(&mut self, since: u64, why: &str) -> Result<(), Exit> {
         let client = &self.session.client;
         let (index, existing) = loop {
             match hook::list_changes(client, &self.subject, since.saturating_sub(1)).await {
@@ -191,8 +172,12 @@ impl<'s> Following<'s> {
         let next = index.saturating_add(1);
         self.since = Some(next);
         self.watch = start(self.session, &self.subject, Some(next));
-        let is_new = |change: &Arc<Change>| change.event.node.modified_index >= since;
-        Ok(existing.into_iter().filter(is_new).collect())
+        for change in existing {
+            if change.event.node.modified_index >= since && self.remaining != Some(0) {
+                self.print_change(&change)?;
+            }
+        }
+        Ok(())
     }
 }
 

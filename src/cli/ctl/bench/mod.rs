@@ -30,7 +30,7 @@ use tokio::runtime::Builder;
 use oxetcd_client::{Client, Delete, Request};
 use oxetcd_system::host::stderr;
 
-use super::{Exit, GlobalOptions, Output};
+use super::{Exit, GlobalOptions};
 
 /// Measures, and prints the report.
 ///
@@ -69,10 +69,7 @@ pub(crate) fn measure(global: &GlobalOptions, matches: &ArgMatches) -> Result<()
     if !matches!(removed, Ok(Ok(_))) {
         stderr::line(format_args!("etcdctl: cannot remove {}", plan.directory));
     }
-    match global.output {
-        Output::Simple | Output::Extended => report::print_text(&plan, &server, &outcome),
-        Output::Json => report::print_json(&plan, &server, &outcome),
-    }
+    report::print(global.output, &plan, &server, &outcome);
     if outcome.count() == 0 {
         return Err(Exit::unreachable("no request succeeded"));
     }

@@ -10,6 +10,7 @@ use oxetcd_base::util::plural::counted;
 
 use super::outcome::Outcome;
 use super::{Limit, Plan};
+use crate::Output;
 
 /// The percentiles that are shown.
 const PERCENTILES: [(&str, f64); 4] =
@@ -52,17 +53,12 @@ struct Row {
     count: u64,
 }
 
-/// Print the report as text.
-pub(super) fn print_text(plan: &Plan, server: &str, outcome: &Outcome) {
-    print(&text(plan, server, outcome));
-}
-
-/// Print the report as one JSON object on one line.
-pub(super) fn print_json(plan: &Plan, server: &str, outcome: &Outcome) {
-    print(&json(plan, server, outcome));
-}
-
-fn print(text: &str) {
+/// Prints the report as text, or as one JSON object on one line.
+pub(super) fn print(format: Output, plan: &Plan, server: &str, outcome: &Outcome) {
+    let text = format.format_result(
+        &text(plan, server, outcome),
+        &to_json(plan, server, outcome),
+    );
     let mut stdout = std::io::stdout();
     // Fails only if stdout is closed.
     let _ = stdout.write_all(text.as_bytes());
@@ -113,8 +109,8 @@ fn text(plan: &Plan, server: &str, outcome: &Outcome) -> String {
     text
 }
 
-fn json(plan: &Plan, server: &str, outcome: &Outcome) -> String {
-    let report = Report {
+fn to_json<'a>(plan: &Plan, server: &'a str, outcome: &'a Outcome) -> Report<'a> {
+    Report {
         server,
         workload: plan.workload.name(),
         clients: plan.clients,
@@ -141,11 +137,7 @@ fn json(plan: &Plan, server: &str, outcome: &Outcome) -> String {
                 count,
             })
             .collect(),
-    };
-    // Strings and numbers always have a JSON form.
-    let mut text = serde_json::to_string(&report).unwrap_or_default();
-    text.push('\n');
-    text
+    }
 }
 
 fn write_bars(text: &mut String, outcome: &Outcome) {

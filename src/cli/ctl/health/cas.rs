@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
-
 use oxetcd_base::access::ROOT;
 use oxetcd_lifecycle::membership::enrolment::{HostList, ListedHost, ListedToken, TokenState};
 
@@ -190,8 +188,7 @@ fn check_tokens(hosts: &[ListedHost], tokens: &[ListedToken]) -> Option<Finding>
 
 /// Warns of a client whose lifetime ends soon. That may be intended, so it is never a problem.
 fn check_expiry(host: &ListedHost) -> Option<Finding> {
-    let [end, now] = [host.expiry?, Timestamp::now()].map(|time| time.as_duration().as_secs_f64());
-    let (_, when) = expiry::rate(end, now)?;
+    let (_, when) = expiry::rate_now(host.expiry?)?;
     let text = format!("the certificate of the client {} {when}", host.name);
     let advice = "renew it with etcdctl host add NAME --ttl DURATION, or run etcdctl host forget";
     Some(finding(Level::Warning, CHECK, text, advice))

@@ -15,8 +15,11 @@ use crate::terminal::table::format_bytes;
 /// A member that answered: its name, and its answer.
 type Member<'a> = (&'a str, &'a Report);
 
+/// A defect of one member: its severity, its description and the advice.
+type Symptom = (Level, String, &'static str);
+
 /// A check of one member; none if nothing is wrong.
-type Check = fn(&Metrics) -> Option<(Level, String, &'static str)>;
+type Check = fn(&Metrics) -> Option<Symptom>;
 
 /// The checks of each member, with what is said if nothing is wrong with any of them.
 const CHECKS: [(&str, Check, &str); 9] = [
@@ -375,7 +378,7 @@ fn joining(members: &[Member<'_>]) -> Option<Finding> {
     })
 }
 
-fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn alarms(metrics: &Metrics) -> Option<Symptom> {
     if metrics.number_or_0("oxetcd_wal_vanished") > 0.0 {
         let text = "its data directory has vanished, and it stops".to_owned();
         return Some((
@@ -399,7 +402,7 @@ fn alarms(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
 }
 
 /// Returns the cause of the alarm NOSPACE. That of the quota ends below nine tenths of it.
-fn explain_no_space(metrics: &Metrics) -> (Level, String, &'static str) {
+fn explain_no_space(metrics: &Metrics) -> Symptom {
     let end = metrics.number_or_0("etcd_server_quota_backend_bytes") * 0.9;
     let size = metrics.number_or_0("oxetcd_store_size_bytes");
     let history = metrics.number_or_0("oxetcd_v3_history_size_bytes");
@@ -423,7 +426,7 @@ fn explain_no_space(metrics: &Metrics) -> (Level, String, &'static str) {
     (Level::Problem, format!("alarm NOSPACE: {cause}"), advice)
 }
 
-fn disk_latency(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn disk_latency(metrics: &Metrics) -> Option<Symptom> {
     let longest = metrics.number_or_0("oxetcd_wal_longest_write_seconds");
     let longest = longest.max(metrics.number_or_0("oxetcd_wal_unsynced_seconds"));
     let advice = "give the data directory a faster disk, or one that nothing else writes to";
@@ -435,7 +438,7 @@ fn disk_latency(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     }
 }
 
-fn disk_space(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn disk_space(metrics: &Metrics) -> Option<Symptom> {
     let size = metrics.number("oxetcd_disk_size_bytes")?;
     let free = metrics.number_or_0("oxetcd_disk_free_bytes") / size.max(1.0);
     let text = format!("{:.0} % of the disk are free", free * 100.0);
@@ -447,7 +450,7 @@ fn disk_space(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     }
 }
 
-fn quota_used(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn quota_used(metrics: &Metrics) -> Option<Symptom> {
     let quota = metrics.number("etcd_server_quota_backend_bytes")?;
     let used = metrics.number_or_0("oxetcd_store_size_bytes") / quota.max(1.0);
     let text = format!("the store uses {:.0} % of its quota", used * 100.0);
@@ -460,7 +463,7 @@ fn quota_used(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     clippy::cast_possible_truncation,
     reason = "they are whole numbers of bytes"
 )]
-fn memory(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn memory(metrics: &Metrics) -> Option<Symptom> {
     let quota = metrics.number("etcd_server_quota_backend_bytes")? as u64;
     let memory = metrics.number("oxetcd_memory_limit_bytes")? as u64;
     let used = metrics.number_or_0("process_resident_memory_bytes") as u64;
@@ -486,7 +489,7 @@ fn memory(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     (quota > largest).then_some((Level::Warning, text, advice))
 }
 
-fn round_trips(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn round_trips(metrics: &Metrics) -> Option<Symptom> {
     let timeout = metrics.number("oxetcd_election_timeout_seconds")?;
     let sums = metrics.all("etcd_network_peer_round_trip_time_seconds_sum");
     let counts = metrics.all("etcd_network_peer_round_trip_time_seconds_count");
@@ -503,7 +506,7 @@ fn round_trips(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     (mean * 10.0 > timeout).then_some((Level::Warning, text, advice))
 }
 
-fn descriptors(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn descriptors(metrics: &Metrics) -> Option<Symptom> {
     let limit = metrics.number("process_max_fds")?;
     let open = metrics.number_or_0("process_open_fds");
     let text = format!("{open:.0} of {limit:.0} file descriptors are open");
@@ -511,7 +514,7 @@ fn descriptors(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     (open > limit * 0.8 || limit < 1024.0).then_some((Level::Warning, text, advice))
 }
 
-fn watches(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn watches(metrics: &Metrics) -> Option<Symptom> {
     let lagged = metrics.number_or_0("oxetcd_watches_lagged_total");
     let index = metrics.number_or_0("oxetcd_store_index");
     let window = index - metrics.number_or_0("oxetcd_history_oldest_index");
@@ -524,7 +527,7 @@ fn watches(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
     (lagged > 0.0).then_some((Level::Warning, text, advice))
 }
 
-fn limits(metrics: &Metrics) -> Option<(Level, String, &'static str)> {
+fn limits(metrics: &Metrics) -> Option<Symptom> {
     let mut refused = metrics.all("oxetcd_limit_refused_total");
     let refused = refused.find(|limit| limit.number > 0.0)?;
     let (port, resource) = (

@@ -6,7 +6,6 @@ use jiff::Timestamp;
 
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::Request;
-use oxetcd_system::net::Expiry;
 use oxetcd_system::net::explain::Expired;
 
 use super::finding::{Finding, Level, finding};
@@ -30,23 +29,23 @@ const CA_ADVICE: &str =
 /// Checks the certificates that this host presents, which no member reports. It needs no cluster.
 pub(super) async fn check_own(session: &Session) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let rate_now = |expiry: &Expiry| {
-        let [time, now] =
-            [expiry.time, Timestamp::now()].map(|time| time.as_duration().as_secs_f64());
-        rate(time, now)
-    };
-    if let Some(expiry) = session.tls().expiry() {
-        findings.extend(rate_now(&expiry).map(|(level, when)| {
-            let text = format!(
-                "this host: the client certificate in {} {when}",
-                expiry.file.display()
-            );
-            finding(level, CHECK, text, "renew it, and replace the file")
-        }));
+    if let Some(expiry) = session.tls().expiry()
+        && let Some((level, when)) = rate_now(expiry.time)
+    {
+        let text = format!(
+            "this host: the client certificate in {} {when}",
+            expiry.file.display()
+        );
+        findings.push(finding(
+            level,
+            CHECK,
+            text,
+            "renew it, and replace the file",
+        ));
     }
     findings.extend(check_endpoint(session).await);
     if let Some(expiry) = session.tls().read_ca_expiry()
-        && let Some((_, when)) = rate_now(&expiry)
+        && let Some((_, when)) = rate_now(expiry.time)
     {
         let text = format!("this host: the CA in {} {when}", expiry.file.display());
         findings.push(finding(Level::Warning, CHECK, text, CA_ADVICE));
@@ -149,8 +148,14 @@ fn check_ports(server: &str, metrics: &Metrics, advice: &str) -> Vec<Finding> {
     findings.chain(trusted).collect()
 }
 
+/// Rates an expiry by the clock of this host.
+pub(super) fn rate_now(expiry: Timestamp) -> Option<(Level, String)> {
+    let [end, now] = [expiry, Timestamp::now()].map(|time| time.as_duration().as_secs_f64());
+    rate(end, now)
+}
+
 /// Rates and describes an expiry within 30 days. Times are in seconds since 1970.
-pub(super) fn rate(expiry: f64, now: f64) -> Option<(Level, String)> {
+fn rate(expiry: f64, now: f64) -> Option<(Level, String)> {
     const DAY: f64 = 86_400.0;
     let days = (expiry - now) / DAY;
     let level = if days < 7.0 {

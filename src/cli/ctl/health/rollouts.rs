@@ -129,14 +129,13 @@ fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding>
     let name = describe(&rollout.group);
     let mut findings = Vec::new();
 
+    let mut report = |level, text: &str, advice: &str| {
+        findings.push(finding(level, CHECK, format!("{name}: {text}"), advice));
+    };
+
     if rollout.paused_at.is_some() {
         let advice = format!("to go on: {}", format_unpause(&rollout.group));
-        findings.push(finding(
-            Level::Warning,
-            CHECK,
-            format!("{name}: paused"),
-            advice,
-        ));
+        report(Level::Warning, "paused", &advice);
     }
 
     for fault in list_host_faults(rollout) {
@@ -145,32 +144,20 @@ fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding>
         } else {
             Level::Warning
         };
-        let text = format!("{name}: {}", fault.summary);
-        findings.push(finding(level, CHECK, text, fault.remedies.join("\n")));
+        report(level, &fault.summary, &fault.remedies.join("\n"));
     }
 
     for waiters in list_waiting_hooks(rollout) {
-        let text = format!("{name}: {}", waiters.describe(silent));
-        findings.push(finding(rate(&waiters), CHECK, text, ""));
+        report(rate(&waiters), &waiters.describe(silent), "");
     }
 
     if let Some(note) = explain::describe_files(rollout) {
         let advice = "copy the hook and its templates to all hosts; to differ on purpose, use host.name in one template";
-        findings.push(finding(
-            Level::Warning,
-            CHECK,
-            format!("{name}: {note}"),
-            advice,
-        ));
+        report(Level::Warning, &note, advice);
     }
 
     if let Some(note) = explain::describe_old_agents(rollout) {
-        findings.push(finding(
-            Level::Warning,
-            CHECK,
-            format!("{name}: {note}"),
-            "",
-        ));
+        report(Level::Warning, &note, "");
     }
     findings
 }

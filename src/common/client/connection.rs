@@ -11,6 +11,7 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::history::CLAIM_HEADER;
 use oxetcd_fleet::report::SHOW_OUTPUT_HEADER;
 use oxetcd_system::net::http::{AS_HOST, Connection, OWN_AGENT, SendError};
@@ -20,7 +21,6 @@ use oxetcd_system::net::{ConnectOptions, ProxyRule};
 
 use super::error::{Cause, Failure};
 use super::response::{BODY_BYTES_MAX, Response};
-use super::sync::lock;
 use super::{Client, Request, v3};
 
 /// The longest request and response of a v3 call, in bytes of protobuf; none for no limit.

@@ -5,10 +5,10 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::header::HeaderValue;
 use tokio::sync::watch;
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_system::net::tls::Connector;
 
 use super::Client;
-use super::sync::lock;
 
 /// A function that reads the credentials again; it returns none if they are unchanged or unusable.
 pub(crate) type ReadCredentials = Box<dyn FnMut() -> Option<Credentials> + Send>;

@@ -5,8 +5,8 @@ use std::path::Path;
 use nix::unistd::geteuid;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::mutex::lock;
 
-use super::sync::lock;
 use super::{Client, Request};
 
 /// The variable with the path of the daemon's unix socket, for a client that does not use it as an endpoint.

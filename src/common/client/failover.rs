@@ -8,11 +8,11 @@ use std::sync::atomic::Ordering;
 use serde_json::Value;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::mutex::lock;
 
 use super::Client;
 use super::error::{Cause, Failure};
 use super::response::Response;
-use super::sync::lock;
 
 #[doc(hidden)]
 impl Client {

@@ -7,13 +7,13 @@ use hyper::header::SERVER;
 use serde::de::DeserializeOwned;
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::history::{ChangeRefusal, RefusedChange};
 use oxetcd_fleet::hook_keys::{
     HOOK_GROUPS_PATH, HOOK_KEYS_PATH, HookGroup, HookKeys, HookPrefixes, HostRight,
 };
 
 use super::response::Response;
-use super::sync::lock;
 use super::{Answer, Client, Error, Fault, RecordError, Request, records};
 
 /// The first release whose workers and standbys check their connections.

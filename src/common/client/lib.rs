@@ -70,15 +70,15 @@ pub use refusal::Refusal;
 pub use request::{Body, Delete, Get, Put, Request, clean_key, clean_key_with_slash};
 
 // What the client's signatures need from other crates.
-#[doc(inline)]
 use oxetcd_base::cluster::Address;
+#[doc(inline)]
+use oxetcd_base::util::mutex::lock;
 #[doc(inline)]
 use oxetcd_system::net::tls::Connector;
 
 use connection::Transport;
 use error::Failure;
 use response::Response;
-use sync::lock;
 
 /// The number of times that a write with an idempotency key is sent to all members again if its response was lost.
 const REPEATS_MAX: usize = 3;

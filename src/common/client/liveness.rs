@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_base::util::tick::wait_for_tick;
 
 use super::error::Cause;
-use super::sync::lock;
 
 /// The interval of the checks.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::backoff::Backoff;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_system::net::http::OWN_SERVER;
 
 use super::answer::SERVER_PREFIX;
 use super::fault::is_proxy_outage;
 use super::response::Response;
-use super::sync::lock;
 use super::{Answer, Client};
 
 /// The time for which a patient client repeats a request.

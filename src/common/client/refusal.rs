@@ -1,7 +1,8 @@
 //! Responses with status 401: their cause, and the repetitions that may resolve them.
 
+use oxetcd_base::util::mutex::lock;
+
 use super::response::Response;
-use super::sync::lock;
 use super::{Answer, Client, Error, Request};
 
 /// The cause of a 401, as a member of this project names it.

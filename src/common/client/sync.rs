@@ -1,10 +1,10 @@
 //! Fetching the list of members from one of them.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::mutex::lock;
 
 use super::error::Cause;
 use super::fault::is_proxy_outage;
@@ -101,11 +101,6 @@ impl Client {
         }
         Ok(members)
     }
-}
-
-/// Lock a mutex. No code panics while it holds one, so poisoning is ignored.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The members of a `/v2/machines` response: URLs separated by commas.

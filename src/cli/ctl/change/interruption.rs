@@ -1,11 +1,12 @@
 //! Tells an operator who interrupts `apply` that the cluster carries the change on, and how to stop it.
 
 use std::fs;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::thread;
 
 use nix::sys::signal::{SigSet, Signal, raise};
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_system::host::stderr;
 
 use crate::{Exit, Output};
@@ -54,7 +55,7 @@ pub(crate) fn explain_interruptions(output: Output) {
 }
 
 pub(super) fn set_pending(work: Option<PendingWork>) {
-    *PENDING.lock().unwrap_or_else(PoisonError::into_inner) = work;
+    *lock(&PENDING) = work;
 }
 
 /// Returns whether the parent process has set `signal` to be ignored, as a shell does for a background job.
@@ -66,7 +67,7 @@ fn is_ignored(signal: Signal) -> bool {
 }
 
 fn print_pending(signal: Signal, output: Output) {
-    let pending = *PENDING.lock().unwrap_or_else(PoisonError::into_inner);
+    let pending = *lock(&PENDING);
     let Some(work) = pending else {
         return;
     };

@@ -1,9 +1,11 @@
 //! Lines at the bottom of a terminal that are redrawn while a command waits.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use console::{Term, truncate_str};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use oxetcd_base::util::mutex::lock;
 
 /// The lines that are on the screen, if any. They are global, because any module may print meanwhile.
 static SCREEN: Mutex<Option<Screen>> = Mutex::new(None);
@@ -95,5 +97,5 @@ pub(crate) fn print_above<T>(print: impl FnOnce() -> T) -> T {
 }
 
 fn lock_screen() -> MutexGuard<'static, Option<Screen>> {
-    SCREEN.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&SCREEN)
 }

@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use tracing::{error, info};
 
 use oxetcd_base::cluster::join_token::ShortId;
 use oxetcd_base::cluster::secret::{SECRETS_MAX, Secret};
+use oxetcd_base::util::mutex::lock;
 use oxetcd_replication::wal::{RealDisk, StorageError, random_bytes};
 use oxetcd_system::net::managed::{Ca, MemberTls};
 use oxetcd_system::net::tls;
@@ -114,7 +115,7 @@ impl Keyring {
 
     /// Uses the new content of the secret file. After an error, nothing has changed.
     pub fn configure(&self, secrets: Vec<Secret>) -> Result<(), KeyringError> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let next = State {
             configured: to_entries(secrets)?,
             stored: state.stored.clone(),
@@ -130,7 +131,7 @@ impl Keyring {
 
     /// Saves a new secret, and then accepts it beside the others. Adding it again changes nothing. Blocks on the disk.
     pub(crate) fn add(&self, secret: Secret, disk: &RealDisk) -> Result<(), KeyringError> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         let next = state.with_secret(Entry::new(secret)?)?;
 
         next.stored.save(disk)?;
@@ -145,7 +146,7 @@ impl Keyring {
         cas: &BTreeSet<ShortId>,
         disk: &RealDisk,
     ) -> Result<(), KeyringError> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if !cas.is_subset(&state.stored.dropped) {
             let mut next = state.clone();
             next.stored.dropped.extend(cas);
@@ -182,10 +183,6 @@ impl Keyring {
         }
         self.secrets.replace(usable);
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,12 +1,13 @@
 //! The links that stay open for the periodic requests to other members. A handshake costs far more than such a request.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use oxetcd_base::cluster::{Member, MemberId, peer_address};
+use oxetcd_base::util::mutex::lock;
 use oxetcd_replication::transport::{Link, Local, Purpose, REQUEST_LINK_IDLE_MAX, dial};
 
 /// The age at which a link is replaced, so that new certificates and addresses take effect.
@@ -64,19 +65,15 @@ impl RequestLinks {
         let response = open.link.exchange(request, limit).await.ok()?;
 
         open.used = asked;
-        self.lock().insert(member, open);
+        lock(&self.0).insert(member, open);
         Some((response, asked))
     }
 
     fn take(&self, member: MemberId) -> Option<OpenLink> {
-        let mut links = self.lock();
+        let mut links = lock(&self.0);
         links.retain(|_, open| {
             open.used.elapsed() < REQUEST_LINK_IDLE_MAX && open.opened.elapsed() < AGE_MAX
         });
         links.remove(&member)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<MemberId, OpenLink>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

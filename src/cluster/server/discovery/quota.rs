@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use hyper::body::Body;
 use hyper::{HeaderMap, Request};
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_system::config::TokenLimits;
 use oxetcd_system::config::validate::service::REGISTRATION_BYTES_MAX;
 
@@ -193,10 +194,6 @@ pub(super) fn length<B: Body>(request: &Request<B>) -> usize {
         usize::try_from(length).unwrap_or(usize::MAX)
     });
     body.saturating_add(query)
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

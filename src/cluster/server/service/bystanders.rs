@@ -3,9 +3,10 @@
 //! replicated.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::rollout::legacy::Records;
 use oxetcd_fleet::rollout::{Change, Group, Refusal, Request, Response, RolloutStep, Verdict};
 use oxetcd_store::Store;
@@ -28,7 +29,7 @@ impl Bystanders {
         (group, host): (Group, String),
         request: Request,
     ) -> Result<Response, Refusal> {
-        let mut by_client = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_client = lock(&self.0);
         if !by_client.contains_key(&host) {
             by_client.retain(|name, _| is_bystander(store, name));
         }

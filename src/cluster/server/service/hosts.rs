@@ -4,7 +4,7 @@
 //! handler must check for [`Need::ChangeCluster`](oxetcd_base::access::Need) first.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -16,6 +16,7 @@ use oxetcd_base::access::hosts::{
 use oxetcd_base::access::{Principal, ROOT};
 use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::cluster::join_token::{Claims, InvalidToken, JoinToken, P256Key, ShortId};
+use oxetcd_base::util::mutex::lock;
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_lifecycle::membership::Administration;
 use oxetcd_lifecycle::membership::enrolment::TokenState;
@@ -183,7 +184,7 @@ impl Registrar {
     }
 
     fn activity(&self) -> MutexGuard<'_, Activity> {
-        self.activity.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.activity)
     }
 }
 

@@ -4,10 +4,11 @@
 //! requests, this accounts for long-running watches, and costs nothing per request.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use oxetcd_base::access::hosts::{Host, HostChange, Hosts, KeyId};
+use oxetcd_base::util::mutex::lock;
 use oxetcd_base::util::tick::wait_for_tick;
 
 use super::{Service, unix_time};
@@ -34,7 +35,7 @@ struct Use {
 
 impl Uses {
     fn open(&self, key: KeyId, now: u64) -> Arc<()> {
-        let mut uses = self.lock();
+        let mut uses = lock(&self.0);
         let used = uses.entry(key).or_default();
         used.time = now;
         used.connections.clone()
@@ -44,7 +45,7 @@ impl Uses {
     /// record. Also stops tracking TLS keys that belong to no host.
     fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
         let mut unrecorded = Vec::new();
-        self.lock().retain(|key, used| {
+        lock(&self.0).retain(|key, used| {
             let is_open = Arc::strong_count(&used.connections) > 1;
             if is_open {
                 used.time = now;
@@ -75,10 +76,6 @@ impl Uses {
         });
         unrecorded
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyId, Use>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Service {
@@ -95,7 +92,7 @@ impl Service {
         let local_use = self
             .registrar()
             .ok()
-            .and_then(|registrar| Some(registrar.uses.lock().get(key)?.time));
+            .and_then(|registrar| Some(lock(&registrar.uses.0).get(key)?.time));
         local_use.max(host.details.last_used)
     }
 
@@ -150,7 +147,7 @@ mod tests {
             drop(connection);
             assert!(!record(&(9 * period)));
             uses.collect_unrecorded(&Hosts::default(), 9 * period);
-            assert!(uses.lock().is_empty());
+            assert!(lock(&uses.0).is_empty());
         }
     }
 }

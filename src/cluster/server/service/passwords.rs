@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use argon2::password_hash::SaltString;
@@ -13,6 +13,7 @@ use argon2::{Argon2, PasswordHash, PasswordHasher, PasswordVerifier};
 use tokio::sync::{AcquireError, OnceCell, Semaphore};
 
 use oxetcd_base::access::User;
+use oxetcd_base::util::mutex::lock;
 
 /// The maximum number of concurrent hash computations. Each takes 19 MiB and about 20 ms of CPU time.
 const HASHES_MAX: usize = 2;
@@ -127,7 +128,7 @@ impl Passwords {
 
     /// Returns the shared result for `login`, so that identical concurrent logins compute only one hash.
     fn join_verification(&self, login: Login) -> Arc<Verification> {
-        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut running = lock(&self.running);
         if let Some(verification) = running.get(&login).and_then(Weak::upgrade)
             && !verification.initialized()
         {
@@ -175,7 +176,7 @@ impl Passwords {
             number: user.password_number,
             used: Instant::now(),
         };
-        let mut entries = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = lock(&self.verified);
         entries.retain(|_, other| other.used.elapsed() < CACHE_TTL);
         entries.insert(name.to_owned(), verified);
         Ok(true)
@@ -183,7 +184,7 @@ impl Passwords {
 
     /// Returns whether this password was verified recently and has not changed since. A hit refreshes the cache entry.
     fn is_cached(&self, name: &str, user: &User, digest: [u64; 2]) -> bool {
-        let mut entries = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = lock(&self.verified);
         let verified = entries.get_mut(name).filter(|verified| {
             verified.digest == digest
                 && verified.number == user.password_number
@@ -234,10 +235,7 @@ impl Passwords {
     }
 
     fn permits_of(&self, address: IpAddr) -> Arc<Semaphore> {
-        let mut by_address = self
-            .permits_of_addresses
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut by_address = lock(&self.permits_of_addresses);
         // Drop unused semaphores, so that the map does not grow with every client address.
         by_address.retain(|_, permits| Arc::strong_count(permits) > 1);
 

@@ -1,12 +1,13 @@
 //! Serves the long polls with which hooks and reboots wait for their turn. A single task checks the
 //! queue on behalf of all polls, and responds to a poll when its status changes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::rollout::state::Rollout;
 use oxetcd_fleet::rollout::{
     Group, Obstacle, QueuePlace, QueueStatus, TurnWatch, to_idle_interval,
@@ -71,7 +72,7 @@ struct TurnWatcher {
 impl TurnWatchers {
     fn add(&self, host: String, watch: TurnWatch) -> oneshot::Receiver<QueueStatus> {
         let (response, queue_status) = oneshot::channel();
-        let mut watchers = self.lock();
+        let mut watchers = lock(&self.watchers);
 
         // If this request repeats a long poll that has timed out, reuse that poll's `TurnWatcher`.
         // Adding a watcher makes the member re-evaluate all watchers, which is too costly to do
@@ -96,11 +97,7 @@ impl TurnWatchers {
     }
 
     fn count(&self) -> u32 {
-        u32::try_from(self.lock().len()).unwrap_or(u32::MAX)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<TurnWatcher>> {
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
+        u32::try_from(lock(&self.watchers).len()).unwrap_or(u32::MAX)
     }
 }
 
@@ -277,7 +274,7 @@ impl Service {
     /// Returns whether the caller must recheck periodically. That is the case if there were open
     /// polls and the queue is not empty.
     fn update_turn_watchers(&self) -> bool {
-        let mut watchers = self.turn_watchers.lock();
+        let mut watchers = lock(&self.turn_watchers.watchers);
         watchers.retain(|watcher| {
             watcher
                 .response

@@ -3,10 +3,11 @@
 //! Otherwise the job of an older commit could start last, and overwrite a newer commit. The order
 //! is not replicated, so it does not cover jobs at other members.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::rollout::{KeyScope, QueuedJob};
 
 /// The time without a request after which a job loses its place, because it was probably killed.
@@ -31,7 +32,7 @@ impl WaitingJobs {
     /// Takes or renews the place of `job`, and returns the number of earlier jobs that share a
     /// prefix with it. A job without prefixes gives up its place.
     pub(super) fn renew(&self, api: Api, job: QueuedJob, now: Instant) -> usize {
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = lock(&self.0);
         places.retain(|place| {
             let has_left = place.job == job.id && job.prefixes.is_empty();
             !has_left && now < place.last_seen + SILENCE_MAX

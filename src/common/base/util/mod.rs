@@ -8,6 +8,7 @@ pub mod environment_file;
 pub mod escape;
 pub mod file_lock;
 pub mod lossy;
+pub mod mutex;
 pub mod nearest;
 pub mod plural;
 pub mod redact;

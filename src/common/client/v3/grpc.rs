@@ -14,6 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::MemberListRequest;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::history::CLAIM_HEADER;
 use oxetcd_system::net::http::SendError;
 use oxetcd_system::net::open_duplex;
@@ -24,7 +25,6 @@ use super::{AUTHENTICATE, WATCH};
 use crate::Client;
 use crate::connection::{Channels, Transport};
 use crate::error::{Cause, Failure};
-use crate::sync::lock;
 
 /// The flow-control window of a connection and of a call, in bytes.
 const WINDOW_BYTES: u32 = 4 << 20;

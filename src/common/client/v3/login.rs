@@ -7,12 +7,12 @@ use hyper::header::HeaderValue;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::AuthenticateRequest;
+use oxetcd_base::util::mutex::lock;
 
 use super::error::{Error, invalid};
 use super::table::Failed;
 use crate::Client;
 use crate::error::Failure;
-use crate::sync::lock;
 
 /// etcd's text for a login while access control is off.
 const NOT_ENABLED: &str = "etcdserver: authentication is not enabled";

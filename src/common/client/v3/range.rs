@@ -5,9 +5,9 @@ use bytes::Bytes;
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::{KeyValue, RangeRequest, RangeResponse, ResponseHeader};
+use oxetcd_base::util::mutex::lock;
 
 use super::error::{Error, invalid};
-use crate::sync::lock;
 use crate::{Cause, Client};
 
 /// The number of keys of a page that fits a response even if all values have the largest size.

@@ -11,7 +11,7 @@ use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, BufReader, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::fcntl::OFlag;
@@ -20,6 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_client::{Client, LocalDaemon};
 use oxetcd_fleet::report::{Item, digest, to_json};
 use oxetcd_system::host::{atomic_file, stderr};
@@ -301,10 +302,6 @@ fn predates_boot(file: &fs::Metadata) -> bool {
 
 fn read_monotonic_seconds() -> u64 {
     clock_gettime(ClockId::Monotonic).tv_sec.cast_unsigned()
-}
-
-fn lock(file: &Mutex<Option<LeaseFile>>) -> MutexGuard<'_, Option<LeaseFile>> {
-    file.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

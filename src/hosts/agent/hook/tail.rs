@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use console::strip_ansi_codes;
@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
 use tokio::sync::watch;
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::masking::{LINE_BREAKS, Secrets};
 use oxetcd_fleet::report::{Activity, TurnStep};
 use oxetcd_fleet::rollout::OUTPUT_BYTES_MAX;
@@ -82,7 +83,7 @@ impl Capture {
 
 impl OutputTail {
     pub(super) fn push(&self, bytes: &[u8]) {
-        let mut capture = self.lock();
+        let mut capture = lock(&self.0);
         capture.bytes.extend_from_slice(bytes);
         capture.has_new_output = true;
 
@@ -93,12 +94,12 @@ impl OutputTail {
 
     /// Returns the whole buffer without masking, and keeps it.
     pub(super) fn peek(&self) -> String {
-        String::from_utf8_lossy(&self.lock().bytes).into_owned()
+        String::from_utf8_lossy(&lock(&self.0).bytes).into_owned()
     }
 
     /// Empties the buffer and returns its last lines.
     pub(super) fn take(&self) -> String {
-        let mut capture = self.lock();
+        let mut capture = lock(&self.0);
         capture.refresh_last_line();
         let text = capture.to_text();
         capture.bytes = Vec::new();
@@ -117,7 +118,7 @@ impl OutputTail {
 
     /// Discards the unfinished line of a command that was killed, because that may end within a secret.
     pub(super) fn discard_unfinished_line(&self) {
-        let mut capture = self.lock();
+        let mut capture = lock(&self.0);
         if !capture.secrets.is_empty() {
             let is_break = |byte: &u8| LINE_BREAKS.contains(&char::from(*byte));
             let end = capture.bytes.iter().rposition(is_break);
@@ -127,31 +128,31 @@ impl OutputTail {
 
     /// Masks `secrets` from now on. The earlier ones stay masked, because a rollback uses them.
     pub(super) fn learn_secrets(&self, secrets: &Secrets) {
-        Arc::make_mut(&mut self.lock().secrets).merge(secrets);
+        Arc::make_mut(&mut lock(&self.0).secrets).merge(secrets);
     }
 
     pub(super) fn secrets(&self) -> Arc<Secrets> {
-        Arc::clone(&self.lock().secrets)
+        Arc::clone(&lock(&self.0).secrets)
     }
 
     /// Returns a separate buffer that masks the same secrets, and whose commands are no steps.
     pub(super) fn fork(&self) -> Self {
         let fork = Self::default();
-        fork.lock().secrets = self.secrets();
+        lock(&fork.0).secrets = self.secrets();
         fork
     }
 
     pub(super) fn begin_trial(&self, style: TrialStyle) {
-        self.lock().steps.begin_trial(style, status::now() * 1000);
+        lock(&self.0).steps.begin_trial(style, status::now() * 1000);
     }
 
     pub(super) fn end_trial(&self) {
-        self.lock().steps.end_trial(Instant::now());
+        lock(&self.0).steps.end_trial(Instant::now());
     }
 
     /// Attributes the time and the output from now on to `step`.
     pub(super) fn begin_step(&self, step: TurnStep) {
-        let mut capture = self.lock();
+        let mut capture = lock(&self.0);
         if capture.steps.begin_step(step, Instant::now()) {
             capture.last_line = None;
             capture.has_new_output = false;
@@ -159,14 +160,14 @@ impl OutputTail {
     }
 
     pub(super) fn end_step(&self) {
-        self.lock().steps.end_step(Instant::now());
+        lock(&self.0).steps.end_step(Instant::now());
     }
 
     /// Continues the steps of `earlier`, which belongs to the hook that this one has replaced.
     pub(super) fn inherit(&self, earlier: &Self) {
         earlier.end_trial();
-        let steps = std::mem::take(&mut earlier.lock().steps);
-        self.lock().steps = steps;
+        let steps = std::mem::take(&mut lock(&earlier.0).steps);
+        lock(&self.0).steps = steps;
         self.learn_secrets(&earlier.secrets());
     }
 
@@ -177,7 +178,7 @@ impl OutputTail {
             self.end_trial();
         }
 
-        let mut capture = self.lock();
+        let mut capture = lock(&self.0);
         let steps = capture.steps.list(Instant::now());
         if steps.is_empty() {
             return None;
@@ -193,10 +194,6 @@ impl OutputTail {
             output,
             is_for_readers: audience == ShowOutput::Readers,
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Capture> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Copies a command's output from `pipe` to `sink`, and keeps its last bytes in this buffer.

@@ -10,7 +10,7 @@ mod outputs;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_base::access::hosts::KeyId;
 use oxetcd_base::access::{Need, Principal};
 use oxetcd_base::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address};
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::report::instance::{Instance, Sightings};
 use oxetcd_fleet::report::own::Reporter;
 use oxetcd_fleet::report::table::{Full, HeardReport, SharedEntry, Table};
@@ -553,10 +554,6 @@ fn encode_fitting(entries: impl Iterator<Item = impl Serialize>) -> Vec<u8> {
         bytes < REPORTS_BYTES_MAX
     });
     [b"[", &Vec::from_iter(encoded).join(&b',')[..], b"]"].concat()
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

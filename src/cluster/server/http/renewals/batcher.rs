@@ -3,7 +3,7 @@
 //! The daemon never renews a key by itself, and it waits for no particular announcer.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use hyper::header::CONTENT_LENGTH;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_fleet::renewal::{RENEWALS_MAX, Renewal, RenewalReceipt, RenewalResults};
 use oxetcd_fleet::report::to_json;
 
@@ -148,8 +149,4 @@ async fn send_batch<C: PartialEq, F: Future<Output = Reply>>(
         });
     }
     join_all(requests).await;
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

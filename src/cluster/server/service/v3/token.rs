@@ -4,7 +4,7 @@
 //! verify a token without a write to the log. Changing the password or removing the user invalidates the token.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use base64::Engine;
@@ -12,6 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 
 use oxetcd_base::access::{NO_PASSWORD, Principal, Rules, User};
+use oxetcd_base::util::mutex::lock;
 
 /// The default lifetime of a login token, in seconds.
 const LIFETIME: u64 = 3600;
@@ -112,7 +113,7 @@ impl Tokens {
     /// Returns whether a login token is accepted, and if so records the use. An expired token is
     /// still accepted if its last recorded use was at most `idle_max` seconds ago.
     fn record_use(&self, signature: Vec<u8>, is_unexpired: bool, now: u64) -> bool {
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_use = lock(&self.in_use);
         let is_recent = |used: u64| now.abs_diff(used) <= self.idle_max;
         if !is_recent(in_use.pruned_at) {
             in_use.last_use.retain(|_, used| is_recent(*used));

@@ -1,13 +1,14 @@
 //! Remembers which template keys the cluster has marked as secret.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
 use oxetcd_base::util::digest::digest;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_client::Client;
 
 /// The longest time by which a question to the cluster delays a rendering.
@@ -26,9 +27,8 @@ impl SecrecyCache {
         key: &str,
         value: &[u8],
     ) -> bool {
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let version = digest([value]);
-        let known = lock().get(key).cloned();
+        let known = lock(&self.0).get(key).cloned();
         if let Some((known_version, is_secret)) = known
             && known_version == version
         {
@@ -39,7 +39,7 @@ impl SecrecyCache {
         let Ok(Ok(is_secret)) = timeout(QUERY_TIMEOUT, client.is_secret_key(api, key)).await else {
             return true;
         };
-        lock().insert(key.to_owned(), (version, is_secret));
+        lock(&self.0).insert(key.to_owned(), (version, is_secret));
         is_secret
     }
 }

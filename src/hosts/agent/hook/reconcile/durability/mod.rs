@@ -7,7 +7,7 @@ mod mounts;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fs, io};
@@ -18,6 +18,7 @@ use rustix::io::Errno;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::schema::directory::PrintLine;
 
 use self::mounts::FileSystem;
@@ -99,7 +100,7 @@ async fn sync_in_thread(file_system: &FileSystem) -> io::Result<()> {
 
 /// Returns the overdue syncs that are still running.
 fn lock_overdue() -> MutexGuard<'static, OverdueSyncs> {
-    let mut overdue = OVERDUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut overdue = lock(&OVERDUE);
     overdue.retain(|_, thread| !thread.is_finished());
     overdue
 }

@@ -1,12 +1,13 @@
 //! Renders all templates of a hook from one snapshot of the keys, and computes the digests that
 //! identify the result.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use tokio::task::{JoinError, spawn_blocking};
 
 use oxetcd_base::access::site_layout::secrets_prefix;
 use oxetcd_base::util::digest::digest;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_client::{Client, RecordError};
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::masking::Secrets;
@@ -245,11 +246,7 @@ async fn run_job(
     mut job: Job,
     tree: &Arc<Tree>,
 ) -> Result<Rendering, PrepareError> {
-    let lock_verdicts = || {
-        plan.order_verdicts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    };
+    let lock_verdicts = || lock(&plan.order_verdicts);
 
     // Reuse the cached `order_verdicts`, because computing them takes a second rendering. They
     // decide whether to warn that a template's output depends on the order of a mapping's keys.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+
+use oxetcd_base::util::mutex::lock;
 
 /// The destinations of all hooks of this process, including those that hold no locks yet.
 static DECLARED: Mutex<BTreeMap<PathBuf, Vec<Declared>>> = Mutex::new(BTreeMap::new());
@@ -19,7 +21,7 @@ pub(super) fn replace_declared(declared: Vec<Declared>) {
     for item in declared {
         by_path.entry(item.resolved.clone()).or_default().push(item);
     }
-    *DECLARED.lock().unwrap_or_else(PoisonError::into_inner) = by_path;
+    *lock(&DECLARED) = by_path;
 }
 
 /// Returns the hook that has `resolved` as a destination or in a copied tree, unless that is the
@@ -30,7 +32,7 @@ pub(crate) fn find_declaring_hook(state: &Path, resolved: &Path) -> Option<Strin
 
 /// Does the same as [`find_declaring_hook`], and also returns the resolved `dest` of the item.
 pub(crate) fn find_declared_item(state: &Path, resolved: &Path) -> Option<(String, PathBuf)> {
-    let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let declared = lock(&DECLARED);
     let innermost = resolved
         .ancestors()
         .filter_map(|above| declared.get(above))
@@ -42,7 +44,7 @@ pub(crate) fn find_declared_item(state: &Path, resolved: &Path) -> Option<(Strin
 
 /// Returns whether `resolved` is a destination of another hook than that with the state file `state`.
 pub(super) fn is_declared_by_other(state: &Path, resolved: &Path) -> bool {
-    let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let declared = lock(&DECLARED);
     let mut items = declared.get(resolved).into_iter().flatten();
     items.any(|item| item.state != state)
 }

@@ -7,7 +7,7 @@ use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::site::SiteStatus;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::settings::OnDrift;
-use oxetcd_hookfile::schema::site::{SiteSettings, SystemFile};
+use oxetcd_hookfile::schema::site::SystemFile;
 
 use super::model::{Action, PlanInput, ServiceChange};
 use super::version::{Fault, ServiceVersion, SiteVersion};
@@ -25,46 +25,41 @@ const RELEASE_0_7: HostRelease = HostRelease {
 
 /// Each setting that is newer than sites, with its release and a test of whether a hook uses it.
 const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
-    ("`packages`", RELEASE_0_6, |_, site| {
-        !site.packages.is_empty()
+    ("`packages`", RELEASE_0_6, |hook| {
+        !hook.packages().is_empty()
     }),
-    ("`after`", RELEASE_0_6, |hook, _| !hook.after.is_empty()),
-    ("a list of units", RELEASE_0_6, |_, site| {
-        site.units.len() > 1
+    ("`after`", RELEASE_0_6, |hook| !hook.after.is_empty()),
+    ("a list of units", RELEASE_0_6, |hook| {
+        hook.site_units().len() > 1
     }),
-    ("`on-change`", RELEASE_0_6, |_, site| {
-        !site.reloading_paths.is_empty()
+    ("`on-change`", RELEASE_0_6, |hook| {
+        hook.site
+            .as_ref()
+            .is_some_and(|site| !site.reloading_paths.is_empty())
     }),
-    ("`before-start`", RELEASE_0_6, |_, site| {
-        site.before_start.is_some()
+    ("`before-start`", RELEASE_0_6, has_before_start),
+    ("`after-start`", RELEASE_0_6, |hook| {
+        hook.site
+            .as_ref()
+            .is_some_and(|site| site.after_start.is_some())
     }),
-    ("`after-start`", RELEASE_0_6, |_, site| {
-        site.after_start.is_some()
-    }),
-    ("`at-once`", RELEASE_0_6, |_, site| site.at_once.is_some()),
-    ("`canary-healthy-for`", RELEASE_0_6, |_, site| {
-        site.canary_healthy_for.is_some()
-    }),
-    ("a mapping in `health`", RELEASE_0_7, |_, site| {
-        let health = site.health.as_ref();
-        health.is_some_and(|health| health.options.is_some())
-    }),
-    ("`drift: report`", RELEASE_0_7, |hook, _| {
+    ("`at-once`", RELEASE_0_6, has_at_once),
+    ("`canary-healthy-for`", RELEASE_0_6, has_canary_hold),
+    ("a mapping in `health`", RELEASE_0_7, has_health_mapping),
+    ("`drift: report`", RELEASE_0_7, |hook| {
         hook.files.drift == OnDrift::Report
     }),
 ];
 
-/// The settings that the leader enforces.
-const LEADER_SETTINGS: [&str; 4] = [
-    "`after`",
-    "`before-start`",
-    "`at-once`",
-    "`canary-healthy-for`",
+/// Each setting that the leader enforces. Below this cluster version, a member that would ignore it may lead.
+const CLUSTER_REQUIREMENTS: &[(&str, ClusterVersion, UsesSetting)] = &[
+    ("`after`", ClusterVersion::V8, |hook| !hook.after.is_empty()),
+    ("`before-start`", ClusterVersion::V8, has_before_start),
+    ("`at-once`", ClusterVersion::V8, has_at_once),
+    ("`canary-healthy-for`", ClusterVersion::V8, has_canary_hold),
 ];
-/// Below this cluster version, a member that would ignore those settings may lead.
-const LEADER_VERSION: u32 = ClusterVersion::V8.0;
 
-type UsesSetting = fn(&Hook, &SiteSettings) -> bool;
+type UsesSetting = fn(&Hook) -> bool;
 
 #[derive(Clone, Copy)]
 struct HostRelease {
@@ -106,14 +101,12 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, new: &SiteVersion) -> Vec<Diagn
 
         // A plan without a cluster has no version. An older member has none either, and fails the check above.
         let current = input.status.cluster_version;
-        for &(setting, _, is_used) in REQUIREMENTS {
-            let may_be_ignored =
-                LEADER_SETTINGS.contains(&setting) && (1..LEADER_VERSION).contains(&current);
-            if may_be_ignored && !list_users(service, is_used).is_empty() {
+        for &(setting, version, is_used) in CLUSTER_REQUIREMENTS {
+            if (1..version.0).contains(&current) && !list_users(service, is_used).is_empty() {
                 let message = format!(
                     "{} needs cluster version {} because of {setting}, and the cluster has {current}; upgrade the \
                      members, and run `etcdctl cluster-version raise`",
-                    service.name, LEADER_VERSION
+                    service.name, version.0
                 );
                 let fault = Fault::new(&service.hook_key(), &message).with_check(Check::OldHost);
                 errors.push(fault.locate(input.compiled));
@@ -153,10 +146,29 @@ pub(super) fn has_pace(host: &str, status: &SiteStatus) -> bool {
     !RELEASE_0_6.is_lacking_on(host, status)
 }
 
+fn has_before_start(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.before_start.is_some())
+}
+
+fn has_health_mapping(hook: &Hook) -> bool {
+    let health = hook.site.as_ref().and_then(|site| site.health.as_ref());
+    health.is_some_and(|health| health.options.is_some())
+}
+
+fn has_at_once(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.at_once.is_some())
+}
+
+fn has_canary_hold(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.canary_healthy_for.is_some())
+}
+
 fn list_users(service: &ServiceVersion, is_used: UsesSetting) -> Vec<&str> {
-    let is_user = |hook: &Hook| hook.site.as_ref().is_some_and(|site| is_used(hook, site));
     let hosts = service.hosts.iter();
-    let users = hosts.filter(|(_, target)| service.find_hook(target).is_some_and(is_user));
+    let users = hosts.filter(|(_, target)| service.find_hook(target).is_some_and(is_used));
     users.map(|(host, _)| host.as_str()).collect()
 }
 

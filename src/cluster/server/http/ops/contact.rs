@@ -52,11 +52,14 @@ async fn survey_member(api: &ApiState) -> ContactSurvey {
         from_workers.retain(|probe| probe.member != own_id);
         (from_members, from_workers)
     };
+
+    // Release the applied state before the hosts are listed, because a second read lock could deadlock.
+    let has_leader = api.service.applied().raft_status.leader.is_some();
     ContactSurvey {
         outbound,
         inbound,
         lateral,
-        has_leader: api.service.applied().raft_status.leader.is_some(),
+        has_leader,
         expects_survivor: has_recent_witness(api),
         is_only_host: others.is_empty() && !knows_other_host(api),
     }

@@ -124,14 +124,14 @@ def test_a_rule_of_prepare_that_is_removed_by_hand_fails_the_retry(site, kind):
     if kind == "peer_port":
         reason = "no member's peer port, even after the rollback"
         wait_for(lambda: reason in site.processes.read_log("apply"), "apply says why it waits")
-        assert reason in site.attempt("status").stdout
+        assert reason in site.attempt("status", ".").stdout
 
     run("sh", "-c", to_rule("del", port))
     wait_for(lambda: count_losses() == 2, "w1 repeats prepare", timeout=90)
     if kind == "port":
         run("sh", "-c", to_rule("del", port))
 
-    wait_for(lambda: "was undone" in site.attempt("status").stdout, "the change is blamed", timeout=60, interval=1)
+    wait_for(lambda: "was undone" in site.attempt("status", ".").stdout, "the change is blamed", timeout=60, interval=1)
     assert site.hosts["w1"].read("/srv/wall") == "one"
 
 

@@ -155,8 +155,9 @@ scenario_lockout_silence_by_prepare() {
   local since=$EPOCHREALTIME applying
 
   # Use another service, because the firewall's own reload would flush the rule.
+  # It has no unit and no health check, and rolls back because it has a command.
   firewall_write good
-  echo 'healthy-for: 0' | shop_write services/extra/service.yaml
+  printf '%s\n' 'healthy-for: 0' 'after-start: exit 0' | shop_write services/extra/service.yaml
   echo extra | shop_write services/extra/files/srv/extra
   shop_edit site.yaml 's/\[firewall\]/[firewall, extra]/'
   firewall_apply
@@ -164,7 +165,7 @@ scenario_lockout_silence_by_prepare() {
   shop_set services/extra/service.yaml prepare "nft insert rule inet site input ip saddr $(host_address h4) drop"
   print_failure 5 shop_run 'etcdctl apply . --first h1 --timeout 150s' >/dev/null &
   applying=$!
-  within 90 host_run h1 'etcdctl status | grep -q "even after the rollback"'
+  within 90 shop_run 'etcdctl status . | grep -q "even after the rollback"'
   host_run h1 nft -f /etc/nftables.conf
   within 90 host_run h1 "journalctl -u etcd-hooks --since @$since | grep -c 'firewall must admit' | grep -qx 2"
   host_run h1 nft -f /etc/nftables.conf

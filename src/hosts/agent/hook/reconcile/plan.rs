@@ -14,6 +14,7 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
 use oxetcd_hookfile::schema::probe::Probe;
 use oxetcd_hookfile::schema::settings::{OnDrift, VarsKey};
+use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use oxetcd_hookfile::schema::template::{Check, Template, TemplateText};
 use oxetcd_hookfile::schema::wait::Wait;
 use oxetcd_hookfile::site::find_announcer;
@@ -276,6 +277,16 @@ impl StatePlan {
             .verify_timeout
             .or(self.spec.timeout)
             .unwrap_or_default()
+    }
+
+    /// Returns the time for which a turn may lose contact with the cluster. A service without a health
+    /// check gets the default `health-timeout`, because the limit of its commands is minutes long.
+    pub(super) fn contact_timeout(&self) -> Duration {
+        if self.verify.is_some() {
+            self.verify_timeout()
+        } else {
+            DEFAULT_HEALTH_TIMEOUT
+        }
     }
 
     pub(super) fn limits(&self) -> Limits {

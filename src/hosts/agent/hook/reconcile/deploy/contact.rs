@@ -45,7 +45,7 @@ impl ContactWatch {
             return Self::Off;
         }
 
-        let check = ContactCheck::new(baseline, applier.plan.verify_timeout());
+        let check = ContactCheck::new(baseline, applier.plan.contact_timeout());
         Self::Change {
             check: watch::Sender::new(check),
             surveys: JoinSet::new(),
@@ -98,7 +98,7 @@ pub(crate) async fn confirm_early(applier: &mut Applier) -> Result<(), ApplyErro
         return Ok(());
     }
 
-    let check = ContactCheck::new(baseline, applier.plan.verify_timeout());
+    let check = ContactCheck::new(baseline, applier.plan.contact_timeout());
     wait_for_verdict(applier, &watch::Sender::new(check)).await
 }
 

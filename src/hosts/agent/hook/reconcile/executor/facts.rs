@@ -41,7 +41,7 @@ impl Applier {
         let progress = record.progress.clone().unwrap_or_default();
         let mut deployer = Deployer::new(settings, progress, record.evidence.clone(), &facts);
         if record.is_command_pending && !record.site.contact.is_empty() {
-            let check = ContactCheck::new(&record.site.contact, plan.verify_timeout());
+            let check = ContactCheck::new(&record.site.contact, plan.contact_timeout());
             deployer.resume_contact_check(check);
         }
         deployer

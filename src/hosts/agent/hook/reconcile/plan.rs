@@ -382,13 +382,20 @@ impl StatePlan {
         let others = retry
             .into_iter()
             .chain(hook_file)
-            .chain(find_announcer(&self.hook).map(Announcer::to_path))
             .chain([self.state.with_extension(ACCEPT)]);
 
-        let mut signature = self.signature_of_files();
+        let mut signature = self.signature_of_writes();
         signature.extend(output::signature(
             &templates.chain(others).collect::<Vec<_>>(),
         ));
+        signature
+    }
+
+    /// Returns the first part of [`Self::signature`], which covers the paths that a turn writes.
+    pub(super) fn signature_of_writes(&self) -> Signature {
+        let announcer = find_announcer(&self.hook).map(Announcer::to_path);
+        let mut signature = self.signature_of_files();
+        signature.extend(output::signature(announcer.as_slice()));
         signature
     }
 

@@ -47,7 +47,7 @@ impl Executor {
         let result = self.run_steps(trial).await;
         let has_written =
             result.is_ok() && trial.has_acted || self.applier.record.is_command_pending;
-        let written = has_written.then(|| self.applier.plan.signature_of_files());
+        let written = has_written.then(|| self.applier.plan.signature_of_writes());
         self.own_writes
             .send_replace(Some(written.unwrap_or_default()));
 

@@ -346,12 +346,12 @@ impl StatePlan {
     /// Returns the command for `prepare` or `check`. In a site, a failing line ends a script.
     pub(super) fn to_spec(&self, words: &[String]) -> CommandSpec {
         let is_script = matches!(words, [shell, flag, _] if shell == "/bin/sh" && flag == "-c");
-        let mut words = Vec::from_iter(words.iter().map(OsString::from));
+        let mut spec = self.spec.with_words(words);
         if is_script && self.is_service() {
-            words.insert(1, OsString::from("-e"));
+            spec.words.insert(1, OsString::from("-e"));
         }
 
-        self.spec.with_words(&words)
+        spec
     }
 
     /// Returns whether one of the hook's input files, such as a template, has changed. `signature`

@@ -1,16 +1,12 @@
-//! Gathers the facts from which the hook's deployer decides.
+//! Reads the deployer's settings and facts from the hook's plan and state file.
 
 use oxetcd_rollout::host::contact::ContactCheck;
-use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings, Stop};
+use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings};
 
-use super::Executor;
 use crate::hook::reconcile::deploy::Applier;
-use crate::hook::reconcile::keys::feed::FeedState;
+use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::setup;
-use crate::hook::reconcile::storage::drift::has_loss_of_turn;
-use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::site::UnitBaseline;
-use crate::hook::shutdown::Stage;
 
 impl Applier {
     pub(super) fn start_deployer(&self) -> Deployer {
@@ -66,32 +62,16 @@ impl Applier {
     }
 }
 
-impl Executor {
-    pub(super) fn gather_facts(&self, feed: &FeedState, stage: Stage) -> HostFacts {
-        let Applier { plan, record, .. } = &self.applier;
-        let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
-        let stop = match stage {
-            _ if self.code.is_some() => Some(Stop::Interrupt),
-            Stage::Running => None,
-            Stage::Retiring => Some(Stop::Retire),
-            Stage::Stopping | Stage::Terminating | Stage::Killing => Some(Stop::Interrupt),
-        };
-
-        HostFacts {
-            lacks_claims: self.claims.get().is_none(),
-            // Spare other hooks the system calls, because only a guarded hook repairs files.
-            has_missing_file: plan.is_guarded()
-                && !has_loss_of_turn(plan, record)
-                && plan.signature_of_files().contains(&None),
-            has_intact_files: self.find_intact().is_some(),
-            has_outage: feed.outage.is_some(),
-            is_stale: latest.is_some_and(|prepared| prepared.index < feed.start)
-                || self.has_keys_of_former_cluster(),
-            is_suspended: self.prepared.is_none() && self.update(|status| status.is_suspended()),
-            has_finished_transition: plan.has_finished_transition(record)
-                && RenderRecord::peek(&plan.state).hook == record.hook,
-            stop,
-            ..self.applier.to_recorded_facts()
-        }
+/// Returns the index of the keys that the hook last applied, according to its state file.
+/// Returns 0 unless that index is known to be valid in the current cluster.
+pub(super) fn find_saved_index(applier: &Applier, prepared: &Prepared) -> u64 {
+    let record = &applier.record;
+    let is_same_cluster = record.cluster == applier.client.cluster_id();
+    // After a restore from backup, the saved index can be ahead of the current keys.
+    let is_past = record.index <= prepared.index;
+    if is_same_cluster && is_past {
+        record.index
+    } else {
+        0
     }
 }

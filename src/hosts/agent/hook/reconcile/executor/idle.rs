@@ -11,9 +11,11 @@ use tokio::time::{sleep, timeout};
 use oxetcd_client::Client;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::{Gap, Group, QueueStatus, to_idle_interval};
+use oxetcd_rollout::host::deployer::Deployer;
 
-use super::Executor;
+use super::turn::TurnContext;
 use crate::hook::reconcile::deploy::Applier;
+use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::storage::registration::Registration;
 use crate::hook::sleep_until;
 use crate::services::list_reported;
@@ -39,11 +41,18 @@ enum Wakeup {
     Failed,
 }
 
-impl Executor {
+impl TurnContext {
     /// Waits until the deadline `until`, or until this host's status in the rollout queue changes.
     /// Passes any new status to the state machine. This is cancel-safe.
-    pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>, has_outage: bool) {
-        let services = self.turn.reported_services.take();
+    pub(super) async fn wait_for_queue_status(
+        &mut self,
+        applier: &Applier,
+        deployer: &mut Deployer,
+        prepared: Option<&Prepared>,
+        until: Option<Instant>,
+        has_outage: bool,
+    ) {
+        let services = self.reported_services.take();
 
         // A hook waits in short steps for an outage to end. A new poll for each step would keep
         // overloaded members from recovering.
@@ -55,7 +64,7 @@ impl Executor {
 
         // Below cluster version 5, a hook never receives a status to watch.
         let (Some(Registration { group, .. }), Some(known)) =
-            (&self.registration, self.deployer.machine().queue_status())
+            (&self.registration, deployer.machine().queue_status())
         else {
             return sleep_until(until).await;
         };
@@ -66,63 +75,44 @@ impl Executor {
             ..known.clone()
         };
 
+        let client = &applier.client;
+        let is_idle = until.is_some_and(|time| deployer.machine().is_only_resend_due_at(time));
         let wakeup = match services {
-            Some(services) if self.is_idle_until(until) => tokio::select! {
-                wakeup = self.watch_while_idle(group, &known) => wakeup,
-                () = self.applier.wait_for_other_services(&services) => Wakeup::Due,
-            },
+            Some(services) if is_idle && may_idle(client, prepared) => {
+                let poll = Box::pin(client.watch_idle_turn(group, &known));
+                let limit = to_idle_interval(self.notify.count_hooks()) + WATCH_MARGIN;
+                tokio::select! {
+                    wakeup = await_poll(poll, limit, &known) => wakeup,
+                    () = applier.wait_for_other_services(&services) => Wakeup::Due,
+                }
+            }
             Some(_) | None => tokio::select! {
                 () = sleep_until(until) => Wakeup::Due,
-                wakeup = watch_turn(&self.applier.client, group, &known) => wakeup,
+                wakeup = watch_turn(client, group, &known) => wakeup,
             },
         };
 
         match wakeup {
             Wakeup::Due => {}
-            Wakeup::StatusChanged(queue_status) => {
-                self.deployer.hear(Some(*queue_status), Instant::now())
-            }
-            Wakeup::Failed => self.deployer.hear(None, Instant::now()),
+            Wakeup::StatusChanged(status) => deployer.hear(Some(*status), Instant::now()),
+            Wakeup::Failed => deployer.hear(None, Instant::now()),
         }
     }
+}
 
-    fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // An idle hook relies on a long poll, which could hang if the member that serves it fails.
-        // Require a connection through the local daemon, because the daemon ends the poll in that
-        // case.
-        let has_daemon = !self.applier.client.local_daemon().endpoints().is_empty();
+fn may_idle(client: &Client, prepared: Option<&Prepared>) -> bool {
+    // An idle hook relies on a long poll, which could hang if the member that serves it fails.
+    // Require a connection through the local daemon, because the daemon ends the poll in that
+    // case.
+    let has_daemon = !client.local_daemon().endpoints().is_empty();
 
-        // Do not go idle if the hook could miss key changes for lack of read permission. Such a
-        // hook must keep reporting its state periodically, because each report makes the member
-        // check for keys that the hook cannot see.
-        let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
-        let reads_all = matches!(gap, None | Some(Gap::Key));
+    // Do not go idle if the hook could miss key changes for lack of read permission. Such a
+    // hook must keep reporting its state periodically, because each report makes the member
+    // check for keys that the hook cannot see.
+    let gap = prepared.and_then(|prepared| prepared.gap);
+    let reads_all = matches!(gap, None | Some(Gap::Key));
 
-        has_daemon
-            && reads_all
-            && until.is_some_and(|time| self.deployer.machine().is_only_resend_due_at(time))
-    }
-
-    /// Long-polls until the hook's status in the rollout queue changes.
-    ///
-    /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
-    /// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
-    async fn watch_while_idle(&self, group: &Group, known: &QueueStatus) -> Wakeup {
-        let earliest = Instant::now() + WATCH_PAUSE;
-        let watching = self.applier.client.watch_idle_turn(group, known);
-
-        let limit = to_idle_interval(self.notify.count_hooks()) + WATCH_MARGIN;
-        match timeout(limit, Box::pin(watching)).await {
-            Ok(Ok(queue_status)) if queue_status.differs_from(known) => {
-                Wakeup::StatusChanged(Box::new(queue_status))
-            }
-            Ok(Ok(_)) => Wakeup::Due,
-            Ok(Err(_)) | Err(_) => {
-                sleep_until(Some(earliest)).await;
-                Wakeup::Failed
-            }
-        }
-    }
+    has_daemon && reads_all
 }
 
 impl Applier {
@@ -151,17 +141,31 @@ impl Applier {
 async fn watch_turn(client: &Client, group: &Group, known: &QueueStatus) -> Wakeup {
     loop {
         let earliest = Instant::now() + WATCH_PAUSE;
-        let has_failed = match timeout(WATCH_TIMEOUT, client.watch_turn(Some(group), known)).await {
-            Ok(Ok(status)) if status.differs_from(known) => {
-                return Wakeup::StatusChanged(Box::new(status));
-            }
-            Ok(Ok(_)) => false,
-            Ok(Err(_)) | Err(_) => true,
-        };
-
+        let poll = Box::pin(client.watch_turn(Some(group), known));
+        let wakeup = await_poll(poll, WATCH_TIMEOUT, known).await;
+        if !matches!(wakeup, Wakeup::Due) {
+            return wakeup;
+        }
         sleep_until(Some(earliest)).await;
-        if has_failed {
-            return Wakeup::Failed;
+    }
+}
+
+/// Awaits one long poll for a status other than `known`.
+///
+/// If the member ends the poll without a change, returns `Wakeup::Due`, so that an idle hook
+/// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
+async fn await_poll<E>(
+    poll: impl Future<Output = Result<QueueStatus, E>>,
+    limit: Duration,
+    known: &QueueStatus,
+) -> Wakeup {
+    let earliest = Instant::now() + WATCH_PAUSE;
+    match timeout(limit, poll).await {
+        Ok(Ok(status)) if status.differs_from(known) => Wakeup::StatusChanged(Box::new(status)),
+        Ok(Ok(_)) => Wakeup::Due,
+        Ok(Err(_)) | Err(_) => {
+            sleep_until(Some(earliest)).await;
+            Wakeup::Failed
         }
     }
 }

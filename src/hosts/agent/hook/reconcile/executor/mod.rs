@@ -3,17 +3,16 @@
 //! time.
 
 mod drift;
-mod edited_verify;
 mod facts;
 mod failures;
 mod idle;
 mod order;
 mod packages;
 mod prepare;
-mod repair;
 mod show;
 mod site;
 mod steps;
+mod tasks;
 mod trials;
 mod turn;
 
@@ -25,13 +24,13 @@ use tokio::sync::watch;
 
 use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_fleet::rollout::View;
-use oxetcd_rollout::host::deployer::{Comparison, Deployer, Task, Update};
+use oxetcd_rollout::host::deployer::{Comparison, Deployer, HostFacts, Stop, Task, Update};
 use oxetcd_rollout::host::{Progress, Status};
 
 use self::drift::DriftMonitor;
 use self::failures::FailureReporter;
 use self::order::OrderGate;
-use self::turn::TurnContext;
+use self::turn::{TurnContext, probe_liveness};
 use super::deploy::contact::survey_between_trials;
 use super::deploy::{Applier, ApplyError};
 use crate::hook::notify::Notify;
@@ -40,8 +39,10 @@ use crate::hook::reconcile::output::Signature;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::Balancer;
 use crate::hook::reconcile::site::starts::{list_stale_starts, wait_for_restart};
-use crate::hook::reconcile::storage::drift::DriftDetector;
+use crate::hook::reconcile::storage::drift::{DriftDetector, has_loss_of_turn};
+use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::registration::Registration;
+use crate::hook::shutdown::Stage;
 use crate::hook::status::{self, HookStatus};
 
 /// The pause between two attempts to save the last good files.
@@ -61,8 +62,6 @@ pub(crate) struct Executor {
     /// The metadata of the output files as the hook's last change left them. It is used to tell the
     /// hook's own writes from another program's edits. `None` while the hook is applying a change.
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
-    /// The hook's membership in its rollout; `None` without `rollout`.
-    registration: Option<Registration>,
     turn: TurnContext,
     failures: FailureReporter,
     order: OrderGate,
@@ -118,7 +117,7 @@ impl Executor {
         let mut executor = Self {
             deployer,
             is_rolling_back,
-            turn: TurnContext::new(&applier.plan),
+            turn: TurnContext::new(plan, Rc::clone(&notify), registration),
             failures: FailureReporter::new(Rc::clone(&notify)),
             order: OrderGate::default(),
             drift: DriftMonitor {
@@ -131,7 +130,6 @@ impl Executor {
             applier,
             notify,
             claims,
-            registration,
             own_writes: watch::Sender::new(Some(Signature::new())),
             prepared: None,
             is_held: false,
@@ -177,7 +175,7 @@ impl Executor {
                     Box::pin(survey_between_trials(&mut self.deployer, &mut self.applier)).await;
                 }
                 Task::ProbeService => {
-                    let probe = Box::pin(self.probe_liveness()).await;
+                    let probe = Box::pin(probe_liveness(&mut self.applier, &self.deployer)).await;
                     self.deployer.probed(probe, Instant::now());
                 }
 
@@ -195,7 +193,13 @@ impl Executor {
                     let backends = Balancer::wait(self.find_following());
                     let starts = list_stale_starts(&self.applier.record);
                     tokio::select! {
-                        () = self.wait_for_queue_status(until, facts.has_outage) => {}
+                        () = self.turn.wait_for_queue_status(
+                            &self.applier,
+                            &mut self.deployer,
+                            self.prepared.as_ref(),
+                            until,
+                            facts.has_outage,
+                        ) => {}
                         () = backends => {}
                         ended = wait_for_restart(&starts) => self.drift.note_restart(&mut self.applier, ended).await,
                         Ok(()) = targets.changed() => targets.mark_changed(),
@@ -245,6 +249,77 @@ impl Executor {
             .await;
     }
 
+    /// Asks for a new clearance if one is due, and passes it to the deployer.
+    async fn keep_order(&mut self) {
+        let applier = &self.applier;
+        let deployer = &self.deployer;
+        let is_stopping = *applier.stage.borrow() != Stage::Running;
+        // A rollback needs no cluster, and the last good values of a halted rollout need no order.
+        if is_stopping || deployer.is_rolling_back() || self.turn.deferred.is_some() {
+            self.order.asked_at = None;
+            return;
+        }
+        let Some(prepared) = &self.prepared else {
+            self.order = OrderGate::default();
+            return;
+        };
+
+        let was_deferred = self.order.clearance.removal_wait.is_some();
+        let may_follow = self.find_following().is_some();
+        self.order
+            .renew(applier, deployer, &self.notify, prepared, may_follow)
+            .await;
+
+        // The files that have passed still include the paths that may now be removed.
+        let is_deferred = self.order.clearance.removal_wait.is_some();
+        if was_deferred && !is_deferred {
+            self.passed = None;
+        }
+
+        self.deployer.defer(self.order.clearance.wait.is_some());
+
+        // Keep or release the paths that the hook would prune, as the clearance says.
+        if let Some(prepared) = &mut self.prepared
+            && (prepared.removals.is_deferred != is_deferred || was_deferred != is_deferred)
+        {
+            prepared.removals.is_deferred = is_deferred;
+            self.observe().await;
+        }
+
+        if !is_deferred && self.deployer.machine().is_current() {
+            self.order.owes_removals = false;
+        }
+    }
+
+    fn gather_facts(&self, feed: &FeedState, stage: Stage) -> HostFacts {
+        let Applier { plan, record, .. } = &self.applier;
+        let stop = match stage {
+            _ if self.code.is_some() => Some(Stop::Interrupt),
+            Stage::Running => None,
+            Stage::Retiring => Some(Stop::Retire),
+            Stage::Stopping | Stage::Terminating | Stage::Killing => Some(Stop::Interrupt),
+        };
+
+        HostFacts {
+            lacks_claims: self.claims.get().is_none(),
+            // Spare other hooks the system calls, because only a guarded hook repairs files.
+            has_missing_file: plan.is_guarded()
+                && !has_loss_of_turn(plan, record)
+                && plan.signature_of_files().contains(&None),
+            has_intact_files: self.find_intact().is_some(),
+            has_outage: feed.outage.is_some(),
+            is_stale: self
+                .find_latest()
+                .is_some_and(|prepared| prepared.index < feed.start)
+                || self.has_keys_of_former_cluster(),
+            is_suspended: self.prepared.is_none() && self.update(|status| status.is_suspended()),
+            has_finished_transition: plan.has_finished_transition(record)
+                && RenderRecord::peek(&plan.state).hook == record.hook,
+            stop,
+            ..self.applier.to_recorded_facts()
+        }
+    }
+
     async fn maintain_announcer(&mut self) {
         let is_retry = self.announcer_retry.take().is_some();
         if let Err(error) = Box::pin(self.applier.maintain_announcer(is_retry)).await {
@@ -255,15 +330,16 @@ impl Executor {
 
     /// Saves the last good files and publishes the status. Returns the end of the wait, which is
     /// before `until` if the save, the announcer's update or the query about the order must be repeated.
-    async fn prepare_wait(&mut self, mut until: Option<Instant>) -> Option<Instant> {
+    async fn prepare_wait(&mut self, until: Option<Instant>) -> Option<Instant> {
+        let mut save_retry = None;
         if let Err(error) = self.applier.good.save(&self.applier.plan).await {
             self.update(|status| status.fail(error.summary(), status::now()));
-            until = until.into_iter().chain([Instant::now() + SAVE_PAUSE]).min();
+            save_retry = Some(Instant::now() + SAVE_PAUSE);
         }
 
         self.show(true);
         let poll = self.order.find_poll(&self.deployer);
-        let ends = [until, poll, self.announcer_retry];
+        let ends = [until, save_retry, poll, self.announcer_retry];
         ends.into_iter().flatten().min()
     }
 
@@ -374,6 +450,22 @@ impl Executor {
         if std::fs::remove_file(self.applier.plan.retry_path()).is_ok() {
             self.deployer.retry();
         }
+    }
+
+    fn describe_hook(&mut self) {
+        let is_outdated = self.turn.sources.is_outdated;
+        let facts = self.turn.to_facts(&self.applier);
+        self.deployer.describe(facts, is_outdated, Instant::now());
+    }
+
+    /// Returns the rendering of the latest keys, even if a halt has deferred it.
+    fn find_latest(&self) -> Option<&Prepared> {
+        self.turn.deferred.as_ref().or(self.prepared.as_ref())
+    }
+
+    fn has_newer_rendering(&self) -> bool {
+        let to_digest = |prepared: &Prepared| prepared.digest.clone();
+        self.targets.borrow().as_ref().map(to_digest) != self.find_latest().map(to_digest)
     }
 
     /// Returns the record of the last successful command, or `None` if the output files have

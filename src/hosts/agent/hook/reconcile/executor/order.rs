@@ -14,13 +14,12 @@ use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
 use oxetcd_hookfile::wanted::Content;
 use oxetcd_rollout::host::deployer::Deployer;
 
-use super::Executor;
+use super::facts::find_saved_index;
 use crate::hook::notify::Notify;
 use crate::hook::reconcile::deploy::Applier;
 use crate::hook::reconcile::owned::list_prunable;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
-use crate::hook::shutdown::Stage;
 use crate::hook::status::{Condition, HookStatus};
 
 /// The bounds of the polling interval, which grows with the length of the wait.
@@ -39,148 +38,74 @@ const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(600);
 /// A hook's latest clearance, and the state of polling for the next one.
 #[derive(Default)]
 pub(super) struct OrderGate {
-    clearance: Clearance,
+    pub(super) clearance: Clearance,
     /// The index and the digest of the rendering that `clearance` is about.
     subject: Option<(u64, String)>,
     /// Whether `clearance` was given during a turn. The order exempts the holder of a turn, so it
     /// says nothing about the next one.
     is_for_turn: bool,
-    asked_at: Option<Instant>,
+    pub(super) asked_at: Option<Instant>,
     waiting_since: Option<Instant>,
     /// The last time that the cluster could not decide a query.
     unsupported_at: Option<Instant>,
-    owes_removals: bool,
-}
-
-impl Executor {
-    /// Asks for a new clearance if one is due, and passes it to the deployer.
-    pub(super) async fn keep_order(&mut self) {
-        let is_stopping = *self.applier.stage.borrow() != Stage::Running;
-        // A rollback needs no cluster, and the last good values of a halted rollout need no order.
-        if is_stopping || self.deployer.is_rolling_back() || self.turn.deferred.is_some() {
-            self.order.asked_at = None;
-            return;
-        }
-        let Some(prepared) = &self.prepared else {
-            self.order = OrderGate::default();
-            return;
-        };
-
-        let subject = Some((prepared.index, prepared.digest.clone()));
-        let is_poll_due = self.order.find_wait(&self.deployer).is_some()
-            && self
-                .order
-                .find_poll(&self.deployer)
-                .is_none_or(|time| time <= Instant::now());
-        let was_deferred = self.order.clearance.removal_wait.is_some();
-        let may_hold_turn = self.deployer.machine().may_hold_turn();
-        let has_expired = self.order.is_for_turn && !may_hold_turn;
-        if self.order.subject != subject || has_expired || is_poll_due {
-            let query = self.to_query(prepared);
-            let mut clearance = self.order.ask(&self.applier, &self.deployer, &query).await;
-            if clearance.wait.is_none()
-                && let Some(reason) = self.applier.find_backend_wait()
-            {
-                clearance.wait = Some(OrderWait {
-                    index: query.index,
-                    reason,
-                    ..OrderWait::default()
-                });
-            }
-            self.order.note_clearance(&self.applier, &query, clearance);
-            self.order.subject = subject;
-            self.order.is_for_turn = may_hold_turn;
-        }
-
-        // The files that have passed still include the paths that may now be removed.
-        if was_deferred && self.order.clearance.removal_wait.is_none() {
-            self.passed = None;
-        }
-
-        self.deployer.defer(self.order.clearance.wait.is_some());
-        self.defer_removals(was_deferred).await;
-    }
-
-    /// Keeps or releases the paths that the hook would prune, as the clearance says.
-    async fn defer_removals(&mut self, was_deferred: bool) {
-        let is_deferred = self.order.clearance.removal_wait.is_some();
-        if let Some(prepared) = &mut self.prepared
-            && (prepared.removals.is_deferred != is_deferred || was_deferred != is_deferred)
-        {
-            prepared.removals.is_deferred = is_deferred;
-            self.observe().await;
-        }
-
-        if !is_deferred && self.deployer.machine().is_current() {
-            self.order.owes_removals = false;
-        }
-    }
-
-    fn to_query(&self, prepared: &Prepared) -> OrderQuery {
-        let plan = &self.applier.plan;
-        let reported = self.update(|status| status.progress.clone());
-        let mut progress = reported.unwrap_or_default();
-        self.deployer
-            .show_progress(&mut progress, &self.applier.to_recorded_facts());
-
-        let mut files = prepared.files.iter().flatten();
-        let mut query = OrderQuery {
-            hook: plan.name.clone(),
-            scope: progress.scope,
-            order: progress.order,
-            applied: self.find_saved_index().unwrap_or(0),
-            index: prepared.index,
-            has_never_passed: self.applier.record.has_never_passed(),
-            is_edited: progress.is_edited,
-            has_new_paths: files.any(|file| {
-                !matches!(file.content, Content::Absent) && file.dest.symlink_metadata().is_err()
-            }),
-            has_removals: !list_prunable(plan, prepared).is_empty(),
-            can_await_backends: self.can_await_backends(),
-            awaits_survey: plan.is_service() && self.deployer.machine().can_reject(),
-            ..OrderQuery::default()
-        };
-
-        self.notify.inspect(|name, status| {
-            let Some(order) = status.progress.as_ref().map(|progress| &progress.order) else {
-                return;
-            };
-            if order.names(&plan.name) {
-                query
-                    .local_successors
-                    .insert(name.to_owned(), to_stage(status));
-            }
-            if plan.hook.after.iter().any(|earlier| earlier == name) {
-                let has_yielded = order.wait.as_ref().is_some_and(|wait| wait.has_yielded);
-                let stage = if has_yielded {
-                    HookStage::Applied
-                } else {
-                    to_stage(status)
-                };
-                query.local_predecessors.insert(name.to_owned(), stage);
-            }
-        });
-        query
-    }
-
-    /// Returns whether the hook needs a turn, and can confirm a backend's restart before that turn.
-    fn can_await_backends(&self) -> bool {
-        let record = &self.applier.record;
-        let Some(balancer) = self.find_following() else {
-            return false;
-        };
-
-        // With `after`, a new balancer waits too, unless a backend needs its first turn.
-        let follows = if self.applier.plan.hook.after.is_empty() {
-            balancer.can_follow() && !record.has_never_passed() && !record.is_command_pending
-        } else {
-            balancer.is_confirming()
-        };
-        follows && !self.deployer.machine().is_current()
-    }
+    pub(super) owes_removals: bool,
 }
 
 impl OrderGate {
+    /// Asks for a clearance for `prepared` if one is due. `may_follow` says whether the hook has a
+    /// balancer that may follow its backends.
+    pub(super) async fn renew(
+        &mut self,
+        applier: &Applier,
+        deployer: &Deployer,
+        notify: &Notify,
+        prepared: &Prepared,
+        may_follow: bool,
+    ) {
+        let subject = Some((prepared.index, prepared.digest.clone()));
+        let may_hold_turn = deployer.machine().may_hold_turn();
+        let has_expired = self.is_for_turn && !may_hold_turn;
+        let is_poll_due = self.find_wait(deployer).is_some()
+            && self
+                .find_poll(deployer)
+                .is_none_or(|time| time <= Instant::now());
+        if self.subject == subject && !has_expired && !is_poll_due {
+            return;
+        }
+
+        let mut query = to_query(applier, deployer, notify, prepared);
+        query.can_await_backends =
+            may_follow && can_await_backends(applier) && !deployer.machine().is_current();
+        let mut clearance = self.ask(applier, deployer, &query).await;
+        if clearance.wait.is_none()
+            && let Some(reason) = applier.find_backend_wait()
+        {
+            clearance.wait = Some(OrderWait {
+                index: query.index,
+                reason,
+                ..OrderWait::default()
+            });
+        }
+
+        if let Some(warning) = &clearance.warning
+            && clearance.warning != self.clearance.warning
+        {
+            applier.log(&format!("warning: {warning}"));
+        }
+
+        let now = Instant::now();
+        if clearance != self.clearance {
+            self.waiting_since = Some(now);
+        }
+        // Removals at the start of a hook may have been deferred before a restart.
+        let is_inherited = self.subject.is_none() && query.has_removals;
+        self.owes_removals |= is_inherited || clearance.removal_wait.is_some();
+        self.asked_at = Some(now);
+        self.clearance = clearance;
+        self.subject = subject;
+        self.is_for_turn = may_hold_turn;
+    }
+
     /// Returns the time of the next query, if the hook is waiting.
     pub(super) fn find_poll(&self, deployer: &Deployer) -> Option<Instant> {
         self.find_wait(deployer)?;
@@ -254,24 +179,6 @@ impl OrderGate {
         }
     }
 
-    fn note_clearance(&mut self, applier: &Applier, query: &OrderQuery, clearance: Clearance) {
-        if let Some(warning) = &clearance.warning
-            && clearance.warning != self.clearance.warning
-        {
-            applier.log(&format!("warning: {warning}"));
-        }
-
-        let now = Instant::now();
-        if clearance != self.clearance {
-            self.waiting_since = Some(now);
-        }
-        // Removals at the start of a hook may have been deferred before a restart.
-        let is_inherited = self.subject.is_none() && query.has_removals;
-        self.owes_removals |= is_inherited || clearance.removal_wait.is_some();
-        self.asked_at = Some(now);
-        self.clearance = clearance;
-    }
-
     async fn ask(
         &mut self,
         applier: &Applier,
@@ -328,6 +235,71 @@ impl OrderGate {
             && !has_only_announcements
             && !deployer.machine().is_current()
             && unsupported_at.is_none_or(|time| time.elapsed() > UNSUPPORTED_PAUSE)
+    }
+}
+
+fn to_query(
+    applier: &Applier,
+    deployer: &Deployer,
+    notify: &Notify,
+    prepared: &Prepared,
+) -> OrderQuery {
+    let plan = &applier.plan;
+    let reported = notify.update(&plan.name, |status| status.progress.clone());
+    let mut progress = reported.unwrap_or_default();
+    deployer.show_progress(&mut progress, &applier.to_recorded_facts());
+
+    let mut files = prepared.files.iter().flatten();
+    let mut query = OrderQuery {
+        hook: plan.name.clone(),
+        scope: progress.scope,
+        order: progress.order,
+        applied: find_saved_index(applier, prepared),
+        index: prepared.index,
+        has_never_passed: applier.record.has_never_passed(),
+        is_edited: progress.is_edited,
+        has_new_paths: files.any(|file| {
+            !matches!(file.content, Content::Absent) && file.dest.symlink_metadata().is_err()
+        }),
+        has_removals: !list_prunable(plan, prepared).is_empty(),
+        awaits_survey: plan.is_service() && deployer.machine().can_reject(),
+        ..OrderQuery::default()
+    };
+
+    notify.inspect(|name, status| {
+        let Some(order) = status.progress.as_ref().map(|progress| &progress.order) else {
+            return;
+        };
+        if order.names(&plan.name) {
+            query
+                .local_successors
+                .insert(name.to_owned(), to_stage(status));
+        }
+        if plan.hook.after.iter().any(|earlier| earlier == name) {
+            let has_yielded = order.wait.as_ref().is_some_and(|wait| wait.has_yielded);
+            let stage = if has_yielded {
+                HookStage::Applied
+            } else {
+                to_stage(status)
+            };
+            query.local_predecessors.insert(name.to_owned(), stage);
+        }
+    });
+    query
+}
+
+/// Returns whether the hook can confirm a backend's restart before its own turn.
+fn can_await_backends(applier: &Applier) -> bool {
+    let record = &applier.record;
+    let Some(balancer) = &applier.balancer else {
+        return false;
+    };
+
+    // With `after`, a new balancer waits too, unless a backend needs its first turn.
+    if applier.plan.hook.after.is_empty() {
+        balancer.can_follow() && !record.has_never_passed() && !record.is_command_pending
+    } else {
+        balancer.is_confirming()
     }
 }
 

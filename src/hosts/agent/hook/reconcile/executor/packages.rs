@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 use oxetcd_fleet::report::TurnStep;
 
-use super::Executor;
+use super::prepare::Preparer;
 use crate::hook::command::Outcome;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
@@ -20,7 +20,7 @@ use crate::hook::shutdown::Stage;
 const NEVER_STARTED: &str = "note: the new package's daemon has never run; if `check` needs something that its first start creates, create that in `prepare`";
 const STARTS_LATER: &str = "note: a new package's daemon starts only after `prepare`; if `prepare` needs it, move the package to a service of its own, and name that service in `after`";
 
-impl Executor {
+impl Preparer<'_> {
     /// Installs the missing packages, and finishes an earlier installation. Returns whether a
     /// command has run.
     pub(super) async fn install_packages(&mut self) -> Result<bool, ApplyError> {
@@ -51,9 +51,8 @@ impl Executor {
                 missing.join(" or ")
             ))),
             Err(ApplyError::PrepareCommand(_, Outcome::Exited(_))) if missing.is_empty() => {
-                self.print(
-                    "warning: the packages are installed, but the package manager has failed",
-                );
+                self.applier
+                    .log("warning: the packages are installed, but the package manager has failed");
                 Ok(true)
             }
             result => result.map(|()| true),

@@ -8,10 +8,8 @@ use tokio::sync::watch;
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
-use oxetcd_rollout::host::deployer::Trial;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
-use super::Executor;
 use crate::hook::command::CommandSpec;
 use crate::hook::event::state::Lock;
 use crate::hook::reconcile::deploy::{Applier, ApplyError, request_or_postpone};
@@ -25,16 +23,18 @@ use crate::hook::unconfined;
 /// The number of changes of a hook's key that are searched for an undo.
 const SEARCHED_CHANGES_MAX: usize = 64;
 
-impl Executor {
-    /// Installs the packages, creates the users and runs `prepare`, as far as each is due. Succeeds if
-    /// the change may continue.
-    pub(super) async fn run_prepare(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+/// The runner of a turn's slow work, during which a balancer must keep following its backends.
+pub(super) struct Preparer<'a> {
+    pub(super) applier: &'a mut Applier,
+    /// Whether the hook has a balancer that may follow.
+    pub(super) may_follow: bool,
+}
+
+impl Preparer<'_> {
+    /// Installs the packages, creates the users and runs `prepare`, as far as each is due. Returns
+    /// whether a command has run.
+    pub(super) async fn run(&mut self, files: &[Rendered]) -> Result<bool, ApplyError> {
         let plan = Arc::clone(&self.applier.plan);
-        let Some(rendering) = &self.prepared else {
-            return Ok(());
-        };
-        // Do nothing irreversible for a change that is certain to fail.
-        let files = rendering.files.clone().map_err(ApplyError::Prepare)?;
 
         if !self.applier.record.site.contact.is_empty() {
             // Save the open paths before a command can close one. A full disk must not stop that command.
@@ -42,36 +42,25 @@ impl Executor {
         }
 
         let mut has_run = Box::pin(self.install_packages()).await?;
-        has_run |= self.create_users(&files).await?;
+        if let Some(command) = to_sysusers_command(&plan, &self.applier.record, files)? {
+            let _lock = self.lock_preparation().await?;
+            let stage = self.applier.stage.clone();
+            self.execute_early("systemd-sysusers", plan.to_spec(&command.words), stage)
+                .await?;
+            has_run = true;
+        }
         has_run |= self.run_prepare_if_due().await?;
 
         if plan.lacks_owner {
             plan.with_owners().map_err(ApplyError::MissingOwner)?;
             return Err(ApplyError::NewOwner);
         }
-        if !has_run {
-            return Ok(());
-        }
 
-        // The commands can take minutes, in which the hook or the fleet may have changed.
-        if self.applier.is_stopping() {
+        // The commands can take minutes, in which the hook may have changed.
+        if has_run && self.applier.is_stopping() {
             return Err(ApplyError::Interrupted);
         }
-        self.renew_turn(trial).await
-    }
-
-    /// Returns whether a command has run.
-    async fn create_users(&mut self, files: &[Rendered]) -> Result<bool, ApplyError> {
-        let command = to_sysusers_command(&self.applier.plan, &self.applier.record, files);
-        let Some(command) = command? else {
-            return Ok(false);
-        };
-
-        let _lock = self.lock_preparation().await?;
-        let stage = self.applier.stage.clone();
-        let spec = self.applier.plan.to_spec(&command.words);
-        self.execute_early("systemd-sysusers", spec, stage).await?;
-        Ok(true)
+        Ok(has_run)
     }
 
     /// Returns whether the command has run.
@@ -99,11 +88,12 @@ impl Executor {
             self.applier.record.preparation.note_run(&command);
             self.applier.save().await?;
         } else if need == PrepareNeed::UnlessEarlier {
-            self.print(
+            self.applier.log(
                 "warning: skipping prepare after an undo, although this host has run only a later one; to run it, change its text",
             );
         } else {
-            self.print("skipping prepare, which has already run on this host");
+            self.applier
+                .log("skipping prepare, which has already run on this host");
         }
         Ok(is_due)
     }
@@ -133,7 +123,7 @@ impl Executor {
         let unit = unconfined::choose_unit(&plan.name, &plan.state);
 
         // Give the commands of following another buffer, so that they leave the output alone.
-        self.print(&format!("running {name}"));
+        self.applier.log(&format!("running {name}"));
         let output = self.applier.runner.output.clone();
         output.begin_step(TurnStep::of_command(name).unwrap_or_default());
         self.applier.runner.output = output.fork();
@@ -153,36 +143,36 @@ impl Executor {
             && let Some(path) = find_read_only(&plan, &self.applier.record)
         {
             // Report the fault of the disk, which probably has failed the command too.
-            self.print(&format!("{name} {outcome}"));
+            self.applier.log(&format!("{name} {outcome}"));
             Err(WriteError::new(path, nix::Error::EROFS.into()).into())
         } else {
             Err(ApplyError::PrepareCommand(name, outcome))
         }
     }
 
+    /// Awaits `task`, and follows a balancer's backends meanwhile.
+    pub(super) async fn follow_during<T>(&mut self, task: impl Future<Output = T>) -> T {
+        if !self.may_follow {
+            return task.await;
+        }
+        Box::pin(self.applier.follow_during(task)).await
+    }
+
+    /// Syncs what the units and the start commands of a site's service have written in this turn.
+    pub(super) async fn sync_turn(&mut self) -> Result<(), ApplyError> {
+        if self.applier.plan.hook.site.is_none() {
+            return Ok(());
+        }
+        self.sync_effects().await
+    }
+
     /// Waits until the writes of all commands so far are on disk.
-    pub(super) async fn sync_effects(&mut self) -> Result<(), ApplyError> {
+    async fn sync_effects(&mut self) -> Result<(), ApplyError> {
         let syncing = sync_local(Arc::clone(&self.applier.plan), self.applier.print);
         let stage = self.applier.stage.clone();
         let waiting = Box::pin(run_until(stage, Stage::Terminating, syncing));
         let synced = self.follow_during(waiting).await;
         Ok(synced.ok_or(ApplyError::Interrupted)??)
-    }
-
-    pub(super) async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
-        let Some(mut request) = trial.terms.confirmation.clone() else {
-            return Ok(());
-        };
-        self.check_service_names(request.hook.get_or_insert_default())
-            .await;
-        let Some(registration) = &self.registration else {
-            return Ok(());
-        };
-
-        let sending = self.applier.client.send_step(&registration.group, &request);
-        let response = request_or_postpone("confirm the turn", Box::pin(sending)).await?;
-        let renewed = trial.terms.renew(response);
-        renewed.map_err(|error| ApplyError::Postponed(error.to_string()))
     }
 }
 

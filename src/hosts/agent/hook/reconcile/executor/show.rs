@@ -3,15 +3,13 @@
 
 use oxetcd_fleet::rollout::advice::format_resume;
 use oxetcd_fleet::rollout::progress::HookProgress;
-use oxetcd_fleet::rollout::{ListedBlocker, Obstacle, Request, Response, Verdict};
+use oxetcd_fleet::rollout::{ListedBlocker, Obstacle};
 use oxetcd_rollout::host::Status;
 
 use super::Executor;
+use super::facts::find_saved_index;
 use crate::hook::reconcile::site::modes::list_kept_modes;
 use crate::hook::status::{self, Failing};
-
-const MINIMUM_IGNORED: &str =
-    "the cluster ignores `min-healthy`; upgrade all members, and run etcdctl cluster-version raise";
 
 impl Executor {
     /// Publishes the hook's status, and logs the status if it has changed.
@@ -20,12 +18,13 @@ impl Executor {
     /// rollout is then shown as "asking the cluster".
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = self.deployer.status();
-        let wait_before = self.read_wait();
+        let wait_before = self.update(|status| status.queued.clone());
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
             _ => Some(self.applier.record.index).filter(|index| *index > 0 && !self.is_held),
         };
 
+        let mut blocker = None;
         self.update(|status| {
             status.index = index;
             status.rolled_back = None;
@@ -37,12 +36,14 @@ impl Executor {
                 Status::UpToDate if self.applier.good.unsaved.is_some() => status.failing = failing,
                 Status::UpToDate => {}
                 Status::Waiting(halt @ Obstacle::Halted { .. }) => {
-                    status.halted = Some(self.explain_wait(halt))
+                    status.halted = Some(self.turn.explain_wait(halt))
                 }
                 Status::Waiting(obstacle) => {
-                    status.queued = Some(match self.find_blocker(&now) {
+                    // Clusters below version 6 send no explanation.
+                    blocker = self.deployer.machine().blocker();
+                    status.queued = Some(match blocker {
                         Some(blocker) => blocker.describe(),
-                        None => self.explain_wait(obstacle),
+                        None => self.turn.explain_wait(obstacle),
                     });
                 }
                 Status::Changing => status.failing = failing,
@@ -60,7 +61,7 @@ impl Executor {
                         cause,
                         tries,
                         since,
-                        is_in_rollout: !is_unreachable && self.registration.is_some(),
+                        is_in_rollout: !is_unreachable && self.turn.registration.is_some(),
                     });
                 }
             }
@@ -68,7 +69,7 @@ impl Executor {
             // Do not show the hook as up to date while it waits for its keys, or for the cluster's first response.
             if now == Status::Changing && self.prepared.is_none() {
                 status.index = None;
-            } else if now == Status::Changing && is_asking && self.registration.is_some() {
+            } else if now == Status::Changing && is_asking && self.turn.registration.is_some() {
                 status.queued = Some(String::from("asking the cluster"));
             }
         });
@@ -79,9 +80,9 @@ impl Executor {
             self.confirm_applied();
         }
 
-        let has_new_wait = self.find_blocker(&now).is_some() && self.read_wait() != wait_before;
+        let has_new_wait = blocker.is_some() && self.update(|status| status.queued != wait_before);
         if has_new_wait || self.shown.as_ref() != Some(&now) {
-            self.print_status(&now);
+            self.print_status(&now, blocker);
         }
         self.shown = Some(now);
     }
@@ -97,31 +98,13 @@ impl Executor {
         });
     }
 
-    /// Returns the cluster's explanation of why this host must wait for its turn, if any. Clusters
-    /// below version 6 send no explanation.
-    fn find_blocker(&self, status: &Status) -> Option<&ListedBlocker> {
-        let Status::Waiting(obstacle) = status else {
-            return None;
-        };
-        // The hook builds its own message for a halt.
-        if matches!(obstacle, Obstacle::Halted { .. }) {
-            return None;
-        }
-        self.deployer.machine().blocker()
-    }
-
-    /// Returns why the hook is waiting for its turn, as currently shown in the hook's status.
-    fn read_wait(&self) -> Option<String> {
-        self.update(|status| status.queued.clone())
-    }
-
-    fn print_status(&self, status: &Status) {
-        if let Some(blocker) = self.find_blocker(status) {
+    fn print_status(&self, status: &Status, blocker: Option<&ListedBlocker>) {
+        if let Some(blocker) = blocker {
             return self.print(&format!("waiting for its turn: {}", blocker.describe()));
         }
 
         let name = &self.applier.plan.name;
-        let advice = match &self.registration {
+        let advice = match &self.turn.registration {
             Some(registration) => format_resume(&registration.group),
             None => format!("etcdctl hook retry {name}"),
         };
@@ -138,25 +121,15 @@ impl Executor {
         }
     }
 
-    fn explain_wait(&self, obstacle: &Obstacle) -> String {
-        match obstacle.advice() {
-            _ if matches!(obstacle, Obstacle::Halted { .. }) && self.turn.lacks_last_good => {
-                format!(
-                    "{obstacle}, and the last state that passed cannot be read from the cluster"
-                )
-            }
-            Some(command) => format!("{obstacle}; to go on, run {command}"),
-            None => obstacle.to_string(),
-        }
-    }
-
     /// Publishes the hook's progress in applying its keys, including any failure. Call this only
     /// between attempts to apply them, because it reports that no attempt is running.
-    pub(super) fn show_progress(&self) {
+    fn show_progress(&self) {
         let facts = self.applier.to_recorded_facts();
         self.update_progress(|progress| {
-            if progress.applied == 0 {
-                progress.applied = self.find_saved_index().unwrap_or(0);
+            if progress.applied == 0
+                && let Some(prepared) = &self.prepared
+            {
+                progress.applied = find_saved_index(&self.applier, prepared);
             }
             self.deployer.show_progress(progress, &facts);
         });
@@ -214,45 +187,5 @@ impl Executor {
 
     fn find_rendered_cluster(&self) -> Option<&str> {
         self.prepared.as_ref()?.removals.cluster.as_deref()
-    }
-
-    /// Returns the index of the keys that the hook last applied, according to its state file.
-    /// Returns `None` unless that index is known to be valid in the current cluster.
-    pub(super) fn find_saved_index(&self) -> Option<u64> {
-        let record = &self.applier.record;
-        let is_same_cluster = record.cluster == self.applier.client.cluster_id();
-        // After a restore from backup, the saved index can be ahead of the current keys.
-        let is_past = record.index <= self.prepared.as_ref()?.index;
-        (is_same_cluster && is_past).then_some(record.index)
-    }
-
-    /// Warns of a `min-healthy` that the cluster has not recorded. No `apply` checks a local hook.
-    pub(super) fn check_minimum(&self, request: &Request, response: &Response) {
-        let has_minimum = request
-            .hook
-            .as_ref()
-            .is_some_and(|facts| facts.min_healthy.is_some());
-        let is_registered = request.step.view().is_some() && response.verdict != Verdict::Outdated;
-        if !has_minimum || !is_registered {
-            return;
-        }
-
-        let is_ignored = response
-            .queue_status
-            .as_ref()
-            .is_none_or(|status| !status.has_minimum);
-        let mut was_ignored = false;
-        self.update(|status| {
-            let warnings = &mut status.setting_warnings;
-            was_ignored = warnings.iter().any(|warning| warning == MINIMUM_IGNORED);
-            warnings.retain(|warning| warning != MINIMUM_IGNORED);
-            if is_ignored {
-                warnings.push(MINIMUM_IGNORED.to_owned());
-            }
-        });
-
-        if is_ignored && !was_ignored {
-            self.print(&format!("warning: {MINIMUM_IGNORED}"));
-        }
     }
 }

@@ -8,9 +8,10 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Step;
 
 use super::Executor;
+use super::prepare::Preparer;
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::feed::FeedState;
-use crate::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::hook::reconcile::site::balancer::Balancer;
 use crate::hook::reconcile::site::overwrite::find_refusal;
 use crate::hook::reconcile::storage::refusal::Refusal;
 
@@ -31,12 +32,11 @@ impl Executor {
         self.observe().await;
     }
 
-    /// Awaits `task`, and follows a balancer's backends meanwhile.
-    pub(super) async fn follow_during<T>(&mut self, task: impl Future<Output = T>) -> T {
-        if self.find_following().is_none() {
-            return task.await;
+    pub(super) fn preparer(&mut self) -> Preparer<'_> {
+        Preparer {
+            may_follow: self.find_following().is_some(),
+            applier: &mut self.applier,
         }
-        Box::pin(self.applier.follow_during(task)).await
     }
 
     /// Returns the balancer, if it may follow between tasks.
@@ -48,38 +48,19 @@ impl Executor {
         self.applier.balancer.as_ref()
     }
 
-    /// Does what must precede `step` in a site, or in a rollback that leaves one.
-    pub(super) async fn precede_in_site(&mut self, step: Step) -> Result<(), ApplyError> {
-        if step == Step::Restore {
-            // Put the present instances into the last good files, without loading the failed ones.
-            self.applier.note_installed(Installed::Unusable);
+    /// Updates what a site's service knows of the host, and refuses foreign files, before `step`.
+    pub(super) async fn inspect_host(&mut self, step: Step) -> Result<(), ApplyError> {
+        if self.find_following().is_some() {
             self.applier.follow_backends().await;
-        } else if step == Step::Withdraw {
-            self.applier.forget_ending_announcements(&[]);
-        } else if matches!(step, Step::Commit | Step::CommitRollback) {
-            self.sync_turn().await?;
-        } else if matches!(step, Step::Prepare | Step::Stage) && self.applier.plan.is_service() {
-            if self.find_following().is_some() {
-                self.applier.follow_backends().await;
-            }
-            if self.applier.plan.hook.site_unit().is_some() {
-                self.applier.locate_host()?;
-            }
-            self.refresh_edit().await?;
-            self.refuse_overwrite(self.list_rendered(), step == Step::Prepare)
-                .await?;
-            Box::pin(self.applier.note_unit_baseline()).await?;
-            Box::pin(self.applier.note_switch()).await?;
         }
-        Ok(())
-    }
-
-    /// Syncs what the units and the start commands of a site's service have written in this turn.
-    pub(super) async fn sync_turn(&mut self) -> Result<(), ApplyError> {
-        if self.applier.plan.hook.site.is_none() {
-            return Ok(());
+        if self.applier.plan.hook.site_unit().is_some() {
+            self.applier.locate_host()?;
         }
-        self.sync_effects().await
+        self.refresh_edit().await?;
+        self.refuse_overwrite(self.list_rendered(), step == Step::Prepare)
+            .await?;
+        Box::pin(self.applier.note_unit_baseline()).await?;
+        Box::pin(self.applier.note_switch()).await
     }
 
     /// Renders a balancer's edit with the recorded instances.

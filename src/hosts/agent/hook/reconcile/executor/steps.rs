@@ -11,15 +11,17 @@ use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::deployer::{Step, Trial, TrialKind, Update};
 
 use super::Executor;
+use crate::health::count_restarts;
 use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::contact::{
     ContactWatch, confirm_early, note_baseline, note_losses,
 };
 use crate::hook::reconcile::deploy::{Applier, ApplyError, Change};
 use crate::hook::reconcile::retirement::units::{is_any_down, list_site_units};
+use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::overwrite::note_prepared_files;
 use crate::hook::reconcile::storage::good::FileSet;
-use crate::hook::shutdown::Stage;
+use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::status;
 use crate::hook::step_log::TrialStyle;
 
@@ -47,6 +49,35 @@ struct Staged {
 impl Work {
     fn staged(&mut self) -> &mut Staged {
         self.staged.as_mut().expect("the files are staged first")
+    }
+
+    async fn commit(&mut self, applier: &mut Applier, trial: &Trial) -> Result<(), ApplyError> {
+        if trial.kind == TrialKind::Checks {
+            applier.log(
+                "the files are in place and have passed the new hook's checks; ran no command",
+            );
+        }
+
+        if let Some(command) = applier.plan.digest_prepare() {
+            applier.record.preparation.note_pass(command);
+        }
+        applier.settle_owed_starts().await;
+
+        let mut staged = self.staged.take().expect("the files are staged first");
+        if applier.balancer.is_some() {
+            // The files may list other instances than when they were installed.
+            staged.files = applier.capture(&staged.change, &staged.state).await?;
+        }
+
+        match applier.pass(staged.change, staged.files).await {
+            // If the hook's state cannot be saved, log a warning instead of failing the change. The
+            // service is healthy, and the save is retried later.
+            Err(error) if applier.plan.is_guarded() => {
+                applier.log(&format!("warning: {error}"));
+                Ok(())
+            }
+            saved => saved,
+        }
     }
 }
 
@@ -116,7 +147,11 @@ impl Executor {
         trial: &mut Trial,
         work: &mut Work,
     ) -> Result<(), ApplyError> {
-        Box::pin(self.precede_in_site(step)).await?;
+        if matches!(step, Step::Commit | Step::CommitRollback) {
+            Box::pin(self.preparer().sync_turn()).await?;
+        } else if matches!(step, Step::Prepare | Step::Stage) && self.applier.plan.is_service() {
+            Box::pin(self.inspect_host(step)).await?;
+        }
 
         let applier = &mut self.applier;
         match step {
@@ -165,6 +200,7 @@ impl Executor {
             }
 
             Step::Withdraw => {
+                applier.forget_ending_announcements(&[]);
                 Box::pin(self.end_if_cancelled(trial, work)).await?;
                 Box::pin(self.plan_units(trial, work)).await?;
                 if let (Some(prepared), false) = (&self.prepared, trial.kind.is_return()) {
@@ -196,7 +232,7 @@ impl Executor {
                 self.applier.install_staged(work).await?;
             }
             Step::Activate => self.activate(trial, work).await?,
-            Step::Commit => self.commit(trial, work).await?,
+            Step::Commit => work.commit(applier, trial).await?,
 
             Step::MarkPending => applier.mark_pending().await,
             Step::ProbeRecovery => {
@@ -209,6 +245,10 @@ impl Executor {
                     .await
             }
             Step::Restore => {
+                // Put the present instances into the last good files, without loading the failed ones.
+                applier.note_installed(Installed::Unusable);
+                applier.follow_backends().await;
+
                 applier.runner.output.begin_step(TurnStep::Files);
                 Box::pin(applier.stop_added_units()).await?;
                 let before = applier.record.files.clone();
@@ -216,6 +256,41 @@ impl Executor {
                 Box::pin(applier.plan_restored_units(&before)).await?;
             }
             Step::CommitRollback => applier.commit_rollback().await,
+        }
+        Ok(())
+    }
+
+    /// Finds out whether a unit that has just crashed is in a crash loop, which takes up to 20 s.
+    async fn count_restarts(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+        if self.applier.record.is_command_pending {
+            return Ok(());
+        }
+
+        // A further unit may exit on purpose. If it is in a loop, the announcer has already failed.
+        let hook = &self.applier.plan.hook;
+        let mut units = hook.site_units().to_vec();
+        units.retain(|unit| trial.terms.granted.is_degraded || hook.site_unit() == Some(unit));
+
+        let stage = self.applier.stage.clone();
+        let counting = Box::pin(run_until(stage, Stage::Stopping, count_restarts(&units)));
+        let count = self.preparer().follow_during(counting).await;
+        trial.findings.restarts = count.ok_or(ApplyError::Interrupted)?;
+        if trial.findings.restarts > 0 {
+            self.turn.renew(&self.applier, trial).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_prepare(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+        let Some(prepared) = &self.prepared else {
+            return Ok(());
+        };
+        // Do nothing irreversible for a change that is certain to fail.
+        let files = prepared.files.clone().map_err(ApplyError::Prepare)?;
+
+        if self.preparer().run(&files).await? {
+            // The commands can take minutes, in which the fleet may have changed.
+            self.turn.renew(&self.applier, trial).await?;
         }
         Ok(())
     }
@@ -367,58 +442,59 @@ impl Executor {
             let plan = Arc::clone(&self.applier.plan);
             if let Some(previous) = plan.find_previous(&self.applier.record)
                 && let Some(announcer) = find_announcer(&previous.hook)
-                && let Err(error) = Box::pin(self.applier.start_announcer(announcer)).await
             {
-                self.print(&format!("warning: {error}"));
+                let started = Box::pin(self.applier.start_announcer(announcer)).await;
+                self.applier.warn_on_error(started);
             }
         }
         result
     }
 
     async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
+        let applier = &mut self.applier;
         let activation = work.activation.as_mut().expect("the turn has begun");
-        if !trial.terms.is_resumed && self.applier.record.is_command_pending {
+        if !trial.terms.is_resumed && applier.record.is_command_pending {
             let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
-            Box::pin(self.applier.reverse_switches(index)).await?;
+            Box::pin(applier.reverse_switches(index)).await?;
         }
 
-        activation.contact = ContactWatch::new(trial, &self.applier);
-        let mut result = self.applier.activate(activation).await;
+        activation.contact = ContactWatch::new(trial, applier);
+        let mut result = applier.activate(activation).await;
 
         let has_failed_checks = matches!(
             result,
             Err(ApplyError::Verify(..) | ApplyError::Relapse(..) | ApplyError::Return(_))
         );
-        if has_failed_checks && self.applier.refresh_address().await {
-            self.print("the host's address has changed; repeating the checks");
+        if has_failed_checks && applier.refresh_address().await {
+            applier.log("the host's address has changed; repeating the checks");
             let terms = activation.terms.clone();
             if trial.kind == TrialKind::Checks {
-                Box::pin(self.applier.maintain_announcer(false)).await?;
+                Box::pin(applier.maintain_announcer(false)).await?;
             } else {
-                self.applier.load_announcer(terms.is_rollback).await?;
+                applier.load_announcer(terms.is_rollback).await?;
             }
 
-            *activation = self.applier.withdraw(&terms, true).await?;
-            activation.contact = ContactWatch::new(trial, &self.applier);
-            result = self.applier.activate(activation).await;
+            *activation = applier.withdraw(&terms, true).await?;
+            activation.contact = ContactWatch::new(trial, applier);
+            result = applier.activate(activation).await;
         }
 
         trial.findings.has_regained_contact = matches!(activation.contact, ContactWatch::Regained);
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;
         if result.is_err() {
-            Box::pin(self.applier.forget_surviving_units()).await;
+            Box::pin(applier.forget_surviving_units()).await;
         }
 
         let has_failed = !matches!(result, Ok(()) | Err(ApplyError::Superseded));
         if has_failed && trial.kind == TrialKind::Change {
             let granted = &trial.terms.granted;
-            self.applier.withdraw_after_failed_undo(granted).await;
+            applier.withdraw_after_failed_undo(granted).await;
         }
 
         if matches!(result, Err(ApplyError::Interrupted))
             && trial.can_resume(&activation.turn)
-            && self.sync_turn().await.is_ok()
+            && self.preparer().sync_turn().await.is_ok()
         {
             self.applier.record.holding = Some(work.staged().digest.clone());
             // Ignore a failed save. At worst, the command runs again when the hook restarts.
@@ -427,43 +503,15 @@ impl Executor {
         result
     }
 
-    async fn commit(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
-        if trial.kind == TrialKind::Checks {
-            self.print(
-                "the files are in place and have passed the new hook's checks; ran no command",
-            );
-        }
-
-        if let Some(command) = self.applier.plan.digest_prepare() {
-            self.applier.record.preparation.note_pass(command);
-        }
-        self.applier.settle_owed_starts().await;
-
-        let mut staged = work.staged.take().expect("the files are staged first");
-        if self.applier.balancer.is_some() {
-            // The files may list other instances than when they were installed.
-            staged.files = self.applier.capture(&staged.change, &staged.state).await?;
-        }
-
-        match self.applier.pass(staged.change, staged.files).await {
-            // If the hook's state cannot be saved, log a warning instead of failing the change. The
-            // service is healthy, and the save is retried later.
-            Err(error) if self.applier.plan.is_guarded() => {
-                self.print(&format!("warning: {error}"));
-                Ok(())
-            }
-            saved => saved,
-        }
-    }
-
     fn to_terms(&self, trial: &Trial) -> TrialTerms {
         let terms = &trial.terms;
         let group = self
+            .turn
             .registration
             .as_ref()
             .map(|registration| registration.group.clone());
         let present = if terms.can_be_superseded {
-            self.turn.deferred.as_ref().or(self.prepared.as_ref())
+            self.find_latest()
         } else {
             None
         };

@@ -2,6 +2,7 @@
 //! cluster. Also checks whether the hook's service is running before a change.
 
 use std::io::ErrorKind;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,14 +11,14 @@ use tokio::time::timeout;
 
 use oxetcd_client::Fault;
 use oxetcd_fleet::report::StepFailure;
-use oxetcd_fleet::rollout::{AtOnce, HookFacts, Obstacle, QueuePlace, Request, RolloutStep};
+use oxetcd_fleet::rollout::{
+    AtOnce, HookFacts, Obstacle, QueuePlace, Request, Response, RolloutStep, Verdict,
+};
 use oxetcd_hookfile::schema::site::SiteSettings;
-use oxetcd_rollout::host::Status;
-use oxetcd_rollout::host::deployer::{ServiceProbe, Trial};
+use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
 
-use super::Executor;
-use crate::health::count_restarts;
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::notify::Notify;
+use crate::hook::reconcile::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::reconcile::keys::rewind::read_past;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::{Prepared, SourceCheck, look_up_host, prepare};
@@ -26,15 +27,11 @@ use crate::hook::reconcile::service_names::ServiceNames;
 use crate::hook::reconcile::site::in_place::stays_down;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::reconcile::units::has_running_unit;
-use crate::hook::shutdown::{Stage, run_until};
 use crate::services::{announces_any, list_announced, list_reported, read_complete_report};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
 /// rollback waits for the response.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The pause before a new host gives up the last good values, if the halt blocks those too.
-const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The slots for the concurrent rollout requests of this process. The leader decides one request at
 /// a time. Without a limit, the requests of many hooks could all time out in its queue, again and
@@ -45,9 +42,14 @@ static REQUEST_SLOTS: Semaphore = Semaphore::const_new(8);
 /// these hooks do not delay the hook that they are waiting for.
 static WAITER_SLOTS: Semaphore = Semaphore::const_new(4);
 
+const MINIMUM_IGNORED: &str =
+    "the cluster ignores `min-healthy`; upgrade all members, and run etcdctl cluster-version raise";
+
 /// A hook's in-memory state for taking part in its rollout.
-#[derive(Default)]
 pub(super) struct TurnContext {
+    pub(super) notify: Rc<Notify>,
+    /// The hook's membership in its rollout; `None` without `rollout`.
+    pub(super) registration: Option<Registration>,
     pub(super) sources: SourceCheck,
     service_names: ServiceNames,
     /// This host's services, as they were sent to the cluster in the hook's last `Applied` report.
@@ -75,17 +77,29 @@ impl TurnContext {
     ///
     /// If the hook uses rollouts, this also computes the digest of its settings and templates.
     /// Failure reports need that digest, and the hook can fail before its first rendering.
-    pub(super) fn new(plan: &StatePlan) -> Self {
+    pub(super) fn new(
+        plan: &StatePlan,
+        notify: Rc<Notify>,
+        registration: Option<Registration>,
+    ) -> Self {
         Self {
+            notify,
+            registration,
             sources: plan
                 .at_once
                 .map(|_| SourceCheck::run(plan, 0, 0))
                 .unwrap_or_default(),
-            ..Self::default()
+            service_names: ServiceNames::default(),
+            reported_services: None,
+            failure: None,
+            deferred: None,
+            lacks_last_good: false,
+            has_only_checked: false,
+            only_reloads: false,
         }
     }
 
-    fn to_facts(&self, applier: &Applier) -> HookFacts {
+    pub(super) fn to_facts(&self, applier: &Applier) -> HookFacts {
         let Applier { plan, record, .. } = applier;
         let site = plan.hook.site.as_ref();
         HookFacts {
@@ -107,128 +121,92 @@ impl TurnContext {
             ..HookFacts::default()
         }
     }
-}
-
-impl Executor {
-    pub(super) fn describe_hook(&mut self) {
-        let is_outdated = self.turn.sources.is_outdated;
-        let facts = self.turn.to_facts(&self.applier);
-        self.deployer.describe(facts, is_outdated, Instant::now());
-    }
-
-    /// Finds out whether a unit that has just crashed is in a crash loop, which takes up to 20 s.
-    pub(super) async fn count_restarts(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
-        if self.applier.record.is_command_pending {
-            return Ok(());
-        }
-
-        // A further unit may exit on purpose. If it is in a loop, the announcer has already failed.
-        let hook = &self.applier.plan.hook;
-        let mut units = hook.site_units().to_vec();
-        units.retain(|unit| trial.terms.granted.is_degraded || hook.site_unit() == Some(unit));
-
-        let stage = self.applier.stage.clone();
-        let counting = Box::pin(run_until(stage, Stage::Stopping, count_restarts(&units)));
-        let count = self.follow_during(counting).await;
-        trial.findings.restarts = count.ok_or(ApplyError::Interrupted)?;
-        if trial.findings.restarts > 0 {
-            self.renew_turn(trial).await?;
-        }
-        Ok(())
-    }
-
-    /// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
-    /// has no shared queue.
-    pub(super) async fn probe_liveness(&mut self) -> Option<ServiceProbe> {
-        if self.deployer.machine().queue_status().is_none() {
-            let records = timeout(REQUEST_TIMEOUT, self.applier.client.fetch_own_records()).await;
-            if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
-                return None;
-            }
-        }
-
-        let mut passes = self.applier.probe_service().await;
-        let is_site_repair =
-            self.applier.plan.is_service() && !self.applier.record.has_never_passed();
-        if is_site_repair && passes == Some(false) {
-            passes = Some(!stays_down(&mut self.applier).await);
-        }
-
-        let names = self.applier.plan.list_affected_services();
-        let asking = announces_any(&self.applier.client, names.as_deref());
-        let is_announced = passes != Some(true) && asking.await.unwrap_or(false);
-        Some(ServiceProbe {
-            passes,
-            is_announced,
-        })
-    }
 
     /// Sends a request for a turn, or a progress report, to the cluster. First adds details that
     /// the state machine does not know, such as this host's announced services.
-    pub(super) async fn take_step(&mut self, mut request: Request) {
+    pub(super) async fn take_step(
+        &mut self,
+        applier: &Applier,
+        deployer: &mut Deployer,
+        mut request: Request,
+    ) {
         let facts = request.hook.get_or_insert_default();
-        let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         match &request.step {
             // List this host's announced services in a request for a turn, so that the cluster
             // knows what the turn may take down. The host's periodic status report lists them too,
             // but may arrive after the request.
             RolloutStep::Ask { .. } => {
-                let services = list_announced(&self.applier.client).await;
+                let services = list_announced(&applier.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();
                 let is_serving = !facts.services.is_empty();
                 if let Some(pace) = &mut facts.pace
-                    && Box::pin(self.applier.may_join_all_hosts(is_serving)).await
+                    && Box::pin(applier.may_join_all_hosts(is_serving)).await
                 {
                     pace.at_once = AtOnce::ALL;
                 }
             }
             RolloutStep::Failed { .. } => {
-                let failure = self.turn.failure.as_ref();
+                let failure = self.failure.as_ref();
                 facts.step_output = failure.map(|failure| failure.output.clone());
             }
             RolloutStep::Applied { .. } => {
                 // Omit the services if the local daemon is still starting. There is no need to wait
                 // for the daemon, because the hook repeats its `Applied` report later.
-                if let Some(services) = self.applier.list_own_services().await {
+                if let Some(services) = applier.list_own_services().await {
                     facts.services = services;
                 }
-                self.turn.reported_services = Some(facts.services.clone());
-                facts.has_held &= !self.turn.has_only_checked;
+                self.reported_services = Some(facts.services.clone());
+                facts.has_held &= !self.has_only_checked;
             }
             RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }
 
-        Box::pin(self.check_service_names(facts)).await;
-        self.send(&request).await;
-        if is_ask
-            && matches!(
-                self.deployer.machine().status(),
-                Status::Waiting(Obstacle::Halted { .. })
-            )
-        {
-            Box::pin(self.fall_back()).await;
-        }
+        Box::pin(self.check_service_names(applier, facts)).await;
+        self.send(applier, deployer, &request).await;
+    }
+
+    /// Confirms with the cluster that `trial` still has its turn.
+    pub(super) async fn renew(
+        &mut self,
+        applier: &Applier,
+        trial: &mut Trial,
+    ) -> Result<(), ApplyError> {
+        let Some(mut request) = trial.terms.confirmation.clone() else {
+            return Ok(());
+        };
+        self.check_service_names(applier, request.hook.get_or_insert_default())
+            .await;
+        let Some(registration) = &self.registration else {
+            return Ok(());
+        };
+
+        let sending = applier.client.send_step(&registration.group, &request);
+        let response = request_or_postpone("confirm the turn", Box::pin(sending)).await?;
+        let renewed = trial.terms.renew(response);
+        renewed.map_err(|error| ApplyError::Postponed(error.to_string()))
     }
 
     /// Warns of names in `services` that match nothing, and then declares all services as affected.
-    pub(super) async fn check_service_names(&mut self, facts: &mut HookFacts) {
-        let names = &mut self.turn.service_names;
-        let has_changed = names.check(&self.applier.plan, &self.applier.client).await;
+    async fn check_service_names(&mut self, applier: &Applier, facts: &mut HookFacts) {
+        let names = &mut self.service_names;
+        let has_changed = names.check(&applier.plan, &applier.client).await;
 
-        let warnings = &self.turn.service_names.warnings;
+        let warnings = &names.warnings;
         if has_changed {
             for warning in warnings {
-                self.print(&format!("warning: {warning}"));
+                applier.log(&format!("warning: {warning}"));
             }
-            self.update(|status| status.unknown_services.clone_from(warnings));
+            self.notify.update(&applier.plan.name, |status| {
+                status.unknown_services.clone_from(warnings);
+            });
         }
         if !warnings.is_empty() {
             facts.affected = None;
         }
     }
 
-    async fn send(&mut self, request: &Request) {
-        let queue_status = self.deployer.machine().queue_status();
+    async fn send(&self, applier: &Applier, deployer: &mut Deployer, request: &Request) {
+        let queue_status = deployer.machine().queue_status();
         let slots = match queue_status.map(|status| status.place) {
             Some(QueuePlace::Blocked | QueuePlace::Preceded | QueuePlace::Halted) => &WAITER_SLOTS,
             Some(QueuePlace::Absent | QueuePlace::Ready) | None => &REQUEST_SLOTS,
@@ -241,18 +219,17 @@ impl Executor {
             (REQUEST_TIMEOUT, slot.ok())
         } else {
             let reason = "the cluster has not yet responded to the other hooks of this host";
-            self.deployer
-                .responded(Err(reason.to_owned()), Instant::now());
+            deployer.responded(Err(reason.to_owned()), Instant::now());
             return;
         };
 
-        let client = &self.applier.client;
+        let client = &applier.client;
         let response = match &self.registration {
             Some(Registration { group, .. }) => {
                 match timeout(limit, client.send_step(group, request)).await {
                     Ok(response) => response.map_err(|error| {
                         if error.fault() == Fault::Refused {
-                            self.deployer.refused();
+                            deployer.refused();
                         }
                         error.to_string()
                     }),
@@ -264,48 +241,62 @@ impl Executor {
             None => Err(String::from("the hook has no `rollout`")),
         };
 
-        if response.is_err() {
+        if let Ok(response) = &response {
+            self.check_minimum(applier, request, response);
+        } else {
             client.reload_credentials();
         }
-        if let Ok(response) = &response {
-            self.check_minimum(request, response);
-        }
-        self.deployer.responded(response, Instant::now());
+        deployer.responded(response, Instant::now());
     }
 
-    /// Falls back to the last key values that rolled out successfully. A new host does this while
-    /// the rollout of the current values is halted.
-    async fn fall_back(&mut self) {
-        self.turn.lacks_last_good = false;
-        if let Some(present) = self.turn.deferred.take() {
-            // An earlier call switched to the last good values, but the halt blocks those too.
-            // Switch back to the current values.
-            self.prepared = Some(present);
-            // Pause, so that the hook does not switch between the two versions in a busy loop.
-            tokio::time::sleep(FALLBACK_PAUSE).await;
-            return self.observe().await;
+    /// Warns of a `min-healthy` that the cluster has not recorded. No `apply` checks a local hook.
+    fn check_minimum(&self, applier: &Applier, request: &Request, response: &Response) {
+        let has_minimum = request
+            .hook
+            .as_ref()
+            .is_some_and(|facts| facts.min_healthy.is_some());
+        let is_registered = request.step.view().is_some() && response.verdict != Verdict::Outdated;
+        if !has_minimum || !is_registered {
+            return;
         }
 
-        let good = self
-            .deployer
-            .machine()
-            .queue_status()
-            .and_then(|queue_status| queue_status.last_good.clone());
-        let plan = &self.applier.plan;
-        let client = &self.applier.client;
-        let Some(good) = good else {
-            return;
-        };
+        let is_ignored = response
+            .queue_status
+            .as_ref()
+            .is_none_or(|status| !status.has_minimum);
+        let was_ignored = self.notify.update(&applier.plan.name, |status| {
+            let warnings = &mut status.setting_warnings;
+            let was_ignored = warnings.iter().any(|warning| warning == MINIMUM_IGNORED);
+            warnings.retain(|warning| warning != MINIMUM_IGNORED);
+            if is_ignored {
+                warnings.push(MINIMUM_IGNORED.to_owned());
+            }
+            was_ignored
+        });
+
+        if is_ignored && !was_ignored {
+            applier.log(&format!("warning: {MINIMUM_IGNORED}"));
+        }
+    }
+
+    /// Renders the last key values that rolled out successfully, if the hook can apply them.
+    pub(super) async fn render_last_good(
+        &mut self,
+        applier: &Applier,
+        deployer: &Deployer,
+    ) -> Option<Prepared> {
+        let Applier { plan, client, .. } = applier;
+        let good = deployer.machine().queue_status()?.last_good.as_ref()?;
         // Do not fall back to the last good values if the hook has no templates. Its command reads
         // the keys itself, so it would still get the values that halted the rollout.
-        if !plan.has_templates() || self.claims.get().is_none() {
-            return;
+        if !plan.has_templates() {
+            return None;
         }
 
-        let past = read_past(client, &plan.watched_subjects(), &good).await;
+        let past = read_past(client, &plan.watched_subjects(), good).await;
         let Some(tree) = past.filter(|tree| !plan.is_outdated_in(tree)) else {
-            self.turn.lacks_last_good = true;
-            return;
+            self.lacks_last_good = true;
+            return None;
         };
 
         // Ignore a failed lookup of the host's name and address, because `prepare` reports it when
@@ -314,15 +305,56 @@ impl Executor {
         let tree = Arc::new(tree);
         let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
         hide_secrets(plan, &tree, client, &mut prepared).await;
-        if prepared.files.is_ok() && prepared.hold.is_none() {
-            self.print(&format!(
-                "the present state is halted; applying that of index {}",
-                good.index
-            ));
-            self.turn.deferred = self.prepared.replace(prepared);
-            self.observe().await;
+        if prepared.files.is_err() || prepared.hold.is_some() {
+            return None;
+        }
+
+        applier.log(&format!(
+            "the present state is halted; applying that of index {}",
+            good.index
+        ));
+        Some(prepared)
+    }
+
+    pub(super) fn explain_wait(&self, obstacle: &Obstacle) -> String {
+        match obstacle.advice() {
+            _ if matches!(obstacle, Obstacle::Halted { .. }) && self.lacks_last_good => {
+                format!(
+                    "{obstacle}, and the last state that passed cannot be read from the cluster"
+                )
+            }
+            Some(command) => format!("{obstacle}; to go on, run {command}"),
+            None => obstacle.to_string(),
         }
     }
+}
+
+/// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
+/// has no shared queue.
+pub(super) async fn probe_liveness(
+    applier: &mut Applier,
+    deployer: &Deployer,
+) -> Option<ServiceProbe> {
+    if deployer.machine().queue_status().is_none() {
+        let records = timeout(REQUEST_TIMEOUT, applier.client.fetch_own_records()).await;
+        if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
+            return None;
+        }
+    }
+
+    let mut passes = applier.probe_service().await;
+    let is_site_repair = applier.plan.is_service() && !applier.record.has_never_passed();
+    if is_site_repair && passes == Some(false) {
+        passes = Some(!stays_down(applier).await);
+    }
+
+    let names = applier.plan.list_affected_services();
+    let asking = announces_any(&applier.client, names.as_deref());
+    let is_announced = passes != Some(true) && asking.await.unwrap_or(false);
+    Some(ServiceProbe {
+        passes,
+        is_announced,
+    })
 }
 
 impl Applier {

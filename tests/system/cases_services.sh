@@ -11,6 +11,17 @@ apply_announcement() {
   host_run h1 etcd-cloudinit --from-file /root/announce.yaml 2>&1
 }
 
+# delay_announcer_restart: make an early restart of h1's announcer stay queued until the killed unit has ended.
+# systemd then turns that job into a start, which waits for RestartSec.
+delay_announcer_restart() {
+  local unit=etcd-announce@web.service folder
+  folder=$(host_disk h1)/etc/systemd/system/$unit.d
+  mkdir -p "$folder"
+  printf '[Service]\nExecStopPost=/bin/sleep 0.7\nRestartSec=1h\n' >"$folder/slow.conf"
+  host_run h1 systemctl daemon-reload
+  host_run h1 "systemd-run --quiet -p PartOf=$unit -p After=$unit -p 'ExecStop=/bin/sleep 1.5' sleep infinity"
+}
+
 # check_announcer_upgrade KEY: check that an upgrade of h1 replaces the announcer without removing its key, and keeps the locked job.
 check_announcer_upgrade() {
   local announcer job index
@@ -72,6 +83,7 @@ case_announce_and_lock() {
   within 20 has_status h1 first "holding /locks/scheduler"
   host_run h1 systemctl start second
   within 20 has_status h1 second "waiting for /locks/scheduler, held by $name"
+  delay_announcer_restart
   check_announcer_upgrade "$key"
   for unit in second first; do
     host_run h1 systemctl stop "$unit"

@@ -145,7 +145,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         systemd::ready("starting");
         let session = &Session::new(global);
         let (client, drain) = (&session.client, watch_drains(session));
-        let publisher = Publisher::start(client);
+        let publisher = Publisher::start_with_interval(client, interval);
         let connect = || {
             let syncing = async move {
                 match api {

@@ -7,20 +7,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Method;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::{HOST, HeaderValue};
+use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{timeout, timeout_at};
 
 use oxetcd_base::cluster::Address;
-use oxetcd_base::util::tick::next_tick;
+use oxetcd_base::util::tick::{next_tick, wait_for_tick};
 use oxetcd_fleet::contact::{CONTACT_PATH, ContactSurvey};
 use oxetcd_fleet::report::{
     Items, LEGACY_ITEMS_BYTES_MAX, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS,
     to_json,
 };
-use oxetcd_system::net::http::Connection;
+use oxetcd_system::net::http::{name_own_agent, root_cause};
 use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectOptions, ProxyRule};
+use oxetcd_system::net::{ConnectOptions, open_duplex};
 
 use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
@@ -31,9 +35,8 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The time between two pushes of an unchanged status; also the timeout of a push.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time between the pushes of an announcer while its connection stays open. A host has one
-/// announcer for each service, and a restart of the daemon closes their connections.
-const ANNOUNCER_INTERVAL: Duration = Duration::from_secs(4);
+/// The longest interval that a caller can choose, so that a status outlasts a late push.
+const INTERVAL_MAX: Duration = Duration::from_secs(4);
 
 /// The seconds without a push after which the daemon takes this process to have ended.
 const TTL: u16 = 10;
@@ -50,12 +53,24 @@ pub struct Publisher {
     status: watch::Sender<(Items, u16)>,
 }
 
+/// A connection to the daemon whose end can be awaited, so that an idle process need not poll for it.
+struct DaemonLink {
+    sender: SendRequest<Full<Bytes>>,
+    task: JoinHandle<hyper::Result<()>>,
+}
+
 impl Publisher {
     /// Starts the task in the current runtime.
     pub fn start(client: &Arc<Client>) -> Self {
+        Self::start_with_interval(client, INTERVAL)
+    }
+
+    /// Starts the task for a process that wakes up every `interval` anyway, and can push then.
+    pub fn start_with_interval(client: &Arc<Client>, interval: Duration) -> Self {
+        let interval = interval.clamp(INTERVAL, INTERVAL_MAX);
         let (status, changes) = watch::channel((Items::default(), TTL));
         if let Some(source) = random_key() {
-            tokio::spawn(publish(Arc::clone(client), source, changes));
+            tokio::spawn(publish(Arc::clone(client), source, interval, changes));
         }
         Self { status }
     }
@@ -81,7 +96,12 @@ impl Publisher {
     }
 }
 
-async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiver<(Items, u16)>) {
+async fn publish(
+    client: Arc<Client>,
+    source: String,
+    interval: Duration,
+    mut changes: watch::Receiver<(Items, u16)>,
+) {
     let mut is_open = changes.changed().await.is_ok();
     let daemon = client.local_daemon();
     let mut socket = None;
@@ -93,7 +113,6 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
             socket = daemon.find_report_socket(&client).await;
         }
         let (items, ttl) = changes.borrow_and_update().clone();
-        let is_announcer = !items.services.is_empty();
         let source = source.clone();
         if let Some(socket) = &socket {
             let push = Push {
@@ -109,18 +128,30 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
             return;
         }
 
-        let due = next_tick(ANNOUNCER_INTERVAL);
-        let mut change = timeout_at(next_tick(INTERVAL), changes.changed()).await;
-        let is_connected = connection.as_ref().is_some_and(|last| !last.is_closed());
-        if is_announcer && is_connected && change.is_err() {
-            change = timeout_at(due, changes.changed()).await;
+        tokio::select! {
+            change = changes.changed() => is_open = change.is_ok(),
+            () = wait_until_due(&mut connection, interval) => {}
         }
-        is_open = !matches!(change, Ok(Err(_)));
     }
 }
 
+/// Waits until an unchanged status must be repeated. A restarted daemon needs it within `INTERVAL`.
+async fn wait_until_due(connection: &mut Option<DaemonLink>, interval: Duration) {
+    if let Some(open) = connection {
+        let has_closed = timeout_at(next_tick(interval), &mut open.task)
+            .await
+            .is_ok();
+        if !has_closed {
+            return;
+        }
+    }
+
+    *connection = None;
+    wait_for_tick(INTERVAL).await;
+}
+
 /// Pushes a status on the connection of the last push or, if that fails, on a new one. Returns the connection for the next.
-async fn push_again(last: Option<Connection>, socket: &Address, push: &Push) -> Option<Connection> {
+async fn push_again(last: Option<DaemonLink>, socket: &Address, push: &Push) -> Option<DaemonLink> {
     let json = Bytes::from(to_json(push));
     if let Some(connection) = last
         && let Some(connection) = push_on(connection, json.clone()).await
@@ -152,21 +183,31 @@ fn encode_for_older_daemon(push: &Push) -> Option<Vec<u8>> {
     }))
 }
 
-async fn connect(socket: &Address) -> io::Result<Connection> {
+async fn connect(socket: &Address) -> io::Result<DaemonLink> {
     let options = ConnectOptions {
         timeout: INTERVAL,
         keepalive: None,
     };
-    let opened = Connection::open(socket, &Connector::default(), &ProxyRule::Direct, options).await;
-    opened.map_err(Into::into)
+    let stream = open_duplex(socket, &Connector::default(), options).await?;
+
+    let opened = handshake(TokioIo::new(stream)).await;
+    let (sender, driver) = opened.map_err(io::Error::other)?;
+    let task = tokio::spawn(driver);
+    Ok(DaemonLink { sender, task })
 }
 
 /// Sends a request, and returns the status and the body of the response.
 async fn exchange(
-    connection: &mut Connection,
-    request: hyper::Request<Full<Bytes>>,
+    sender: &mut SendRequest<Full<Bytes>>,
+    mut request: hyper::Request<Full<Bytes>>,
 ) -> io::Result<(u16, Bytes)> {
-    let response = connection.send(request).await.map_err(io::Error::other)?;
+    let host = HeaderValue::from_static("localhost");
+    request.headers_mut().insert(HOST, host);
+    name_own_agent(&mut request);
+
+    sender.ready().await.map_err(io::Error::other)?;
+    let sent = sender.send_request(request).await;
+    let response = sent.map_err(|error| io::Error::other(root_cause(&error).to_string()))?;
 
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
@@ -176,12 +217,12 @@ async fn exchange(
 }
 
 /// Pushes a status, and returns the connection if the daemon has accepted the status.
-async fn push_on(mut connection: Connection, json: Bytes) -> Option<Connection> {
+async fn push_on(mut connection: DaemonLink, json: Bytes) -> Option<DaemonLink> {
     let request = hyper::Request::put(STATUS_PATH)
         .body(Full::new(json))
         .ok()?;
 
-    match exchange(&mut connection, request).await {
+    match exchange(&mut connection.sender, request).await {
         Ok((200..300, _)) => Some(connection),
         Ok(_) | Err(_) => None,
     }
@@ -262,7 +303,7 @@ async fn send_within(
     *request.method_mut() = method;
     *request.uri_mut() = hyper::Uri::try_from(path).map_err(io::Error::other)?;
 
-    let exchanging = async { exchange(&mut connect(socket).await?, request).await };
+    let exchanging = async { exchange(&mut connect(socket).await?.sender, request).await };
     let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));
     let (status, body) = timeout(limit, exchanging)
         .await

@@ -3,6 +3,7 @@
 //!
 //! A lease file expires unless it is renewed. It is unrelated to v3 leases.
 
+use std::cell::Cell;
 use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -31,6 +32,8 @@ pub(super) struct LeaseWatch<'a> {
     /// The inotify descriptor. `None` if it could not be created, for example because of the
     /// kernel's limit on inotify instances. The directory is then polled instead.
     inotify: Option<Receiver>,
+    /// Whether the directory is watched, and had no lease after the last event that was read.
+    is_quiet: Cell<bool>,
 }
 
 impl<'a> LeaseWatch<'a> {
@@ -45,6 +48,7 @@ impl<'a> LeaseWatch<'a> {
             entry,
             unit,
             inotify,
+            is_quiet: Cell::new(false),
         }
     }
 
@@ -68,9 +72,18 @@ impl<'a> LeaseWatch<'a> {
             return pending().await;
         };
 
+        // This wait restarts at each renewal, so read an empty directory only after an event.
+        if let Some(inotify) = &self.inotify
+            && self.is_quiet.get()
+            && known.is_none()
+        {
+            let _ = inotify.readable().await;
+        }
+
         loop {
             // Watch before reading, so that no change is missed.
             let inotify = self.watch(directory);
+            self.is_quiet.set(inotify.is_ok() && !self.has_turn());
             let lease = self.find_lease(is_announced);
             if lease.as_ref().map(|lease| lease.hook.as_str()) != known {
                 return;
@@ -185,6 +198,9 @@ mod tests {
             if !has_inotify {
                 watch.inotify = None;
             }
+
+            // Each renewal cancels a wait.
+            assert!(watch.wait_for_change(false, None).now_or_never().is_none());
 
             let mut start = pin!(watch.wait_for_change(false, None));
             assert!(start.as_mut().now_or_never().is_none());

@@ -255,7 +255,7 @@ impl Notify {
         // Only the lock's holder is allowed to overwrite another process's status file. Do so now,
         // because the lock might be released before the next periodic report.
         let path = directory.join(format!("{name}{EXTENSION}"));
-        let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
+        let is_foreign = status::is_foreign(&path);
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {
             // Ignore an error, because the next report writes the file again.
             let _ = write(&path, status);
@@ -275,8 +275,7 @@ impl Notify {
         // Leave a status file alone if another running process wrote it and this process does not
         // hold the hook's lock.
         let is_foreign = |name: &str| {
-            !hooks.get(name).is_some_and(|hook| hook.has_lock)
-                && status::read(&to_path(name)).is_some_and(|status| status.is_foreign())
+            !hooks.get(name).is_some_and(|hook| hook.has_lock) && status::is_foreign(&to_path(name))
         };
 
         let mut changed = self.changed.take();

@@ -337,11 +337,6 @@ impl HookStatus {
         }
     }
 
-    /// Returns whether this status belongs to another running process.
-    pub(super) fn is_foreign(&self) -> bool {
-        self.process.is_some_and(|(id, _)| id != std::process::id())
-    }
-
     /// Records that the keys cannot be reached or read. Returns true if no error was recorded before.
     pub(super) fn block(&mut self, cause: &str) -> bool {
         self.is_cut_off = true;
@@ -593,6 +588,12 @@ pub(super) fn read(path: &Path) -> Option<HookStatus> {
         status.process = None;
     }
     Some(status)
+}
+
+/// Returns whether the status file at `path` belongs to another running process.
+pub(super) fn is_foreign(path: &Path) -> bool {
+    let writer = crate::saved_file::peek(path).and_then(|status: HookStatus| status.process);
+    writer.is_some_and(|(id, started)| id != std::process::id() && started_at(id) == Some(started))
 }
 
 /// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.

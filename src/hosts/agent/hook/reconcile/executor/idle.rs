@@ -6,8 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_client::Client;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::{Gap, Group, QueueStatus, to_idle_interval};
@@ -118,7 +119,7 @@ fn may_idle(client: &Client, prepared: Option<&Prepared>) -> bool {
 impl Applier {
     async fn wait_for_other_services(&self, reported: &[String]) {
         loop {
-            sleep(SERVICES_INTERVAL).await;
+            wait_for_tick(SERVICES_INTERVAL).await;
             if Box::pin(self.list_own_services())
                 .await
                 .is_some_and(|keys| keys != reported)

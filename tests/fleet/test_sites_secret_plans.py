@@ -64,6 +64,36 @@ def test_a_public_value_that_becomes_a_secret_is_not_shown(site):
         assert form not in "".join(site.transcript)
 
 
+def write_files(site, db, web):
+    site.write_groups({"db": {"hosts": ["w1"], "services": ["db", "web"]}})
+    site.write_service("db", {"/srv/config.j2": "{{ db_passwords.wp_a }}\n" + db}, secrets=["db_passwords"])
+    site.write_service("web", {"/srv/web": web})
+
+
+@pytest.mark.parametrize(("db", "web", "replacement"), [
+    ("key = hunter2\n", "", "pass: {{ db_passwords.wp_b }}\n"),
+    ("key = hunter2\n", "", "key = {{ db_passwords.wp_b or 'none' }};\n"),
+    ("", "key = hunter2\n", "key = {{ db_passwords.wp_b }}\n"),
+])
+def test_a_literal_that_another_use_of_a_secret_replaces_is_not_shown(site, db, web, replacement):
+    write_files(site, db, web)
+    site.apply()
+
+    write_files(site, replacement, "port 2\n")
+    for user in site, site.add_client("reviewer", "production.plan"):
+        printed = user.ctl("plan", ".", status=NOT_EMPTY)
+        assert "hunter" not in printed
+        assert "wp_b" in printed and "+port 2\n" in printed
+
+
+def test_the_last_public_copy_of_a_stored_secret_is_not_shown(site):
+    write_files(site, "", "user shop 1\nkey hunter1\n")
+    site.apply(secrets={"db_passwords": {"wp_a": "hunter1", "user": "shop"}})
+
+    write_files(site, "", "user shop 2\n")
+    assert "    -user shop 1\n    -key ***\n    +user shop 2\n" in site.ctl("plan", ".", status=NOT_EMPTY)
+
+
 def write_offline_site(programs, folder, template):
     site = SiteDirectory(programs, folder)
     groups = {"db": {"hosts": ["w1"], "services": ["db"]}}

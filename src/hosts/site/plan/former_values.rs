@@ -1,9 +1,10 @@
 //! Keeps a public value that becomes a secret out of the removed lines of a plan.
 
 use oxetcd_fleet::masking::Secrets;
+use oxetcd_template::site::VarValue;
 
-use super::model::{FileChange, Plan};
-use super::secrets::MergedSecrets;
+use super::diff::to_text;
+use super::model::{FileChange, Plan, PlanInput};
 use super::version::Keys;
 
 const REMARK: &str = "*** hides old text that may now be a secret";
@@ -55,29 +56,46 @@ pub(super) fn hide_replaced_values(file: &mut FileChange) {
     });
 }
 
-/// Masks the `known` secrets in the old text of `file`. If one is unknown, any old text may be its value.
-pub(super) fn hide_values(file: &mut FileChange, known: &Secrets, is_any_unknown: bool) {
-    if is_any_unknown {
-        hide_removed_lines(file);
-    }
-    rewrite_removed_lines(file, |line| known.mask(line));
-}
-
-/// Hides each of the `secrets` that is not `stored` yet, in whichever service had its value.
-pub(super) fn hide_new_secrets(plan: &mut Plan, secrets: &MergedSecrets, stored: &Keys) {
-    let mut new = Secrets::default();
-    for (key, value) in &secrets.keys {
-        if stored.get(key) != Some(value) {
-            new.add_stored(value);
-        }
-    }
-
+/// Masks the `known` secrets in the old text of every service. If one is unknown, any old text may be its value.
+pub(super) fn hide_values(plan: &mut Plan, known: &Secrets, is_any_unknown: bool) {
     for change in &mut plan.changes {
         let effect = &mut change.effect;
         for file in effect.files.iter_mut().chain(&mut effect.announcers) {
-            hide_values(file, &new, !secrets.missing.is_empty());
+            if is_any_unknown {
+                hide_removed_lines(file);
+            }
+            rewrite_removed_lines(file, |line| known.mask(line));
         }
     }
+}
+
+/// Returns the new and the stored values of `secrets`.
+pub(super) fn collect_values(secrets: &Keys, input: &PlanInput<'_>) -> Secrets {
+    let mut known = Secrets::default();
+    let public = Vec::from_iter(
+        input
+            .compiled
+            .keys
+            .values()
+            .filter_map(|value| to_text(value)),
+    );
+
+    for (key, value) in secrets {
+        let stored = input.stored.keys.get(key);
+        if stored != Some(value) {
+            known.add_stored(value);
+        }
+
+        // Skip a part that stays public, such as a user's name, because it would obscure every later edit.
+        let stored: Option<VarValue> = stored.and_then(|json| serde_json::from_slice(json).ok());
+        for part in stored.iter().flat_map(VarValue::list_scalars) {
+            let text = part.to_text().unwrap_or_default();
+            if !public.iter().any(|content| content.contains(&text)) {
+                known.add_stored(part.to_json().as_bytes());
+            }
+        }
+    }
+    known
 }
 
 fn rewrite_removed_lines(file: &mut FileChange, rewrite: impl Fn(&str) -> String) {

@@ -7,6 +7,7 @@ use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::history::WantedKeys;
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_fleet::site::Assignments;
 use oxetcd_template::host::HostFacts;
 use oxetcd_template::sandbox::Batch;
@@ -46,6 +47,10 @@ struct Planner<'a> {
     doubts: HostFaults,
     /// The faults in the secrets of unchanged services, which the hosts already have.
     applied_faults: HostFaults,
+    /// The values to mask in old text.
+    known_secrets: Secrets,
+    /// Whether a secret that is new, or has gained a use, is missing or unreadable.
+    has_unknown_secret: bool,
     plan: Plan,
 }
 
@@ -83,8 +88,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     findings.extend(new.faults.iter().map(|fault| fault.locate(compiled)));
     findings = compiled.policy.judge(findings)?;
 
-    let mut plan = compare_services(input, &old, &new, &mut findings);
-    former_values::hide_new_secrets(&mut plan, &merged, &input.stored.keys);
+    let mut plan = compare_services(input, &old, &new, &merged, &mut findings);
     let transition = Transition {
         input,
         old: &old,
@@ -144,6 +148,7 @@ fn compare_services(
     input: &PlanInput<'_>,
     old: &SiteVersion,
     new: &SiteVersion,
+    merged: &secrets::MergedSecrets,
     findings: &mut Vec<Diagnostic>,
 ) -> Plan {
     let compiled = input.compiled;
@@ -159,6 +164,8 @@ fn compare_services(
         faults: HostFaults::default(),
         doubts: HostFaults::default(),
         applied_faults: HostFaults::default(),
+        known_secrets: former_values::collect_values(&merged.keys, input),
+        has_unknown_secret: !merged.missing.is_empty(),
         plan: Plan::default(),
     };
 
@@ -168,6 +175,11 @@ fn compare_services(
         }
     }
 
+    former_values::hide_values(
+        &mut planner.plan,
+        &planner.known_secrets,
+        planner.has_unknown_secret,
+    );
     findings.extend(planner.faults.locate(compiled));
 
     // Only warn of what is already applied, because a refusal would block every other change and repair nothing.
@@ -299,7 +311,12 @@ impl Planner<'_> {
                 renderer: &renderer,
                 rendering: &after,
             };
-            secret_files::describe(&mut effect, stored, wanted);
+            let gained = secret_files::describe(&mut effect, stored, wanted);
+
+            // A further host of an existing service replaces no old text.
+            if stored.is_some() || old.keys.is_empty() {
+                self.note_gained_secrets(&renderer, &gained);
+            }
 
             self.check_reloads(new, host, &mut effect);
             self.mark_handovers(&new.name, host, &mut effect);
@@ -319,6 +336,15 @@ impl Planner<'_> {
             self.render(&renderer, &to_host_name(target), target);
         }
         Ok(effects)
+    }
+
+    fn note_gained_secrets(&mut self, renderer: &Renderer<'_>, names: &[&String]) {
+        for name in names {
+            match renderer.find_secret(name) {
+                Some(value) => self.known_secrets.add_stored(value),
+                None => self.has_unknown_secret = true,
+            }
+        }
     }
 
     /// Shows a restart, with a warning, for each reload that `host` cannot carry out.

@@ -5,8 +5,6 @@
 
 use std::path::Path;
 
-use oxetcd_fleet::masking::Secrets;
-
 use super::diff::{format_changed_lines, format_diff};
 use super::former_values;
 use super::model::{Action, Effect, FileChange};
@@ -22,36 +20,27 @@ pub(super) struct HostVersion<'a> {
 }
 
 /// Adds the diffs of the files that use a secret, and hides the old text that a secret may replace.
-pub(super) fn describe(effect: &mut Effect, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
+///
+/// Returns the secrets that have gained a use, because they may also replace the text of other files.
+pub(super) fn describe<'a>(
+    effect: &mut Effect,
+    old: Option<HostVersion<'_>>,
+    new: HostVersion<'a>,
+) -> Vec<&'a String> {
+    let mut all_gained = Vec::new();
     for file in &mut effect.files {
         describe_file(file, old, new);
-    }
-    let Some(old) = old else {
-        return;
-    };
 
-    // A secret that a file begins to use may replace a variable or a literal, also in another file.
-    let mut known = Secrets::default();
-    let mut is_any_unknown = false;
-    for file in &mut effect.files {
-        let used_before = old.list_used_secrets(&file.path);
         let mut gained = new.list_used_secrets(&file.path);
-        gained.retain(|name| !used_before.contains(name));
+        if let Some(old) = old {
+            gained.retain(|name| new.has_gained_use(old, &file.path, name));
+        }
         if !gained.is_empty() {
             former_values::hide_removed_lines(file);
         }
-
-        for name in gained {
-            match new.renderer.find_secret(name) {
-                Some(value) => known.add_stored(value),
-                None => is_any_unknown = true,
-            }
-        }
+        all_gained.extend(gained);
     }
-
-    for file in effect.files.iter_mut().chain(&mut effect.announcers) {
-        former_values::hide_values(file, &known, is_any_unknown);
-    }
+    all_gained
 }
 
 /// Adds the diff and its remarks to `file`, if one of its versions uses a secret.
@@ -106,6 +95,13 @@ impl<'a> HostVersion<'a> {
         let template = self.rendering.find_template(path);
         let uses = template.and_then(|template| self.renderer.find_uses(&template.name));
         uses.into_iter().flat_map(|uses| &uses.secrets).collect()
+    }
+
+    /// Returns whether a file uses the secret `name` in more places than in `old`.
+    fn has_gained_use(self, old: HostVersion<'_>, path: &Path, name: &str) -> bool {
+        let was_used = old.list_used_secrets(path).iter().any(|used| *used == name);
+        !was_used
+            || self.list_inputs(path).count_uses(name) > old.list_inputs(path).count_uses(name)
     }
 
     /// Lists the secrets of a file that are known to have another value in `old`.

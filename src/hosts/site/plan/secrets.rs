@@ -8,6 +8,7 @@ use oxetcd_fleet::history::ByteString;
 use oxetcd_fleet::site::StoredSite;
 use oxetcd_template::site::{SiteVars, VarValue};
 
+use super::template_inputs::count_in_tags;
 use super::version::Keys;
 use crate::spelling::is_misspelling;
 use crate::supplied::Misreading;
@@ -172,22 +173,11 @@ fn check_spelling(
 
 /// Returns whether a text in `value` has a tag of Jinja with the word `name`.
 fn has_tag_with(value: &VarValue, name: &str) -> bool {
-    let has_name = |tag: &str| {
-        let mut words = tag.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-        words.any(|word| word == name)
-    };
-
     let mut texts = value
         .list_scalars()
         .into_iter()
         .filter_map(VarValue::to_text);
-    texts.any(|text| {
-        let mut tags = text
-            .split("{{")
-            .skip(1)
-            .filter_map(|rest| rest.split_once("}}"));
-        tags.any(|(tag, _)| has_name(tag))
-    })
+    texts.any(|text| count_in_tags(&text, "{{", "}}", name) > 0)
 }
 
 /// Lists each stored service with each of its secrets.

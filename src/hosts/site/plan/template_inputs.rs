@@ -40,10 +40,28 @@ impl TemplateInputs {
         }
     }
 
+    /// Counts the word `name` in the tags of the template and of its variables.
+    pub(super) fn count_uses(&self, name: &str) -> usize {
+        let text = format!("{}{}", self.template, self.variables);
+        count_in_tags(&text, "{{", "}}", name) + count_in_tags(&text, "{%", "%}", name)
+    }
+
     pub(super) fn list_texts(&self) -> [&str; 3] {
         let inventory = self.inventory.as_deref().unwrap_or_default();
         [&self.template, &self.variables, inventory]
     }
+}
+
+/// Counts the word `name` between the delimiters `open` and `close`.
+pub(super) fn count_in_tags(text: &str, open: &str, close: &str, name: &str) -> usize {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
+
+    let tags = text
+        .split(open)
+        .skip(1)
+        .filter_map(|rest| rest.split_once(close));
+    let words = tags.flat_map(|(tag, _)| tag.split(is_separator));
+    words.filter(|word| *word == name).count()
 }
 
 fn format_inventory(vars: &SiteVars) -> String {

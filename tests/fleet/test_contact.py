@@ -43,16 +43,21 @@ def test_a_worker_is_the_witness_of_a_sole_member(programs, processes):
 
 
 @pytest.fixture
-def site(programs, processes, monkeypatch):
-    """A sole member and the worker w1, in a network whose routing rules stand in for a firewall."""
+def workers():
+    return ["w1"]
+
+
+@pytest.fixture
+def site(programs, processes, monkeypatch, workers):
+    """A sole member and its workers, in a network whose routing rules stand in for a firewall."""
     ports = itertools.count(11_000)
     for module in "fleet", "balanced":
         monkeypatch.setattr(f"fixture.{module}.free_ports", lambda count: list(itertools.islice(ports, count)))
 
     with enter_private_network():
         run("ip", "-batch", "-", stdin="rule add pref 100 lookup local\nrule del pref 0\n")
-        site = BalancedSite(programs, processes, ["w1"])
-        site.place(wall=["w1"])
+        site = BalancedSite(programs, processes, workers)
+        site.place(wall=workers)
         write_wall(site, "one")
         site.apply()
         yield site
@@ -133,6 +138,23 @@ def test_a_rule_of_prepare_that_is_removed_by_hand_fails_the_retry(site, kind):
 
     wait_for(lambda: "was undone" in site.attempt("status", ".").stdout, "the change is blamed", timeout=60, interval=1)
     assert site.hosts["w1"].read("/srv/wall") == "one"
+
+
+@pytest.mark.parametrize("workers", [["w1", "w2"]])
+def test_an_undo_keeps_a_rule_that_prepare_adds_only_once_from_the_next_host(site):
+    port = site.member.peer_port
+    write_wall(site, "two", prepare=f"test -e /srv/added || {{ touch /srv/added; {to_rule('add', port)}; }}")
+    applying = start_apply(site)
+    wait_for(lambda: "even after the rollback" in site.processes.read_log("apply"), "the canary waits", timeout=60)
+
+    change = site.read_json("history")["changes"][0]["id"]
+    site.ctl("undo", str(change))
+    run("sh", "-c", to_rule("del", port))
+    assert applying.wait(60) != 0
+
+    write_wall(site, "three")
+    site.apply()
+    assert [host.read("/srv/added") for host in site.hosts.values()].count(None) == 1
 
 
 def test_a_port_may_be_closed_by_hand_after_a_failed_change(site):

@@ -31,7 +31,7 @@ impl Cutoff {
             ContactPath::Outbound(_) => "",
         };
         format!(
-            "{}, even after the rollback; repair the network or the firewall{alternative}, and the host tries again",
+            "{}, even after the rollback; undo the change if it is the cause, then repair the network or the firewall{alternative}, and the host continues",
             self.path.describe_loss()
         )
     }

@@ -140,7 +140,7 @@ fn thread_count(clients: usize) -> usize {
     cores.min(clients).max(1)
 }
 
-fn runtime() -> Result<Runtime, Exit> {
+pub(super) fn runtime() -> Result<Runtime, Exit> {
     Builder::new_current_thread()
         .enable_all()
         .build()

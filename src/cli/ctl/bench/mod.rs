@@ -25,7 +25,6 @@ pub use plan::{Limit, Plan, Workload, command};
 use std::time::Duration;
 
 use clap::ArgMatches;
-use tokio::runtime::Builder;
 
 use oxetcd_client::{Client, Delete, Request};
 use oxetcd_system::host::stderr;
@@ -40,10 +39,7 @@ use super::{Exit, GlobalOptions};
 pub(crate) fn measure(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     oxetcd_system::limits::raise_open_files();
     let plan = Plan::read(global, matches)?;
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Exit::unreachable(format!("cannot start the runtime: {error}")))?;
+    let runtime = load::runtime()?;
     let mut client = Client::new(plan.members.clone()).with_tls(global.tls.clone());
     if let Some((name, password)) = &global.credentials {
         client = client.with_credentials(name, password);

@@ -20,10 +20,12 @@ mod worker;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, oneshot};
+
+use oxetcd_base::util::mutex::lock;
 
 use crate::watched::tree::Tree;
 use worker::Worker;
@@ -215,8 +217,4 @@ fn run_on_thread(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError>
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use minijinja::value::{Enumerator, Object, Value};
 use minijinja::{Environment, Error};
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_base::util::user_file::excerpt;
 
 use super::inputs::Site;
@@ -530,8 +531,4 @@ fn to_engine_error(failure: Failure) -> Error {
 
 fn describe_variable(name: &str) -> String {
     format!("{IN_VARIABLE}{}`", excerpt(name))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -114,6 +114,22 @@ def test_a_new_service_runs_its_start_command_beside_a_running_unit_and_a_rename
     assert host.take_steps() == ["db report"]
 
 
+def test_a_service_without_a_command_changes_a_host_only_if_it_writes_or_prepares(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_groups({"db": {"hosts": ["w1"], "services": ["reports"]}})
+
+    def apply(text, **settings):
+        site.write_service("reports", {"/srv/reports": text}, **settings)
+        return site.apply()["w1"], host.take_steps()
+
+    assert apply("one", **{"after-start": to_step("db", "report")}) == ("changed", ["db report"])
+    assert apply("one") == ("unchanged", [])
+    assert apply("two") == ("changed", [])
+    assert apply("two", prepare=to_step("db", "prepare")) == ("changed", ["db prepare"])
+    assert apply("two", files={"/srv/reports": {"mode": "0600"}}) == ("changed", [])
+
+
 def test_the_plan_names_a_unit_that_leaves_the_list_and_keeps_running(site):
     site.write("services/app/service.yaml", SETTINGS | {"restart": "web", "allow": ["unread-file"]})
     assert "worker is no longer listed, and keeps running until you stop it" in site.attempt("plan", ".").stdout

@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use oxetcd_client::Client;
 use oxetcd_fleet::report::{ANNOUNCED, Item, TurnStep};
-use oxetcd_fleet::rollout::{Group, Request, Response, TurnStage, TurnTerms};
+use oxetcd_fleet::rollout::{Group, Request, TurnStage, TurnTerms};
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::evidence::Durations;
 use oxetcd_rollout::host::turn::{
@@ -17,6 +18,7 @@ use oxetcd_rollout::host::turn::{
 use super::contact::ContactWatch;
 use super::observer::Observer;
 use super::process::TurnProcess;
+use super::runner::CommandRunner;
 use super::verify::verify;
 use super::{Applier, ApplyError};
 use crate::announce::withhold::{Selection, is_supported_by};
@@ -34,6 +36,9 @@ use crate::services::{LocalService, list_announced};
 
 /// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause before a failure behind a redirect is confirmed.
+const CONFIRMATION_PAUSE: Duration = Duration::from_secs(1);
 
 /// The time for which a turn must be delayed before the reason is logged. Shorter delays are
 /// normal.
@@ -200,6 +205,58 @@ impl Activation {
                     && latest.files.as_ref().is_ok_and(differ)
             });
     }
+
+    /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome
+    /// to the turn's state machine.
+    async fn wait_for_process(&mut self, plan: &StatePlan, runner: &CommandRunner) {
+        let check_limit = plan.find_check_limit();
+        if let (Some(limit), TurnPhase::Verifying) = (check_limit, self.turn.phase()) {
+            self.process.enforce(limit);
+        }
+
+        let shutdown = *runner.stage.borrow();
+        let Some(outcome) = self.process.wait(shutdown).await else {
+            return;
+        };
+
+        self.lock = None;
+        self.turn.finished(outcome.is_success());
+        if outcome.is_success() {
+            self.failure = None;
+            self.note_duration();
+            return;
+        }
+
+        // Do not let a timeout overwrite an earlier failure, because the earlier output is more
+        // informative.
+        let is_too_slow = check_limit.is_some_and(|limit| outcome == Outcome::TimedOut(limit));
+        if self.failure.is_none() || is_too_slow || !matches!(outcome, Outcome::TimedOut(_)) {
+            self.failure = Some((outcome, runner.output.take()));
+        }
+
+        // `verify` passed earlier in this turn, but has now failed. Check that the cluster is
+        // reachable, so that the service is not blamed for a cluster outage.
+        if self.turn.phase() == TurnPhase::Returning {
+            self.observer.probe_cluster().await;
+        }
+    }
+
+    /// Asks the cluster whether this host still holds its turn, and reports `stage` with the request.
+    async fn confirm(&mut self, client: &Client, stage: Option<TurnStage>) {
+        let mut confirmation = None;
+        if let Some((group, request)) = &mut self.terms.confirmation {
+            request.hook.get_or_insert_default().stage = stage;
+            if let Ok(Ok(response)) =
+                timeout(REQUEST_TIMEOUT, client.send_step(group, request)).await
+            {
+                request.seen = response.revision;
+                confirmation = Some(response);
+            } else {
+                client.reload_credentials();
+            }
+        }
+        self.turn.confirmed(confirmation.as_ref(), Instant::now());
+    }
 }
 
 impl Applier {
@@ -288,7 +345,7 @@ impl Applier {
     }
 
     /// Runs the `verify` of `plan` once, with the results of [`Self::probe_service`].
-    pub(crate) async fn probe_with(&self, plan: &StatePlan) -> Option<bool> {
+    async fn probe_with(&self, plan: &StatePlan) -> Option<bool> {
         let mut spec = plan.verify.clone()?;
         let limit = plan.find_check_limit().max(Some(PROBE_TIMEOUT));
         spec.timeout = spec.timeout.min(limit);
@@ -298,6 +355,28 @@ impl Applier {
             Err(Outcome::TimedOut(_) | Outcome::Stopped) => None,
             result => Some(result.is_ok()),
         }
+    }
+
+    /// Returns whether the installed service passes its plain `health` path with a redirect, but keeps
+    /// failing at the target of that redirect.
+    pub(crate) async fn is_broken_behind_redirect(&self) -> bool {
+        let installed = self.plan.find_previous(&self.record).unwrap_or(&self.plan);
+        if !installed.has_plain_health_path()
+            || self.record.is_command_pending
+            || self.record.has_never_passed()
+        {
+            return false;
+        }
+
+        let mut following = installed.clone();
+        following.follow_redirects();
+        if self.probe_with(&following).await == Some(true) {
+            return false;
+        }
+
+        sleep(CONFIRMATION_PAUSE).await;
+        self.probe_with(installed).await == Some(true)
+            && self.probe_with(&following).await != Some(true)
     }
 
     /// Returns whether the service works again, judging by one run of `verify`. If the hook has no
@@ -451,14 +530,8 @@ impl Applier {
                     }
                     return self.conclude(end, activation);
                 }
-                TurnAction::Confirm => {
-                    let response = self.confirm(&mut activation.terms, None).await;
-                    activation.turn.confirmed(response.as_ref(), Instant::now());
-                }
-                TurnAction::Report(stage) => {
-                    let response = self.confirm(&mut activation.terms, Some(stage)).await;
-                    activation.turn.confirmed(response.as_ref(), Instant::now());
-                }
+                TurnAction::Confirm => activation.confirm(&self.client, None).await,
+                TurnAction::Report(stage) => activation.confirm(&self.client, Some(stage)).await,
                 TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
                 TurnAction::Verify if Box::pin(activation.fail_after_crash(&self.plan)).await => {}
                 TurnAction::Verify => match &self.plan.verify {
@@ -467,10 +540,10 @@ impl Applier {
                 },
                 TurnAction::Terminate => {
                     activation.process.time_out();
-                    self.wait_for_process(activation).await;
+                    activation.wait_for_process(&self.plan, &self.runner).await;
                 }
                 TurnAction::Wait if activation.process.is_running() => {
-                    self.wait_for_process(activation).await;
+                    activation.wait_for_process(&self.plan, &self.runner).await;
                 }
                 TurnAction::Wait if self.is_stopping() => return Err(ApplyError::Interrupted),
                 TurnAction::Wait => sleep(activation.turn.choose_pause()).await,
@@ -495,55 +568,6 @@ impl Applier {
         }
         self.follow_backends().await;
         Ok(())
-    }
-
-    /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome
-    /// to the turn's state machine.
-    async fn wait_for_process(&self, activation: &mut Activation) {
-        let check_limit = self.plan.find_check_limit();
-        if let (Some(limit), TurnPhase::Verifying) = (check_limit, activation.turn.phase()) {
-            activation.process.enforce(limit);
-        }
-
-        let shutdown = *self.stage.borrow();
-        let Some(outcome) = activation.process.wait(shutdown).await else {
-            return;
-        };
-
-        activation.lock = None;
-        activation.turn.finished(outcome.is_success());
-        if outcome.is_success() {
-            activation.failure = None;
-            activation.note_duration();
-            return;
-        }
-
-        // Do not let a timeout overwrite an earlier failure, because the earlier output is more
-        // informative.
-        let is_too_slow = check_limit.is_some_and(|limit| outcome == Outcome::TimedOut(limit));
-        if activation.failure.is_none() || is_too_slow || !matches!(outcome, Outcome::TimedOut(_)) {
-            activation.failure = Some((outcome, self.runner.output.take()));
-        }
-
-        // `verify` passed earlier in this turn, but has now failed. Check that the cluster is
-        // reachable, so that the service is not blamed for a cluster outage.
-        if activation.turn.phase() == TurnPhase::Returning {
-            activation.observer.probe_cluster().await;
-        }
-    }
-
-    async fn confirm(&self, terms: &mut TrialTerms, stage: Option<TurnStage>) -> Option<Response> {
-        let (group, request) = terms.confirmation.as_mut()?;
-        request.hook.get_or_insert_default().stage = stage;
-        let Ok(Ok(response)) =
-            timeout(REQUEST_TIMEOUT, self.client.send_step(group, request)).await
-        else {
-            self.client.reload_credentials();
-            return None;
-        };
-
-        request.seen = response.revision;
-        Some(response)
     }
 
     fn conclude(&self, end: TurnEnd, activation: &mut Activation) -> Result<(), ApplyError> {

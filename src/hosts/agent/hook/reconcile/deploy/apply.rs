@@ -59,7 +59,7 @@ pub(crate) struct Applier {
 /// A change whose new files are ready to be installed. They have been written beside the old files,
 /// and have passed their templates' `check` commands.
 pub(crate) struct Change {
-    index: u64,
+    pub(crate) index: u64,
     /// The digest of the watched keys. Empty for a hook with templates.
     tree: String,
     /// The digest of each rendered file, by destination.
@@ -76,7 +76,7 @@ pub(crate) struct Change {
     lines: Vec<String>,
     /// Whether the service must load a changed path. Hand-written announcers are no part of the service.
     alters_service: bool,
-    inputs: Option<Arc<BalancerInputs>>,
+    pub(crate) inputs: Option<Arc<BalancerInputs>>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
     /// Whether the command runs for files and settings that have passed before, as in a restart.
@@ -114,6 +114,50 @@ impl Change {
     /// Returns whether the content of any path changes.
     pub(crate) fn has_new_content(&self) -> bool {
         !self.lines.is_empty()
+    }
+
+    /// Returns whether the change has run the `check` of every template that has one.
+    pub(crate) fn has_checked_every_file(&self, plan: &StatePlan) -> bool {
+        let mut checked = plan.files.iter().filter(|file| file.check.is_some());
+        checked.all(|file| self.new.iter().any(|new| new.dest == file.dest))
+    }
+
+    /// Puts the new files in place. Dropping the result restores the old files.
+    pub(crate) async fn install_provisionally(
+        &mut self,
+        plan: &Arc<StatePlan>,
+    ) -> Result<UncheckedFiles, ApplyError> {
+        let plan = Arc::clone(plan);
+        let new = std::mem::take(&mut self.new);
+        let (installed, new) =
+            in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
+        self.new = new;
+        Ok(installed)
+    }
+}
+
+impl RenderRecord {
+    /// Decides which files to back up. Skips a file that was already replaced since the command
+    /// last succeeded, because a new backup would overwrite the last working version.
+    fn select_backups(&mut self, plan: &StatePlan, new: &mut [NewFile]) {
+        if self.is_command_pending && self.working.is_empty() {
+            // `working` holds each file's digest from before the pending change. Older
+            // releases kept those digests in `files` instead, so copy them from there.
+            for FilePlan { dest, .. } in &plan.files {
+                let before = self.files.get(dest).cloned();
+                let before = before.unwrap_or_else(|| String::from("unknown"));
+                self.working.insert(dest.clone(), before);
+            }
+        }
+
+        for file in new {
+            let found = file
+                .old_digest
+                .clone()
+                .unwrap_or_else(|| String::from("none"));
+            let working = self.working.entry(file.dest.clone());
+            file.is_backed_up &= *working.or_insert_with(|| found.clone()) == found;
+        }
     }
 }
 
@@ -247,8 +291,8 @@ impl Applier {
             }
         }
 
-        let mut units =
-            Vec::from_iter(self.find_obsolete_announcer(find_announcer(&self.plan.hook)));
+        let wanted = find_announcer(&self.plan.hook);
+        let mut units = Vec::from_iter(self.record.site.find_obsolete_announcer(wanted));
         units.extend(list_owned_units(self.plan.is_service(), &removed));
         units
     }
@@ -314,7 +358,7 @@ impl Applier {
     /// files, ready to be moved into place.
     async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
         let mut new = std::mem::take(&mut change.new);
-        self.select_backups(&mut new);
+        self.record.select_backups(&self.plan, &mut new);
         let unsynced = new
             .iter_mut()
             .filter_map(|file| Some((file.dest.clone(), file.unsynced.take()?)))
@@ -360,8 +404,19 @@ impl Applier {
     /// Waits until the change's files are durable, and then records the change as applied.
     pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
-        self.pass_in_site(change.index, change.inputs.take(), change.is_repetition)
-            .await;
+
+        if self.plan.is_service() || !self.record.site.is_empty() {
+            self.record.pass_in_site(&self.plan, &self.client, &change);
+
+            let inputs = change.inputs.take();
+            if let Some(balancer) = &mut self.balancer {
+                balancer.pass(inputs.clone());
+            }
+
+            let plan = Arc::clone(&self.plan);
+            let saving = in_thread(move || BalancerInputs::save(&plan, inputs.as_deref()));
+            self.warn_on_error(saving.await);
+        }
 
         let cluster = self
             .runner
@@ -393,29 +448,6 @@ impl Applier {
             OwnedPaths::update(plan, |owned| owned.finish(record)).map(drop)
         })
         .await
-    }
-
-    /// Decides which files to back up. Skips a file that was already replaced since the command
-    /// last succeeded, because a new backup would overwrite the last working version.
-    fn select_backups(&mut self, new: &mut [NewFile]) {
-        if self.record.is_command_pending && self.record.working.is_empty() {
-            // `record.working` holds each file's digest from before the pending change. Older
-            // releases kept those digests in `record.files` instead, so copy them from there.
-            for FilePlan { dest, .. } in &self.plan.files {
-                let before = self.record.files.get(dest).cloned();
-                let before = before.unwrap_or_else(|| String::from("unknown"));
-                self.record.working.insert(dest.clone(), before);
-            }
-        }
-
-        for file in new {
-            let found = file
-                .old_digest
-                .clone()
-                .unwrap_or_else(|| String::from("none"));
-            let working = self.record.working.entry(file.dest.clone());
-            file.is_backed_up &= *working.or_insert_with(|| found.clone()) == found;
-        }
     }
 
     /// Prevents a hook that uses the wrong API (v2 or v3) from overwriting another program's file

@@ -1,6 +1,5 @@
 //! Checks new files. A template's check runs before its file is installed, and the hook's check runs with all files in place.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -14,7 +13,6 @@ use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::{NewFile, write_new};
 use crate::hook::reconcile::plan::FilePlan;
-use crate::hook::reconcile::storage::unchecked::UncheckedFiles;
 
 /// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After
 /// this time, a hook proceeds without the lock, to avoid a deadlock.
@@ -50,12 +48,6 @@ impl Applier {
             file.end_check(checked).map_err(failed)?;
         }
         Ok(())
-    }
-
-    /// Returns whether `change` has run the `check` of every template that has one.
-    pub(crate) fn has_checked_every_file(&self, change: &Change) -> bool {
-        let mut checked = self.plan.files.iter().filter(|file| file.check.is_some());
-        checked.all(|file| change.new.iter().any(|new| new.dest == file.dest))
     }
 
     /// Runs the templates' `check` commands on copies of the files that `change` does not touch.
@@ -111,7 +103,7 @@ impl Applier {
         }
 
         change.service_lock = self.lock_service().await?;
-        let mut installed = self.install_provisionally(change).await?;
+        let mut installed = change.install_provisionally(&self.plan).await?;
 
         let Err(outcome) = self.run_check(check).await else {
             installed.mark_passed();
@@ -129,19 +121,6 @@ impl Applier {
     async fn run_check(&self, spec: CommandSpec) -> Result<(), Outcome> {
         self.runner.output.begin_step(TurnStep::Check);
         self.runner.execute(spec).await
-    }
-
-    /// Puts the new files in place. Dropping the result restores the old files.
-    pub(crate) async fn install_provisionally(
-        &self,
-        change: &mut Change,
-    ) -> Result<UncheckedFiles, ApplyError> {
-        let plan = Arc::clone(&self.plan);
-        let new = std::mem::take(&mut change.new);
-        let (installed, new) =
-            in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
-        change.new = new;
-        Ok(installed)
     }
 
     /// Takes an exclusive lock that serializes all hooks whose `check` runs the same program, such

@@ -7,6 +7,7 @@
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.
 //! - `units` decides whether the host leaves its balancers for a turn, and which steps run.
+//! - `stop` stops the units whose files are removed.
 //! - `process` manages the child processes for `activate`.
 //! - `observer` monitors the affected services.
 //! - `arrivals` monitors the named services that were not announced before.
@@ -28,6 +29,7 @@ pub(crate) mod observer;
 pub(crate) mod process;
 pub(crate) mod runner;
 pub(crate) mod stage;
+mod stop;
 pub(crate) mod trial;
 mod units;
 mod verify;

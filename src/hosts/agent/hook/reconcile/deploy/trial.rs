@@ -10,7 +10,7 @@ use super::good_files::GoodFiles;
 use super::stage::save_old_files;
 use super::{Applier, ApplyError, Change, in_thread};
 use crate::hook::environment::hook_variables;
-use crate::hook::reconcile::output::{is_in_place, open_file};
+use crate::hook::reconcile::output::{NewFile, is_in_place, open_file};
 use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::reconcile::rendering::prepare::Prepared;
@@ -201,14 +201,19 @@ impl Applier {
             file.is_backed_up = false;
         }
 
+        self.reinstall(new).await?;
+        self.log("restored the last good files");
+        Ok(true)
+    }
+
+    /// Installs `new` outside a change, and saves what it replaces.
+    pub(crate) async fn reinstall(&self, new: Vec<NewFile>) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.plan);
         in_thread(move || {
             save_old_files(&plan, &new, false)?;
             install_all(plan, &new)
         })
-        .await?;
-        self.log("restored the last good files");
-        Ok(true)
+        .await
     }
 
     /// Reads the current output files, to keep them for a later rollback. Returns `None` if
@@ -389,7 +394,8 @@ impl Applier {
             // Ignore an error, because `Executor::run` retries the save.
             let _ = self.good.save(&self.plan).await;
         }
-        self.forget_other_switches();
+        let units = self.plan.hook.site_units();
+        self.record.site.forget_other_switches(units);
         self.record.end_command();
     }
 

@@ -14,45 +14,30 @@ use crate::hook::reconcile::loading::units::activate;
 use crate::hook::reconcile::output::is_in_place;
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
+use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::undo;
 use crate::hook::reconcile::units::plan::{UnitChange, UnitTurn};
 use crate::hook::reconcile::units::{describe_stopped, find_units};
 use crate::systemd::UnitState;
 
-impl Applier {
+impl StatePlan {
     /// Returns whether the unit planner takes the place of the hook's command.
     fn plans_units(&self) -> bool {
-        self.plan.is_service() || self.plan.hook.turn.unit_action.is_some()
-    }
-
-    /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
-    /// also knows them. `is_plain_edit` says that nothing but these paths calls for the turn.
-    pub(crate) fn note_changed_paths(&mut self, mut paths: BTreeSet<PathBuf>, is_plain_edit: bool) {
-        if !self.plans_units() {
-            return;
-        }
-        paths.retain(|path| !is_announcer_path(path));
-
-        let needs_only_reload = is_plain_edit && self.is_reload_enough(&paths);
-        let is_first = !self.record.is_command_pending;
-        let site = &mut self.record.site;
-        if is_first {
-            site.changed_paths.clear();
-            site.needs_only_reload = !paths.is_empty();
-        }
-
-        site.needs_only_reload &= needs_only_reload;
-        site.changed_paths.extend(paths);
+        self.is_service() || self.hook.turn.unit_action.is_some()
     }
 
     /// Predicts whether a turn of a site's service with `files` would interrupt no unit.
-    pub(crate) async fn would_only_reload(&self, files: &[Rendered]) -> bool {
-        if !self.plan.is_service() || !has_systemd() || self.plan.owes_restart() {
+    pub(crate) async fn would_only_reload(
+        &self,
+        record: &RenderRecord,
+        files: &[Rendered],
+    ) -> bool {
+        if !self.is_service() || !has_systemd() || self.owes_restart() {
             return false;
         }
 
         // Begin with the recorded paths, because the turn removes those that are no longer rendered.
-        let mut paths = BTreeSet::from_iter(self.record.files.keys().cloned());
+        let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
         for file in files {
             if is_in_place(file) {
                 paths.remove(&file.dest);
@@ -62,36 +47,90 @@ impl Applier {
         }
         paths.retain(|path| !is_announcer_path(path));
 
-        let is_plain_edit = !self.record.is_command_pending
-            && self.plan.find_untried_steps(&self.record) != UntriedSteps::Command;
-        let needs_only_reload = is_plain_edit && !paths.is_empty() && self.is_reload_enough(&paths);
-        if self.plan.hook.turn.withdraws && !needs_only_reload {
+        let is_plain_edit =
+            !record.is_command_pending && self.find_untried_steps(record) != UntriedSteps::Command;
+        let needs_only_reload =
+            is_plain_edit && !paths.is_empty() && self.is_reload_enough(record, &paths);
+        if self.hook.turn.withdraws && !needs_only_reload {
             return false;
         }
 
-        let mut change = self.to_unit_change();
+        let mut change = self.to_unit_change(record);
         change.reloads = true;
         change.changed.extend(paths);
         let units = find_units(&change).await;
         units.is_some_and(|units| change.list_interrupted(&units).is_empty())
     }
 
-    fn is_reload_enough(&self, paths: &BTreeSet<PathBuf>) -> bool {
-        let passed = self.record.parse_hook();
+    fn is_reload_enough(&self, record: &RenderRecord, paths: &BTreeSet<PathBuf>) -> bool {
+        let passed = record.parse_hook();
         paths
             .iter()
-            .all(|path| asks_for_reload(passed.as_ref(), &self.plan.hook, path))
+            .all(|path| asks_for_reload(passed.as_ref(), &self.hook, path))
     }
 
+    fn to_unit_change(&self, record: &RenderRecord) -> UnitChange {
+        let hook = &self.hook;
+        let may_reload = match &hook.turn.unit_action {
+            Some(action) => action.reloads,
+            None => !hook.turn.withdraws || record.site.needs_only_reload,
+        };
+        let ran_before = if record.is_command_pending {
+            record.site.running_units.clone()
+        } else {
+            BTreeSet::new()
+        };
+
+        UnitChange {
+            listed: list_named_units(hook).to_vec(),
+            shipped: hook.list_dests().map(PathBuf::from).collect(),
+            changed: record.site.changed_paths.clone(),
+            reloads: may_reload && !self.owes_restart(),
+            enables: self.is_service(),
+            is_hand_written: !self.is_service(),
+            ran_before,
+            droppable: BTreeSet::new(),
+        }
+    }
+}
+
+impl RenderRecord {
+    /// Records the paths that a turn is about to change, so that a rollback or a retry after a crash
+    /// also knows them. `is_plain_edit` says that nothing but these paths calls for the turn.
+    pub(crate) fn note_changed_paths(
+        &mut self,
+        plan: &StatePlan,
+        mut paths: BTreeSet<PathBuf>,
+        is_plain_edit: bool,
+    ) {
+        if !plan.plans_units() {
+            return;
+        }
+        paths.retain(|path| !is_announcer_path(path));
+
+        let needs_only_reload = is_plain_edit && plan.is_reload_enough(self, &paths);
+        let is_first = !self.is_command_pending;
+        let site = &mut self.site;
+        if is_first {
+            site.changed_paths.clear();
+            site.needs_only_reload = !paths.is_empty();
+        }
+
+        site.needs_only_reload &= needs_only_reload;
+        site.changed_paths.extend(paths);
+    }
+}
+
+impl Applier {
     /// Switches to the plan for one turn. `index` is that of the keys that the
     /// turn applies, or `None` if it returns to the last good files.
     pub(crate) async fn plan_units(&mut self, index: Option<u64>) -> Result<(), ApplyError> {
-        if !self.plans_units() {
+        if !self.plan.plans_units() {
             return Ok(());
         }
 
         // Judge by the units as they are now, because the host must withdraw before it replaces a file.
-        let mut change = self.to_unit_change();
+        let mut change = self.plan.to_unit_change(&self.record);
         let mut units = Vec::new();
         if has_systemd() {
             units = find_units(&change).await.unwrap_or_default();
@@ -129,30 +168,6 @@ impl Applier {
         };
         Arc::make_mut(&mut self.plan).unit_turn = Some(Arc::new(turn));
         Ok(())
-    }
-
-    fn to_unit_change(&self) -> UnitChange {
-        let hook = &self.plan.hook;
-        let may_reload = match &hook.turn.unit_action {
-            Some(action) => action.reloads,
-            None => !hook.turn.withdraws || self.record.site.needs_only_reload,
-        };
-        let ran_before = if self.record.is_command_pending {
-            self.record.site.running_units.clone()
-        } else {
-            BTreeSet::new()
-        };
-
-        UnitChange {
-            listed: list_named_units(hook).to_vec(),
-            shipped: hook.list_dests().map(PathBuf::from).collect(),
-            changed: self.record.site.changed_paths.clone(),
-            reloads: may_reload && !self.plan.owes_restart(),
-            enables: self.plan.is_service(),
-            is_hand_written: !self.plan.is_service(),
-            ran_before,
-            droppable: BTreeSet::new(),
-        }
     }
 
     /// Forgets the units that a failed attempt has not stopped. If the next attempt finds one of them
@@ -264,7 +279,7 @@ impl Applier {
     }
 
     /// Returns whether the keys at `index` take back a change that this host has begun or passed.
-    pub(crate) async fn is_taking_undo(&self, index: u64) -> Result<bool, ApplyError> {
+    async fn is_taking_undo(&self, index: u64) -> Result<bool, ApplyError> {
         if self.record.has_never_passed() {
             return Ok(false);
         }
@@ -275,6 +290,24 @@ impl Applier {
             return Ok(false);
         };
         Ok(self.record.is_command_pending || undo.since <= self.record.index)
+    }
+
+    /// Makes a plain `health` path follow redirects in this turn, if the keys at `index` are a new change.
+    ///
+    /// Any other turn returns to files that may have passed with only a redirect, and must pass again.
+    pub(crate) async fn plan_health_check(&mut self, index: u64) -> Result<(), ApplyError> {
+        if !self.plan.has_plain_health_path()
+            || self
+                .record
+                .is_repeating(&self.plan, &self.client, index)
+                .await
+            || self.is_taking_undo(index).await?
+        {
+            return Ok(());
+        }
+
+        Arc::make_mut(&mut self.plan).follow_redirects();
+        Ok(())
     }
 }
 

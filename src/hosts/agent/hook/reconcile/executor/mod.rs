@@ -431,7 +431,8 @@ impl Executor {
         if comparison.is_current || has_passed {
             self.failures.passed = Some(view.clone());
         } else if let Ok(files) = &prepared.files {
-            self.turn.only_reloads = Box::pin(self.applier.would_only_reload(files)).await;
+            let Applier { plan, record, .. } = &self.applier;
+            self.turn.only_reloads = Box::pin(plan.would_only_reload(record, files)).await;
         }
         if comparison.is_current {
             // Look for drift first, because adopting the files corrects their modes without a record.

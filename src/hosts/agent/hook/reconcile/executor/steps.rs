@@ -200,7 +200,9 @@ impl Executor {
             }
 
             Step::Withdraw => {
-                applier.forget_ending_announcements(&[]);
+                applier
+                    .record
+                    .forget_ending_announcements(&applier.plan, &[]);
                 Box::pin(self.end_if_cancelled(trial, work)).await?;
                 Box::pin(self.plan_units(trial, work)).await?;
                 if let (Some(prepared), false) = (&self.prepared, trial.kind.is_return()) {
@@ -307,7 +309,9 @@ impl Executor {
         applier.good.proven = None;
         applier.good.save(&applier.plan).await?;
         let change = applier.stage_update(prepared, trial.terms.update).await?;
-        applier.forget_ending_announcements(&change.obsolete_units);
+        applier
+            .record
+            .forget_ending_announcements(&applier.plan, &change.obsolete_units);
 
         let found = &mut trial.findings;
         found.untried = applier.plan.find_untried_steps(&applier.record);
@@ -325,7 +329,7 @@ impl Executor {
             found.untried = UntriedSteps::Command;
         }
         found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
-        found.has_checked_all = applier.has_checked_every_file(&change);
+        found.has_checked_all = change.has_checked_every_file(&applier.plan);
         Ok(Staged {
             change,
             state,
@@ -359,7 +363,7 @@ impl Executor {
         if let Some(prepared) = &self.prepared
             && let Ok(files) = &prepared.files
         {
-            Box::pin(self.applier.check_units(change, files)).await?;
+            Box::pin(change.check_units(&self.applier.plan, &self.applier.client, files)).await?;
         }
         Ok(())
     }
@@ -398,7 +402,9 @@ impl Executor {
 
         let is_plain_edit =
             trial.findings.untried != UntriedSteps::Command && trial.terms.restart.is_none();
-        self.applier.note_changed_paths(paths, is_plain_edit);
+        self.applier
+            .record
+            .note_changed_paths(&self.applier.plan, paths, is_plain_edit);
 
         let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
         self.applier.plan_units(Some(index)).await
@@ -546,7 +552,7 @@ impl Applier {
             return Ok(());
         }
 
-        self.note_changed_paths(paths, true);
+        self.record.note_changed_paths(&self.plan, paths, true);
         self.plan_units(None).await
     }
 

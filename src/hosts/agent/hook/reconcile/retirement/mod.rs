@@ -2,13 +2,11 @@
 //! a retirement starts over after a crash.
 //!
 //! - `withdrawal` withdraws the services.
-//! - `units` stops the units and announcers that the hook has created.
-//! - `shared_units` stops its targets and mounts, unless they are in use.
+//! - `units` reads the state of units.
 //! - `reload` chooses what to reload.
 //! - `site` has the rules for a unit that outlasts the service of a site.
 
 mod reload;
-mod shared_units;
 mod site;
 pub(super) mod units;
 mod withdrawal;
@@ -135,7 +133,7 @@ impl Retirement {
         restore_old_files(&self.plan)?;
 
         let pruned = owned::list_prunable(&self.plan, &self.target);
-        let mut units = Vec::from_iter(self.applier.find_obsolete_announcer(None));
+        let mut units = Vec::from_iter(self.applier.record.site.find_obsolete_announcer(None));
         if units.is_empty() && self.list_changed().is_empty() {
             return Ok(None);
         }

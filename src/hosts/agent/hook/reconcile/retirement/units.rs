@@ -1,10 +1,9 @@
-//! Stops the systemd units and announcers whose files are pruned.
+//! Reads whether a hook's units are running.
 
-use oxetcd_client::report::report_retirement;
 use oxetcd_hookfile::schema::file::Hook;
 
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
-use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
+use crate::hook::reconcile::deploy::ApplyError;
+use crate::hook::reconcile::owned_units::has_systemd;
 use crate::systemd::{BusError, UnitState};
 
 impl From<BusError> for ApplyError {
@@ -45,37 +44,4 @@ pub(super) async fn are_stopped(units: &[String]) -> Result<bool, ApplyError> {
         }
     }
     Ok(!units.is_empty())
-}
-
-impl Applier {
-    /// Stops and disables `unit`, which may already be stopped or removed.
-    pub(in crate::hook::reconcile) async fn stop_unit(&self, unit: &str) -> Result<(), ApplyError> {
-        if !has_systemd() {
-            return Ok(());
-        }
-
-        // Use a pattern, because it may match nothing, and also covers a template's instances.
-        let (stem, kind) = unit.rsplit_once('.').unwrap_or_default();
-        let instances = if stem.ends_with('@') { "*" } else { "" };
-        let pattern = format!("{stem}{instances}[.]{kind}");
-
-        self.runner.control("stop", &pattern).await?;
-        self.runner
-            .call_systemctl(&["reset-failed", "--", &pattern])
-            .await?;
-
-        // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
-        let disabled = self.runner.call_systemctl(&["disable", "--", unit]).await;
-        if unit.starts_with(ANNOUNCER) {
-            disabled?;
-            if self.plan.is_service()
-                && let Some(service) = to_service(unit)
-            {
-                // Ignore an error, which only leaves a warning in the host's report for an hour.
-                let _ = Box::pin(report_retirement(&self.client, service)).await;
-            }
-        }
-        self.log(&format!("stopped {unit}"));
-        Ok(())
-    }
 }

@@ -57,6 +57,28 @@ impl StatePlan {
     }
 }
 
+impl RenderRecord {
+    /// Keeps the turn from awaiting the return of announcers that it stops, such as `obsolete_units`.
+    pub(crate) fn forget_ending_announcements(
+        &mut self,
+        plan: &StatePlan,
+        obsolete_units: &[String],
+    ) {
+        let services = &mut self.services;
+        if let Some(site) = plan.hook.site_name() {
+            if obsolete_units
+                .iter()
+                .any(|unit| unit.starts_with(ANNOUNCER))
+            {
+                let prefix = instances_prefix(site, &plan.name) + "/";
+                services.retain(|service| service.key.starts_with(&prefix));
+            }
+        } else if self.site.announcer.is_some() {
+            services.retain(|service| parse_instance_key(&service.key).is_none());
+        }
+    }
+}
+
 impl Applier {
     /// Starts the announcer of the version that a turn has installed, or stops it if that version has none.
     pub(crate) async fn load_announcer(&mut self, is_rollback: bool) -> Result<(), ApplyError> {
@@ -70,7 +92,7 @@ impl Applier {
             find_announcer(&plan.hook)
         };
 
-        if let Some(obsolete) = self.find_obsolete_announcer(wanted) {
+        if let Some(obsolete) = self.record.site.find_obsolete_announcer(wanted) {
             Box::pin(self.stop_unit(&obsolete)).await?;
             self.delete_announcer().await?;
         }
@@ -139,13 +161,6 @@ impl Applier {
             started.host = Some(host);
         }
         self.save().await
-    }
-
-    /// Returns the name of the started announcer, unless `wanted` takes its place.
-    pub(crate) fn find_obsolete_announcer(&self, wanted: Option<&Announcer>) -> Option<String> {
-        let started = &self.record.site.announcer.as_ref()?.name;
-        let is_obsolete = wanted.is_none_or(|wanted| wanted.name != *started);
-        is_obsolete.then(|| started.clone())
     }
 
     /// Removes the unit file of the announcer, which must have been stopped.
@@ -256,21 +271,5 @@ impl Applier {
             .stopped_announcers
             .retain(|file| !restored.contains(file));
         Ok(())
-    }
-
-    /// Keeps the turn from awaiting the return of announcers that it stops, such as `obsolete_units`.
-    pub(crate) fn forget_ending_announcements(&mut self, obsolete_units: &[String]) {
-        let services = &mut self.record.services;
-        if let Some(site) = self.plan.hook.site_name() {
-            if obsolete_units
-                .iter()
-                .any(|unit| unit.starts_with(ANNOUNCER))
-            {
-                let prefix = instances_prefix(site, &self.plan.name) + "/";
-                services.retain(|service| service.key.starts_with(&prefix));
-            }
-        } else if self.record.site.announcer.is_some() {
-            services.retain(|service| parse_instance_key(&service.key).is_none());
-        }
     }
 }

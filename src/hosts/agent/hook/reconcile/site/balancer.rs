@@ -154,6 +154,12 @@ impl Balancer {
         self.due_at = Some(Instant::now());
     }
 
+    /// Records that the installed files, which were rendered from `inputs`, are now the last good ones.
+    pub(crate) fn pass(&mut self, inputs: Option<Arc<BalancerInputs>>) {
+        self.passed = inputs;
+        self.install(Installed::Passed);
+    }
+
     /// Returns the instances to follow, if they have changed or another attempt is due.
     pub(super) fn take_due(&mut self) -> Option<Instances> {
         let has_changed = self.instances.has_changed().unwrap_or(false);

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
@@ -17,14 +16,12 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::deployer::Update;
 
 use crate::hook::reconcile::deploy::runner::to_systemctl;
-use crate::hook::reconcile::deploy::stage::save_old_files;
-use crate::hook::reconcile::deploy::{Applier, ApplyError, in_thread};
+use crate::hook::reconcile::deploy::{Applier, ApplyError};
 use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::setup::system_files;
 use crate::hook::reconcile::storage::record::RenderRecord;
-use crate::hook::reconcile::storage::unchecked::install_all;
 use crate::hook::reconcile::units::list_reloadable;
 use crate::hook::shutdown::Stage;
 use crate::systemd::UnitState;
@@ -73,12 +70,7 @@ pub(crate) async fn restore_paths(
     });
     let paths = BTreeSet::from_iter(new.iter().map(|file| file.dest.clone()));
 
-    let plan = Arc::clone(&applier.plan);
-    in_thread(move || {
-        save_old_files(&plan, &new, false)?;
-        install_all(plan, &new)
-    })
-    .await?;
+    applier.reinstall(new).await?;
 
     for path in &paths {
         applier.log(&format!(

@@ -1,73 +1,68 @@
 //! Refuses a changed unit that cannot start, while the service still runs with the old one.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use oxetcd_client::Client;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::systemd::{find_unit_fault, has_unmet_need};
 
-use crate::hook::reconcile::deploy::{Applier, ApplyError, Change, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, Change, in_thread};
+use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::undo::fetch_last_of_hook;
 
 /// The time after which a lookup is abandoned, and the unit counts as valid.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Applier {
+impl Change {
     /// Checks the units of a site's service with the new `files` in place. Restores the old files if one cannot start.
     pub(crate) async fn check_units(
-        &self,
-        change: &mut Change,
+        &mut self,
+        plan: &Arc<StatePlan>,
+        client: &Client,
         files: &[Rendered],
     ) -> Result<(), ApplyError> {
         // `before-start` may create what a unit lacks so far.
-        let site = self.plan.hook.site.as_ref();
+        let site = plan.hook.site.as_ref();
         if site.is_some_and(|site| site.before_start.is_some()) {
             return Ok(());
         }
 
-        for unit in self.plan.hook.site_units() {
-            self.check_unit(unit.clone(), change, files).await?;
+        for unit in plan.hook.site_units() {
+            // Install files early only for a suspect unit, because the running service may read them.
+            let suspects = list_suspects(unit, self, files).await;
+            if suspects.is_empty() || !self.needs_command() || may_be_undo(plan, client).await {
+                continue;
+            }
+            let mut installed = match self.installed.take() {
+                Some(installed) => installed,
+                // An obsolete unit may need its files in order to stop.
+                None if !self.obsolete_units.is_empty() => continue,
+                None => self.install_provisionally(plan).await?,
+            };
+
+            let unit = unit.clone();
+            let search = spawn_blocking(move || find_unit_fault(Path::new("/"), &unit, &suspects));
+            if let Ok(Ok(Some(fault))) = timeout(LOOKUP_TIMEOUT, search).await {
+                in_thread(move || installed.revert()).await?;
+                return Err(ApplyError::Unit(Box::new(fault)));
+            }
+
+            installed.mark_passed();
+            self.installed = Some(installed);
         }
         Ok(())
     }
+}
 
-    async fn check_unit(
-        &self,
-        unit: String,
-        change: &mut Change,
-        files: &[Rendered],
-    ) -> Result<(), ApplyError> {
-        // Install files early only for a suspect unit, because the running service may read them.
-        let suspects = list_suspects(&unit, change, files).await;
-        if suspects.is_empty() || !change.needs_command() || self.may_be_undo().await {
-            return Ok(());
-        }
-        let mut installed = match change.installed.take() {
-            Some(installed) => installed,
-            // An obsolete unit may need its files in order to stop.
-            None if !change.obsolete_units.is_empty() => return Ok(()),
-            None => self.install_provisionally(change).await?,
-        };
-
-        let search = spawn_blocking(move || find_unit_fault(Path::new("/"), &unit, &suspects));
-        if let Ok(Ok(Some(fault))) = timeout(LOOKUP_TIMEOUT, search).await {
-            in_thread(move || installed.revert()).await?;
-            return Err(ApplyError::Unit(Box::new(fault)));
-        }
-
-        installed.mark_passed();
-        change.installed = Some(installed);
-        Ok(())
-    }
-
-    async fn may_be_undo(&self) -> bool {
-        match timeout(LOOKUP_TIMEOUT, fetch_last_of_hook(&self.client, &self.plan)).await {
-            Ok(Ok(Some(last))) => last.undoes.is_some(),
-            Ok(_) | Err(_) => true,
-        }
+async fn may_be_undo(plan: &StatePlan, client: &Client) -> bool {
+    match timeout(LOOKUP_TIMEOUT, fetch_last_of_hook(client, plan)).await {
+        Ok(Ok(Some(last))) => last.undoes.is_some(),
+        Ok(_) | Err(_) => true,
     }
 }
 

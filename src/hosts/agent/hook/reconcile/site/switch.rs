@@ -101,13 +101,6 @@ impl Applier {
         Ok(())
     }
 
-    /// Keeps only what an undo of the present units needs, once a change or a rollback has passed.
-    pub(crate) fn forget_other_switches(&mut self) {
-        let present = self.plan.hook.site_units();
-        let reversals = &mut self.record.site.reversals;
-        reversals.retain(|unit, _| present.contains(unit));
-    }
-
     async fn is_last_change_undone(&self, index: u64) -> bool {
         let last = Box::pin(undo::find_for_hook(&self.client, &self.plan, index)).await;
         last.is_some_and(|last| last.is_automatic && last.since <= self.record.index)

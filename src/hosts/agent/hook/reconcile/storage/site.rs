@@ -110,6 +110,18 @@ impl SiteRecord {
             .iter()
             .find(|service| !self.backends.contains_key(*service))
     }
+
+    /// Keeps only what an undo of the present `units` needs, once a change or a rollback has passed.
+    pub(crate) fn forget_other_switches(&mut self, units: &[String]) {
+        self.reversals.retain(|unit, _| units.contains(unit));
+    }
+
+    /// Returns the name of the started announcer, unless `wanted` takes its place.
+    pub(crate) fn find_obsolete_announcer(&self, wanted: Option<&Announcer>) -> Option<String> {
+        let started = &self.announcer.as_ref()?.name;
+        let is_obsolete = wanted.is_none_or(|wanted| wanted.name != *started);
+        is_obsolete.then(|| started.clone())
+    }
 }
 
 #[cfg(test)]

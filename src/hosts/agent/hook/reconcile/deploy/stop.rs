@@ -1,15 +1,16 @@
-//! Removes the targets and mounts that a site's service has created.
+//! Stops the units and announcers whose files are pruned.
 //!
-//! Other services may rely on such a unit, and a mount may hold the files that are being pruned. So it
-//! is disabled with the other units, but stopped last, and only if nothing uses it any more.
+//! Other services may rely on a target or a mount, and a mount may hold the files that are being pruned.
+//! So such a unit is disabled with the others, but stopped last, and only if nothing uses it any more.
 
 use std::path::Path;
 
+use oxetcd_client::report::report_retirement;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::units::is_shared_type;
 
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
-use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd};
+use super::{Applier, ApplyError};
+use crate::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
 use crate::hook::reconcile::storage::record::list_passed_hooks;
 use crate::systemd::{BusError, UnitState};
 
@@ -27,11 +28,39 @@ enum Obstacle {
 }
 
 impl Applier {
+    /// Stops and disables `unit`, which may already be stopped or removed.
+    pub(crate) async fn stop_unit(&self, unit: &str) -> Result<(), ApplyError> {
+        if !has_systemd() {
+            return Ok(());
+        }
+
+        // Use a pattern, because it may match nothing, and also covers a template's instances.
+        let (stem, kind) = unit.rsplit_once('.').unwrap_or_default();
+        let instances = if stem.ends_with('@') { "*" } else { "" };
+        let pattern = format!("{stem}{instances}[.]{kind}");
+
+        self.runner.control("stop", &pattern).await?;
+        self.runner
+            .call_systemctl(&["reset-failed", "--", &pattern])
+            .await?;
+
+        // This fails for a file that is gone or invalid. Such a unit cannot start anyway.
+        let disabled = self.runner.call_systemctl(&["disable", "--", unit]).await;
+        if unit.starts_with(ANNOUNCER) {
+            disabled?;
+            if self.plan.is_service()
+                && let Some(service) = to_service(unit)
+            {
+                // Ignore an error, which only leaves a warning in the host's report for an hour.
+                let _ = Box::pin(report_retirement(&self.client, service)).await;
+            }
+        }
+        self.log(&format!("stopped {unit}"));
+        Ok(())
+    }
+
     /// Disables `units`, and stops those that cannot be shared. Call this before their files are removed.
-    pub(in crate::hook::reconcile) async fn begin_unit_removal(
-        &self,
-        units: &[String],
-    ) -> Result<(), ApplyError> {
+    pub(crate) async fn begin_unit_removal(&self, units: &[String]) -> Result<(), ApplyError> {
         for unit in units {
             if !is_shared_type(unit) {
                 self.stop_unit(unit).await?;
@@ -44,7 +73,7 @@ impl Applier {
     }
 
     /// Stops the rest of `units`, once systemd has forgotten their files. A unit in use only causes a warning.
-    pub(in crate::hook::reconcile) async fn finish_unit_removal(&self, units: &[String]) {
+    pub(crate) async fn finish_unit_removal(&self, units: &[String]) {
         for unit in units {
             if is_shared_type(unit)
                 && has_systemd()
@@ -57,10 +86,7 @@ impl Applier {
 
     /// Removes a unit that a failed change has added. A mount may hide the files that the rollback needs,
     /// so it is stopped at once, even with the units that the rollback starts again.
-    pub(in crate::hook::reconcile) async fn remove_added_unit(
-        &self,
-        unit: &str,
-    ) -> Result<(), ApplyError> {
+    pub(crate) async fn remove_added_unit(&self, unit: &str) -> Result<(), ApplyError> {
         self.begin_unit_removal(&[unit.to_owned()]).await?;
         if !is_shared_type(unit) || !has_systemd() {
             return Ok(());

@@ -343,7 +343,7 @@ async fn install(applier: &mut Applier, prepared: Prepared) -> Result<(), OnceEr
     change.wait_until_durable().await?;
     applier.save().await?;
 
-    applier.print_lines();
+    applier.log_written(&change);
     Ok(())
 }
 

@@ -608,6 +608,11 @@ impl Applier {
         }
     }
 
+    /// Returns whether the hook is retiring or stopping.
+    pub(crate) fn is_ending(&self) -> bool {
+        *self.stage.borrow() != Stage::Running
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         *self.stage.borrow() >= Stage::Stopping
     }

@@ -45,8 +45,6 @@ pub(crate) struct Applier {
     pub(crate) record: RenderRecord,
     pub(crate) stage: watch::Receiver<Stage>,
     pub(crate) print: PrintLine,
-    /// A log line for each file that was replaced, whether the command succeeded or not.
-    pub(crate) written: Vec<String>,
     pub(crate) runner: CommandRunner,
     pub(crate) good: GoodFiles,
     pub(crate) lease: ServiceLease,
@@ -182,7 +180,6 @@ impl Applier {
             record,
             stage,
             print,
-            written: Vec::new(),
             good: GoodFiles::default(),
             lease: ServiceLease::default(),
             postponed_by: None,
@@ -348,7 +345,6 @@ impl Applier {
 
         Box::pin(unload_pruned(&change.pruned)).await;
 
-        self.written = std::mem::take(&mut change.lines);
         self.record.files = std::mem::take(&mut change.digests);
         self.note_installed(Installed::OnTrial(change.inputs.clone()));
         Ok(())
@@ -413,8 +409,7 @@ impl Applier {
                 balancer.pass(inputs.clone());
             }
 
-            let plan = Arc::clone(&self.plan);
-            let saving = in_thread(move || BalancerInputs::save(&plan, inputs.as_deref()));
+            let saving = self.on_disk(move |plan, _| BalancerInputs::save(plan, inputs.as_deref()));
             self.warn_on_error(saving.await);
         }
 
@@ -492,6 +487,13 @@ impl Applier {
 
     pub(crate) fn log(&self, text: &str) {
         (self.print)(Some(&self.plan.name), text);
+    }
+
+    /// Logs a line for each file that `change` has replaced.
+    pub(crate) fn log_written(&self, change: &Change) {
+        for line in &change.lines {
+            self.log(line);
+        }
     }
 
     /// Logs the failure of a step that the hook can do without.

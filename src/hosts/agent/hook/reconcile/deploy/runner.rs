@@ -120,8 +120,18 @@ impl CommandRunner {
         words.retain(|word| word != "--no-ask-password");
         let name = words.join(" ");
 
-        let result = self.execute(call).await;
-        result.map_err(|outcome| ApplyError::Command(name, outcome))
+        self.run_named(&name, self.run(call)).await
+    }
+
+    /// Awaits `work` as the command `name`, whose output replaces that of the last one.
+    pub(crate) async fn run_named(
+        &self,
+        name: &str,
+        work: impl Future<Output = Result<(), Outcome>>,
+    ) -> Result<(), ApplyError> {
+        self.output.take();
+        work.await
+            .map_err(|outcome| ApplyError::Command(name.to_owned(), outcome))
     }
 }
 

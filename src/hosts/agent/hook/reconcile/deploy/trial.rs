@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_hookfile::wanted::{Content, Rendered, to_digests};
-use oxetcd_rollout::host::deployer::{Comparison, Update};
+use oxetcd_rollout::host::deployer::{Comparison, HostFacts, Update};
 
 use super::good_files::GoodFiles;
 use super::stage::save_old_files;
@@ -14,15 +14,35 @@ use crate::hook::reconcile::output::{NewFile, is_in_place, open_file};
 use crate::hook::reconcile::owned::OwnedPaths;
 use crate::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::reconcile::rendering::prepare::Prepared;
+use crate::hook::reconcile::setup;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::in_place::classify_update;
 use crate::hook::reconcile::storage::drift::{has_loss_of_turn, is_left_alone, may_commit_edit};
 use crate::hook::reconcile::storage::good::FileSet;
+use crate::hook::reconcile::storage::site::UnitBaseline;
 use crate::hook::reconcile::storage::unchecked::{
     has_unchecked_files, install_all, restore_old_files,
 };
 
 impl Applier {
+    /// Returns the facts that the state file has. Trials and reports depend on no others.
+    pub(crate) fn to_recorded_facts(&self) -> HostFacts {
+        let baseline = self.record.site.unit_before;
+        HostFacts {
+            has_found_no_health: self.record.has_never_passed()
+                && matches!(
+                    baseline,
+                    Some(UnitBaseline::Stopped | UnitBaseline::Running)
+                ),
+            is_command_pending: self.record.is_command_pending,
+            has_never_passed: self.record.has_never_passed(),
+            must_prepare: self.plan.must_prepare(&self.record) || setup::is_needed(&self.plan.hook),
+            has_services: !self.record.services.is_empty(),
+            has_previous_version: self.plan.find_previous(&self.record).is_some(),
+            ..HostFacts::default()
+        }
+    }
+
     /// Compares the files on disk with the rendered files. An unreadable file counts as different,
     /// so that the hook tries to replace it and reports the error.
     pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
@@ -116,8 +136,7 @@ impl Applier {
     ) -> Result<(), ApplyError> {
         let mut good = self.load_good_files().await?;
         good.keep_proven(proven, &change.digests);
-        let plan = Arc::clone(&self.plan);
-        in_thread(move || good.save(&plan)).await?;
+        self.on_disk(move |plan, _| good.save(plan)).await?;
 
         if !self.record.is_command_pending {
             self.good.replaced = change
@@ -227,8 +246,7 @@ impl Applier {
             return Ok(None);
         }
 
-        let plan = Arc::clone(&self.plan);
-        let mut files = in_thread(move || FileSet::capture(&plan)).await?;
+        let mut files = self.on_disk(|plan, _| FileSet::capture(plan)).await?;
         files.forget(&change.restored);
         // If another program has edited a file, use the template's output as the rollback copy, so
         // that a rollback does not restore the edit.
@@ -375,9 +393,7 @@ impl Applier {
             })
             .await;
 
-        self.written
-            .push(String::from("restored the last good files"));
-        self.print_lines();
+        self.log("restored the last good files");
         Ok(())
     }
 
@@ -426,11 +442,5 @@ impl Applier {
         let _ = self.plan.host.refresh(&self.client).await;
         self.refresh_context();
         self.record.site.address != Some(checked)
-    }
-
-    pub(crate) fn print_lines(&mut self) {
-        for line in self.written.drain(..) {
-            (self.print)(Some(&self.plan.name), &line);
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! Decides, before a hook takes its turn, what that turn does to the units.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -24,6 +24,11 @@ impl StatePlan {
     /// Returns whether the unit planner takes the place of the hook's command.
     fn plans_units(&self) -> bool {
         self.is_service() || self.hook.turn.unit_action.is_some()
+    }
+
+    pub(crate) fn has_before_start(&self) -> bool {
+        let site = self.hook.site.as_ref();
+        site.is_some_and(|site| site.before_start.is_some())
     }
 
     /// Predicts whether a turn of a site's service with `files` would interrupt no unit.
@@ -170,6 +175,24 @@ impl Applier {
         Ok(())
     }
 
+    /// Plans the units again if a rollback has gone back further than to the files `before` the change.
+    pub(crate) async fn plan_restored_units(
+        &mut self,
+        before: &BTreeMap<PathBuf, String>,
+    ) -> Result<(), ApplyError> {
+        let record = &self.record;
+        let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
+        paths.retain(|path| {
+            record.files.get(path) != before.get(path) && !record.site.changed_paths.contains(path)
+        });
+        if paths.is_empty() {
+            return Ok(());
+        }
+
+        self.record.note_changed_paths(&self.plan, paths, true);
+        self.plan_units(None).await
+    }
+
     /// Forgets the units that a failed attempt has not stopped. If the next attempt finds one of them
     /// stopped, the operator has stopped it.
     pub(crate) async fn forget_surviving_units(&mut self) {
@@ -203,10 +226,8 @@ impl Applier {
         units: &[UnitState],
         index: Option<u64>,
     ) -> Result<(), ApplyError> {
-        let site = self.plan.hook.site.as_ref();
-        let has_before_start = site.is_some_and(|site| site.before_start.is_some());
         let runs_before_start = match index {
-            Some(index) if has_before_start => !self.is_taking_undo(index).await?,
+            Some(index) if self.plan.has_before_start() => !self.is_taking_undo(index).await?,
             Some(_) | None => false,
         };
 
@@ -272,10 +293,9 @@ impl Applier {
             ..UnitChange::default()
         };
 
-        self.runner.output.take();
-        let result = Box::pin(activate(&change, &[], self.plan.spec.timeout, &self.runner)).await;
+        let activating = activate(&change, &[], self.plan.spec.timeout, &self.runner);
         let name = if reloads { "the reload" } else { "the restart" };
-        result.map_err(|outcome| ApplyError::Command(name.to_owned(), outcome))
+        self.runner.run_named(name, Box::pin(activating)).await
     }
 
     /// Returns whether the keys at `index` take back a change that this host has begun or passed.

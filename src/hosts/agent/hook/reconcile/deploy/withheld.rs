@@ -8,10 +8,9 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_fleet::rollout::TurnTerms;
 
-use super::Applier;
+use super::{Applier, ApplyError};
 use crate::announce::withhold::{self, Selection};
-use crate::hook::shutdown::Stage;
-use crate::services::list_announced;
+use crate::services::{list_announced, list_reported, read_complete_report};
 
 /// The longest wait for the announcement of an instance that a turn has left unchanged.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,6 +18,37 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Applier {
+    /// Records which of the services that the hook affects are announced now. After the change, the
+    /// hook waits until these services are announced again.
+    pub(crate) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
+        let plan = &self.plan;
+        let report = match read_complete_report(&self.client).await {
+            Ok(report) => report,
+            Err(error) if must_withdraw && error.kind() == io::ErrorKind::NotConnected => {
+                return Err(ApplyError::Postponed(format!(
+                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
+                )));
+            }
+            Err(error) => {
+                if !plan.named_services().is_empty() {
+                    self.log(&format!(
+                        "warning: cannot withdraw the services, or wait for their return: {error}"
+                    ));
+                }
+                return Ok(());
+            }
+        };
+
+        let names = plan.list_affected_services();
+        let announcers = &report.items.services;
+        let services = &mut self.record.services;
+        services.extend(list_reported(&report));
+        services.retain(|service| service.is_affected(names.as_deref(), announcers));
+        services.sort();
+        services.dedup();
+        Ok(())
+    }
+
     /// Returns whether the services stay unannounced until `verify` has passed.
     pub(crate) fn withholds(&self) -> bool {
         self.plan.withholds() || self.record.site.has_failed_undo
@@ -69,7 +99,7 @@ impl Applier {
         self.lease.release();
 
         let returning = async {
-            while *self.stage.borrow() == Stage::Running {
+            while !self.is_ending() {
                 let announced = list_announced(&self.client).await;
                 let mut services = self.record.services.iter();
                 if services.all(|service| announced.contains(service)) {

@@ -92,18 +92,17 @@ impl DriftMonitor {
     }
 
     async fn record(&mut self, applier: &mut Applier) {
-        let plan = Arc::clone(&applier.plan);
+        let plan = &applier.plan;
         let is_due =
-            self.claims.get().is_some() && self.detector.is_outdated(&plan, &applier.record);
-        if !is_due || has_unchecked_files(&plan) {
+            self.claims.get().is_some() && self.detector.is_outdated(plan, &applier.record);
+        if !is_due || has_unchecked_files(plan) {
             return;
         }
 
         let mut detector = std::mem::take(&mut self.detector);
-        let record = applier.record.clone();
-        let inspecting = tokio::task::spawn_blocking(move || {
-            let changes = detector.inspect(&plan, &record, status::now());
-            (detector, changes)
+        let inspecting = applier.on_disk(move |plan, record| {
+            let changes = detector.inspect(plan, record, status::now());
+            Ok((detector, changes))
         });
         let Ok((detector, mut changes)) = inspecting.await else {
             return;

@@ -11,9 +11,8 @@ use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_hookfile::units::list_named_units;
 use oxetcd_rollout::host::deployer::Deployer;
 
-use super::packages::explain_held_daemons;
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::deploy::Applier;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::status;
 use crate::journal::read_last_lines;
@@ -39,21 +38,6 @@ impl FailureReporter {
             passed: None,
             has_reported_loss: false,
         }
-    }
-
-    /// Reports `error` with the output of the failed step.
-    pub(super) async fn report_error(
-        &self,
-        applier: &Applier,
-        prepared: Option<&Prepared>,
-        error: &ApplyError,
-    ) -> StepFailure {
-        let mut text = error.take_output(&applier.runner.output);
-        if let Some(note) = explain_held_daemons(applier, error).await {
-            text = format!("{}\n{note}\n", text.trim_end());
-        }
-        self.report(applier, prepared, error.to_cause(), error.summary(), text)
-            .await
     }
 
     /// Records in the hook's status that applying the current keys has failed.

@@ -10,16 +10,13 @@ use tokio::time::timeout;
 
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_client::Client;
-use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::{Gap, Group, QueueStatus, to_idle_interval};
 use oxetcd_rollout::host::deployer::Deployer;
 
-use super::turn::TurnContext;
-use crate::hook::reconcile::deploy::Applier;
+use super::turn::{TurnContext, list_own_services};
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::storage::registration::Registration;
 use crate::hook::sleep_until;
-use crate::services::list_reported;
 
 /// The timeout of a long poll for this host's turn. It must exceed 30 s, because a member waits
 /// that long before responding that nothing has changed.
@@ -47,7 +44,7 @@ impl TurnContext {
     /// Passes any new status to the state machine. This is cancel-safe.
     pub(super) async fn wait_for_queue_status(
         &mut self,
-        applier: &Applier,
+        client: &Client,
         deployer: &mut Deployer,
         prepared: Option<&Prepared>,
         until: Option<Instant>,
@@ -76,7 +73,6 @@ impl TurnContext {
             ..known.clone()
         };
 
-        let client = &applier.client;
         let is_idle = until.is_some_and(|time| deployer.machine().is_only_resend_due_at(time));
         let wakeup = match services {
             Some(services) if is_idle && may_idle(client, prepared) => {
@@ -84,7 +80,7 @@ impl TurnContext {
                 let limit = to_idle_interval(self.notify.count_hooks()) + WATCH_MARGIN;
                 tokio::select! {
                     wakeup = await_poll(poll, limit, &known) => wakeup,
-                    () = applier.wait_for_other_services(&services) => Wakeup::Due,
+                    () = wait_for_other_services(client, &services) => Wakeup::Due,
                 }
             }
             Some(_) | None => tokio::select! {
@@ -116,28 +112,6 @@ fn may_idle(client: &Client, prepared: Option<&Prepared>) -> bool {
     has_daemon && reads_all
 }
 
-impl Applier {
-    async fn wait_for_other_services(&self, reported: &[String]) {
-        loop {
-            wait_for_tick(SERVICES_INTERVAL).await;
-            if Box::pin(self.list_own_services())
-                .await
-                .is_some_and(|keys| keys != reported)
-            {
-                return;
-            }
-        }
-    }
-
-    /// Returns the keys of the services that the local daemon reports, or `None` if the daemon does
-    /// not respond.
-    pub(super) async fn list_own_services(&self) -> Option<Vec<String>> {
-        let report = read_own_report(&self.client).await.ok()?;
-        let services = list_reported(&report).into_iter();
-        Some(services.map(|service| service.key).collect())
-    }
-}
-
 /// Long-polls until this host's status in the rollout queue changes, or a poll fails.
 async fn watch_turn(client: &Client, group: &Group, known: &QueueStatus) -> Wakeup {
     loop {
@@ -167,6 +141,18 @@ async fn await_poll<E>(
         Ok(Err(_)) | Err(_) => {
             sleep_until(Some(earliest)).await;
             Wakeup::Failed
+        }
+    }
+}
+
+async fn wait_for_other_services(client: &Client, reported: &[String]) {
+    loop {
+        wait_for_tick(SERVICES_INTERVAL).await;
+        if Box::pin(list_own_services(client))
+            .await
+            .is_some_and(|keys| keys != reported)
+        {
+            return;
         }
     }
 }

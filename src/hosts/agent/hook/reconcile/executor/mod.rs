@@ -108,7 +108,7 @@ impl Executor {
         probe: watch::Sender<u64>,
         is_rolling_back: Rc<Cell<bool>>,
     ) -> Self {
-        let deployer = applier.start_deployer();
+        let deployer = facts::start_deployer(&applier);
         applier.record.evidence.clone_from(deployer.evidence());
 
         let Applier { plan, runner, .. } = &applier;
@@ -193,8 +193,7 @@ impl Executor {
                     let backends = Balancer::wait(self.find_following());
                     let starts = list_stale_starts(&self.applier.record);
                     tokio::select! {
-                        () = self.turn.wait_for_queue_status(
-                            &self.applier,
+                        () = self.turn.wait_for_queue_status(&self.applier.client,
                             &mut self.deployer,
                             self.prepared.as_ref(),
                             until,
@@ -253,9 +252,8 @@ impl Executor {
     async fn keep_order(&mut self) {
         let applier = &self.applier;
         let deployer = &self.deployer;
-        let is_stopping = *applier.stage.borrow() != Stage::Running;
         // A rollback needs no cluster, and the last good values of a halted rollout need no order.
-        if is_stopping || deployer.is_rolling_back() || self.turn.deferred.is_some() {
+        if applier.is_ending() || deployer.is_rolling_back() || self.turn.deferred.is_some() {
             self.order.asked_at = None;
             return;
         }

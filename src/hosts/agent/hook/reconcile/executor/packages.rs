@@ -14,7 +14,6 @@ use crate::hook::reconcile::setup::inventory::Inventory;
 use crate::hook::reconcile::setup::owed_starts::OwedStarts;
 use crate::hook::reconcile::setup::packages::to_install_command;
 use crate::hook::reconcile::setup::stall::wait_for_stall;
-use crate::hook::reconcile::setup::start_owed_units;
 use crate::hook::shutdown::Stage;
 
 const NEVER_STARTED: &str = "note: the new package's daemon has never run; if `check` needs something that its first start creates, create that in `prepare`";
@@ -96,35 +95,14 @@ impl Preparer<'_> {
     }
 }
 
-impl Applier {
-    /// Returns whether the next turn may have to install a package.
-    pub(super) async fn lacks_packages(&self) -> bool {
-        let listed = self.plan.hook.packages();
-        if listed.is_empty() {
-            return false;
-        }
-
-        let inventory = read_inventory().await;
-        !inventory.is_ok_and(|inventory| inventory.list_missing(listed).is_empty())
+/// Returns whether the next turn may have to install one of the `listed` packages.
+pub(super) async fn is_any_missing(listed: &[String]) -> bool {
+    if listed.is_empty() {
+        return false;
     }
 
-    /// Starts the held daemons of the listed packages in a turn that runs no command.
-    pub(super) async fn start_held_daemons(&self) -> Result<(), ApplyError> {
-        let Self { plan, runner, .. } = self;
-        runner.output.take();
-        let started = Box::pin(start_owed_units(plan, &[], runner)).await;
-        started
-            .map_err(|outcome| ApplyError::Command("the start of the daemons".to_owned(), outcome))
-    }
-
-    /// Forgets the starts that the passing turn has made.
-    pub(super) async fn settle_owed_starts(&self) {
-        let plan = Arc::clone(&self.plan);
-        if !plan.hook.packages().is_empty() {
-            let settled = in_thread(move || OwedStarts::read(&plan)?.settle()).await;
-            self.warn_on_error(settled);
-        }
-    }
+    let inventory = read_inventory().await;
+    !inventory.is_ok_and(|inventory| inventory.list_missing(listed).is_empty())
 }
 
 async fn read_inventory() -> Result<Inventory, ApplyError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
+use oxetcd_fleet::history::HistoryQuery;
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
@@ -74,7 +74,7 @@ impl Preparer<'_> {
         }
 
         let need = self.applier.record.preparation.find_need(&command);
-        let is_due = self.applier.is_prepare_due(need).await?;
+        let is_due = self.is_prepare_due(need).await?;
         if is_due {
             let _lock = self.lock_preparation().await?;
             if self.applier.record.preparation.note_start() {
@@ -96,6 +96,30 @@ impl Preparer<'_> {
                 .log("skipping prepare, which has already run on this host");
         }
         Ok(is_due)
+    }
+
+    /// Returns whether `prepare` must run, which may depend on the history of the hook's key.
+    async fn is_prepare_due(&self, need: PrepareNeed) -> Result<bool, ApplyError> {
+        let (Some(source), true) = (&self.applier.plan.hook.source, need.depends_on_edits()) else {
+            return Ok(need != PrepareNeed::None);
+        };
+
+        let query = HistoryQuery {
+            limit: Some(SEARCHED_CHANGES_MAX),
+            values: true,
+            ..HistoryQuery::last_change_of(source.api, &source.key)
+        };
+        let purpose = format!("read the history of {} for prepare", source.label());
+        let fetching = Box::pin(self.applier.client.fetch_history(&query));
+        let changes = request_or_postpone(&purpose, fetching).await?.changes;
+
+        let passed = self.applier.record.find_passed_index(&changes);
+        let edits = Vec::from_iter(changes.iter().map(|change| HookEdit {
+            id: change.id,
+            undoes: change.undoes,
+            is_new: change.index > passed,
+        }));
+        Ok(need.is_due(&edits))
     }
 
     /// Waits for the `prepare` of other hooks, because a package manager fails if another one runs.
@@ -173,48 +197,5 @@ impl Preparer<'_> {
         let waiting = Box::pin(run_until(stage, Stage::Terminating, syncing));
         let synced = self.follow_during(waiting).await;
         Ok(synced.ok_or(ApplyError::Interrupted)??)
-    }
-}
-
-impl Applier {
-    /// Returns whether `prepare` must run, which may depend on the history of the hook's key.
-    async fn is_prepare_due(&self, need: PrepareNeed) -> Result<bool, ApplyError> {
-        let (Some(source), true) = (&self.plan.hook.source, need.depends_on_edits()) else {
-            return Ok(need != PrepareNeed::None);
-        };
-
-        let query = HistoryQuery {
-            limit: Some(SEARCHED_CHANGES_MAX),
-            values: true,
-            ..HistoryQuery::last_change_of(source.api, &source.key)
-        };
-        let purpose = format!("read the history of {} for prepare", source.label());
-        let fetching = Box::pin(self.client.fetch_history(&query));
-        let changes = request_or_postpone(&purpose, fetching).await?.changes;
-
-        let passed = self.find_passed_index(&changes);
-        let edits = Vec::from_iter(changes.iter().map(|change| HookEdit {
-            id: change.id,
-            undoes: change.undoes,
-            is_new: change.index > passed,
-        }));
-        Ok(need.is_due(&edits))
-    }
-
-    /// Returns the index up to which the hook has passed with `changes`, which are newest first.
-    fn find_passed_index(&self, changes: &[HistoryEntry]) -> u64 {
-        let index = self.record.index;
-        let next = changes.iter().rfind(|change| change.index > index);
-        let (Some(next), Some(passed)) = (next, &self.record.hook) else {
-            return index;
-        };
-
-        // A v2 change spans several indices, and the hook may have recorded one of the earlier ones.
-        let mut written = next.keys.iter().filter_map(|diff| diff.after.as_deref());
-        if written.any(|text| text == passed.text.as_bytes()) {
-            next.index
-        } else {
-            index
-        }
     }
 }

@@ -1,7 +1,6 @@
 //! Carries out the steps of a trial, in the order that the deployer chooses.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,8 @@ use crate::hook::reconcile::deploy::contact::{
 };
 use crate::hook::reconcile::deploy::{Applier, ApplyError, Change};
 use crate::hook::reconcile::retirement::units::{is_any_down, list_site_units};
+use crate::hook::reconcile::setup::owed_starts::OwedStarts;
+use crate::hook::reconcile::setup::start_owed_units;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::overwrite::note_prepared_files;
 use crate::hook::reconcile::storage::good::FileSet;
@@ -51,6 +52,27 @@ impl Work {
         self.staged.as_mut().expect("the files are staged first")
     }
 
+    async fn install(&mut self, applier: &mut Applier) -> Result<(), ApplyError> {
+        let staged = self.staged();
+        if staged.change.has_new_content() {
+            applier.runner.output.begin_step(TurnStep::Files);
+        }
+        applier.replace(&mut staged.change).await?;
+        applier.log_written(&staged.change);
+
+        // Copy the files for a later rollback now, because other programs may change them while the
+        // command runs.
+        staged.files = applier.capture(&staged.change, &staged.state).await?;
+
+        let service_lock = staged.change.service_lock.take();
+        let obsolete_units = staged.change.obsolete_units.clone();
+        if let Some(activation) = &mut self.activation {
+            activation.service_lock = service_lock;
+            activation.obsolete_units = obsolete_units;
+        }
+        Ok(())
+    }
+
     async fn commit(&mut self, applier: &mut Applier, trial: &Trial) -> Result<(), ApplyError> {
         if trial.kind == TrialKind::Checks {
             applier.log(
@@ -61,7 +83,11 @@ impl Work {
         if let Some(command) = applier.plan.digest_prepare() {
             applier.record.preparation.note_pass(command);
         }
-        applier.settle_owed_starts().await;
+        if !applier.plan.hook.packages().is_empty() {
+            // Forget the starts that this turn has made.
+            let settling = applier.on_disk(|plan, _| OwedStarts::read(plan)?.settle());
+            applier.warn_on_error(settling.await);
+        }
 
         let mut staged = self.staged.take().expect("the files are staged first");
         if applier.balancer.is_some() {
@@ -196,7 +222,13 @@ impl Executor {
             }
             Step::CheckInPlace => {
                 applier.check_in_place().await?;
-                applier.start_held_daemons().await?;
+
+                // Start the held daemons of the listed packages here, because this turn runs no command.
+                let runner = &applier.runner;
+                let starting = Box::pin(start_owed_units(&applier.plan, &[], runner));
+                runner
+                    .run_named("the start of the daemons", starting)
+                    .await?;
             }
 
             Step::Withdraw => {
@@ -231,7 +263,7 @@ impl Executor {
                     Box::pin(self.check(trial, work)).await?;
                     Box::pin(self.end_if_cancelled(trial, work)).await?;
                 }
-                self.applier.install_staged(work).await?;
+                work.install(&mut self.applier).await?;
             }
             Step::Activate => self.activate(trial, work).await?,
             Step::Commit => work.commit(applier, trial).await?,
@@ -340,10 +372,9 @@ impl Executor {
 
     /// Discards the staged files if they are no longer wanted, and returns the unchanged instance to its balancers.
     async fn end_if_cancelled(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
-        let is_hook_ending = *self.applier.stage.borrow() != Stage::Running;
         // A hook without files has nothing to cancel, because its command reads the latest keys.
         let has_newer_files = self.applier.plan.has_templates() && self.has_newer_rendering();
-        let is_unwanted = is_hook_ending || has_newer_files;
+        let is_unwanted = self.applier.is_ending() || has_newer_files;
         if !is_unwanted || !self.deployer.can_cancel(trial) {
             return Ok(());
         }
@@ -429,7 +460,7 @@ impl Executor {
             }
         }
 
-        self.applier.install_staged(work).await?;
+        work.install(&mut self.applier).await?;
         if !self.applier.plan.has_stale_announcer(&self.applier.record) {
             return Ok(());
         }
@@ -534,46 +565,5 @@ impl Executor {
             expects_arrivals: !trial.kind.is_return(),
             confirmation: group.zip(terms.confirmation.clone()),
         }
-    }
-}
-
-impl Applier {
-    /// Plans the units again if a rollback has gone back further than to the files `before` the change.
-    async fn plan_restored_units(
-        &mut self,
-        before: &BTreeMap<PathBuf, String>,
-    ) -> Result<(), ApplyError> {
-        let record = &self.record;
-        let mut paths = BTreeSet::from_iter(record.files.keys().cloned());
-        paths.retain(|path| {
-            record.files.get(path) != before.get(path) && !record.site.changed_paths.contains(path)
-        });
-        if paths.is_empty() {
-            return Ok(());
-        }
-
-        self.record.note_changed_paths(&self.plan, paths, true);
-        self.plan_units(None).await
-    }
-
-    async fn install_staged(&mut self, work: &mut Work) -> Result<(), ApplyError> {
-        let staged = work.staged();
-        if staged.change.has_new_content() {
-            self.runner.output.begin_step(TurnStep::Files);
-        }
-        self.replace(&mut staged.change).await?;
-        self.print_lines();
-
-        // Copy the files for a later rollback now, because other programs may change them while the
-        // command runs.
-        staged.files = self.capture(&staged.change, &staged.state).await?;
-
-        let service_lock = staged.change.service_lock.take();
-        let obsolete_units = staged.change.obsolete_units.clone();
-        if let Some(activation) = &mut work.activation {
-            activation.service_lock = service_lock;
-            activation.obsolete_units = obsolete_units;
-        }
-        Ok(())
     }
 }

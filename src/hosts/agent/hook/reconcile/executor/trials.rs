@@ -5,8 +5,9 @@ use std::time::Instant;
 use oxetcd_rollout::host::Outcome;
 use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
 
+use super::packages::explain_held_daemons;
 use super::{Executor, Passed};
-use crate::hook::reconcile::deploy::{Applier, ApplyError};
+use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::status;
 
@@ -95,16 +96,31 @@ impl Executor {
             return fault;
         }
 
-        if self.applier.plan.is_service() && self.applier.is_of_broken_disk(error) {
-            fault.kind = FaultKind::Disk;
+        // If a fault of this host's disk explains the error, the change may be good.
+        let applier = &self.applier;
+        if applier.plan.is_service()
+            && let ApplyError::Write(error) = error
+        {
+            let has_become_read_only = error.has_errno(nix::Error::EROFS)
+                && find_read_only(&applier.plan, &applier.record).is_some();
+            if has_become_read_only || error.has_errno(nix::Error::EIO) {
+                fault.kind = FaultKind::Disk;
+            }
         }
 
         if fault.kind != FaultKind::Postponed {
-            if self.applier.plan.stops && fault.kind != FaultKind::MissingKeys {
+            if applier.plan.stops && fault.kind != FaultKind::MissingKeys {
                 self.code = Some(error.code());
             }
+
+            let mut text = error.take_output(&applier.runner.output);
+            if let Some(note) = explain_held_daemons(applier, error).await {
+                text = format!("{}\n{note}\n", text.trim_end());
+            }
             let prepared = self.prepared.as_ref();
-            let reporting = self.failures.report_error(&self.applier, prepared, error);
+            let reporting =
+                self.failures
+                    .report(applier, prepared, error.to_cause(), error.summary(), text);
             self.turn.failure = Some(reporting.await);
         }
 
@@ -183,19 +199,6 @@ impl Executor {
         self.print(&cause.to_string());
         self.update(|status| status.running_since = None);
         self.code = Some(0);
-    }
-}
-
-impl Applier {
-    /// Returns whether a fault of this host's disk explains `error`, so that the change may be good.
-    fn is_of_broken_disk(&self, error: &ApplyError) -> bool {
-        let ApplyError::Write(error) = error else {
-            return false;
-        };
-
-        let has_become_read_only = error.has_errno(nix::Error::EROFS)
-            && find_read_only(&self.plan, &self.record).is_some();
-        has_become_read_only || error.has_errno(nix::Error::EIO)
     }
 }
 

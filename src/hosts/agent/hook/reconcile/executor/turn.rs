@@ -1,7 +1,6 @@
 //! Connects a hook to its rollout: asks for a turn, waits for the turn, and reports progress to the
 //! cluster. Also checks whether the hook's service is running before a change.
 
-use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use oxetcd_client::Fault;
+use oxetcd_client::report::read_own_report;
+use oxetcd_client::{Client, Fault};
 use oxetcd_fleet::report::StepFailure;
 use oxetcd_fleet::rollout::{
     AtOnce, HookFacts, Obstacle, QueuePlace, Request, Response, RolloutStep, Verdict,
@@ -17,6 +17,7 @@ use oxetcd_fleet::rollout::{
 use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_rollout::host::deployer::{Deployer, ServiceProbe, Trial};
 
+use super::packages::is_any_missing;
 use crate::hook::notify::Notify;
 use crate::hook::reconcile::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::reconcile::keys::rewind::read_past;
@@ -27,7 +28,7 @@ use crate::hook::reconcile::service_names::ServiceNames;
 use crate::hook::reconcile::site::in_place::stays_down;
 use crate::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::reconcile::units::has_running_unit;
-use crate::services::{announces_any, list_announced, list_reported, read_complete_report};
+use crate::services::{announces_any, list_announced, list_reported};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
 /// rollback waits for the response.
@@ -140,7 +141,7 @@ impl TurnContext {
                 facts.services = services.into_iter().map(|service| service.key).collect();
                 let is_serving = !facts.services.is_empty();
                 if let Some(pace) = &mut facts.pace
-                    && Box::pin(applier.may_join_all_hosts(is_serving)).await
+                    && Box::pin(may_join_all_hosts(applier, is_serving)).await
                 {
                     pace.at_once = AtOnce::ALL;
                 }
@@ -152,7 +153,7 @@ impl TurnContext {
             RolloutStep::Applied { .. } => {
                 // Omit the services if the local daemon is still starting. There is no need to wait
                 // for the daemon, because the hook repeats its `Applied` report later.
-                if let Some(services) = applier.list_own_services().await {
+                if let Some(services) = list_own_services(&applier.client).await {
                     facts.services = services;
                 }
                 self.reported_services = Some(facts.services.clone());
@@ -357,49 +358,24 @@ pub(super) async fn probe_liveness(
     })
 }
 
-impl Applier {
-    /// Records which of the services that the hook affects are announced now. After the change, the
-    /// hook waits until these services are announced again.
-    pub(super) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
-        let plan = &self.plan;
-        let report = match read_complete_report(&self.client).await {
-            Ok(report) => report,
-            Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
-                return Err(ApplyError::Postponed(format!(
-                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
-                )));
-            }
-            Err(error) => {
-                if !plan.named_services().is_empty() {
-                    self.log(&format!(
-                        "warning: cannot withdraw the services, or wait for their return: {error}"
-                    ));
-                }
-                return Ok(());
-            }
-        };
-
-        let names = plan.list_affected_services();
-        let announcers = &report.items.services;
-        let services = &mut self.record.services;
-        services.extend(list_reported(&report));
-        services.retain(|service| service.is_affected(names.as_deref(), announcers));
-        services.sort();
-        services.dedup();
-        Ok(())
+/// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
+/// `is_serving` says whether this host announces any service.
+async fn may_join_all_hosts(applier: &Applier, is_serving: bool) -> bool {
+    let hook = &applier.plan.hook;
+    let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
+    if has_limit || !applier.record.has_never_passed() {
+        return false;
     }
 
-    /// Returns whether the service sets no `at-once`, is new on this host, and interrupts no unit here.
-    /// `is_serving` says whether this host announces any service.
-    async fn may_join_all_hosts(&self, is_serving: bool) -> bool {
-        let hook = &self.plan.hook;
-        let has_limit = hook.site.as_ref().is_none_or(|site| site.at_once.is_some());
-        if has_limit || !self.record.has_never_passed() {
-            return false;
-        }
+    // A package may restart the daemon of another service, as a module does.
+    let may_restart_others = is_serving && is_any_missing(hook.packages()).await;
+    !may_restart_others && !has_running_unit(hook).await
+}
 
-        // A package may restart the daemon of another service, as a module does.
-        let may_restart_others = is_serving && self.lacks_packages().await;
-        !may_restart_others && !has_running_unit(hook).await
-    }
+/// Returns the keys of the services that the local daemon reports, or `None` if the daemon does
+/// not respond.
+pub(super) async fn list_own_services(client: &Client) -> Option<Vec<String>> {
+    let report = read_own_report(client).await.ok()?;
+    let services = list_reported(&report).into_iter();
+    Some(services.map(|service| service.key).collect())
 }

@@ -208,7 +208,7 @@ impl Retirement {
         self.applier.delete_announcer().await?;
         let mut change = self.replace_files(plan).await?;
         change.wait_until_durable().await?;
-        self.applier.print_lines();
+        self.applier.log_written(&change);
 
         if self.has_unit_files && has_systemd() {
             self.applier

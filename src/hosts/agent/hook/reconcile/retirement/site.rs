@@ -11,7 +11,6 @@ use super::units::{is_any_down, is_down, list_site_units};
 use crate::hook::command::Outcome;
 use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::storage::site::{UnitBaseline, UnitReversal};
-use crate::hook::shutdown::Stage;
 
 /// The time that a restarted unit gets if the health check may not fit its restored files.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -135,7 +134,7 @@ impl Retirement {
             if self.applier.probe_service().await == Some(true) {
                 return Ok(());
             }
-            if *self.applier.stage.borrow() > Stage::Running {
+            if self.applier.is_ending() {
                 return Err(ApplyError::Interrupted);
             }
             sleep(PROBE_INTERVAL).await;

@@ -9,7 +9,6 @@ use oxetcd_fleet::report::{Item, NOT_RUNNING};
 use super::{Retirement, list_services};
 use crate::announce::withhold::{Selection, is_supported_by};
 use crate::hook::reconcile::deploy::ApplyError;
-use crate::hook::shutdown::Stage;
 use crate::services::{is_named, may_be_announced, read_complete_report};
 
 /// The maximum wait for a withdrawal. It exceeds the time for which a silent follower delays one.
@@ -31,7 +30,7 @@ impl Retirement {
 
         let failed = |error| ApplyError::Postponed(format!("cannot withdraw the service: {error}"));
         let deadline = Instant::now() + WITHDRAWAL_TIMEOUT;
-        while *applier.stage.borrow() == Stage::Running {
+        while !applier.is_ending() {
             let report = read_complete_report(&applier.client)
                 .await
                 .map_err(failed)?;

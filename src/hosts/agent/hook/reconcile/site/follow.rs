@@ -248,8 +248,8 @@ impl Applier {
                 unsaved.set_content(file);
             }
         }
-        let plan = Arc::clone(&self.plan);
-        in_thread(move || FileSet::save_contents(&plan, &files)).await
+        self.on_disk(move |plan, _| FileSet::save_contents(plan, &files))
+            .await
     }
 }
 

@@ -23,7 +23,6 @@ use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::setup::system_files;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::units::list_reloadable;
-use crate::hook::shutdown::Stage;
 use crate::systemd::UnitState;
 
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
@@ -91,9 +90,8 @@ pub(crate) async fn load_system_files(
     }
 
     let Applier { plan, runner, .. } = applier;
-    runner.output.take();
-    let applied = Box::pin(system_files::apply_changed(plan, runner, paths)).await;
-    applied.map_err(|outcome| ApplyError::Command("the repair".to_owned(), outcome))
+    let applying = Box::pin(system_files::apply_changed(plan, runner, paths));
+    runner.run_named("the repair", applying).await
 }
 
 /// Reloads the running units that can reload, if one of the restored `paths` asks for a reload.
@@ -124,7 +122,7 @@ pub(crate) async fn stays_down(applier: &mut Applier) -> bool {
     let deadline = Instant::now() + applier.plan.verify_timeout();
 
     while applier.probe_service().await == Some(false) {
-        if *applier.stage.borrow() > Stage::Running {
+        if applier.is_ending() {
             break;
         }
         if Instant::now() >= deadline || has_ended_unit(&applier.plan).await {

@@ -55,7 +55,8 @@ impl RenderRecord {
     }
 
     /// Returns whether the keys at `index` come from a rebuilt or restored cluster.
-    fn has_other_history(&self, client: &Client, index: u64) -> bool {
+    pub(crate) fn has_other_history(&self, client: &Client, index: u64) -> bool {
+        // After a restore from backup, the saved index can be ahead of the current keys.
         index < self.index || self.cluster != client.cluster_id()
     }
 

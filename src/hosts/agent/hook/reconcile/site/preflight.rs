@@ -27,8 +27,7 @@ impl Change {
         files: &[Rendered],
     ) -> Result<(), ApplyError> {
         // `before-start` may create what a unit lacks so far.
-        let site = plan.hook.site.as_ref();
-        if site.is_some_and(|site| site.before_start.is_some()) {
+        if plan.has_before_start() {
             return Ok(());
         }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use oxetcd_fleet::history::HistoryEntry;
 use oxetcd_fleet::rollout::Phase;
 use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
@@ -222,6 +223,23 @@ impl RenderRecord {
         self.site.needs_only_reload = false;
         self.site.has_failed_undo = false;
         self.services.clear();
+    }
+
+    /// Returns the index up to which the hook has passed with `changes`, which are newest first.
+    pub(crate) fn find_passed_index(&self, changes: &[HistoryEntry]) -> u64 {
+        let index = self.index;
+        let next = changes.iter().rfind(|change| change.index > index);
+        let (Some(next), Some(passed)) = (next, &self.hook) else {
+            return index;
+        };
+
+        // A v2 change spans several indices, and the hook may have recorded one of the earlier ones.
+        let mut written = next.keys.iter().filter_map(|diff| diff.after.as_deref());
+        if written.any(|text| text == passed.text.as_bytes()) {
+            next.index
+        } else {
+            index
+        }
     }
 
     pub(crate) fn has_rolled_back(&self) -> bool {

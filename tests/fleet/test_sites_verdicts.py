@@ -94,6 +94,32 @@ def test_a_cancelled_and_reverted_change_reaches_no_further_host(site, number, g
     assert [host.read("/srv/shop") for host in site.hosts.values()] == ["one"] * 3
 
 
+def test_a_revert_that_only_repeats_prepare_changes_the_host(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["tools"]}})
+    site.write_service("tools", {"/srv/tools": "one"}, prepare=to_step("prepare", "one"))
+    site.apply()
+    host.take_steps()
+    (site.home / "gate").touch()
+
+    with ThreadPoolExecutor() as pool:
+        try:
+            gated = f"touch {site.home}/reached; while test -e {site.home}/gate; do sleep 0.1; done"
+            site.write_service("tools", {"/srv/tools": "one"}, prepare=gated)
+            interrupt_apply(site, signal.SIGTERM)
+            cancelled = find_last_change(site)["id"]
+
+            site.write_service("tools", {"/srv/tools": "one"}, prepare=to_step("prepare", "one"))
+            revert = pool.submit(site.apply)
+            wait_for(lambda: read_outcome(site, cancelled).get("result") == "reverted", "the change ends")
+        finally:
+            (site.home / "gate").unlink()
+        assert revert.result() == {"w1": "changed"}
+
+    assert host.take_steps() == ["prepare one"]
+
+
 def test_a_fault_after_a_success_names_the_change_and_its_undo(site):
     write_version(site, "one", "leaks")
     change = site.read_json("apply", ".")["change"]["id"]

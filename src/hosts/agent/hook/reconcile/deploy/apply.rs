@@ -79,6 +79,8 @@ pub(crate) struct Change {
     pub(crate) is_forced: bool,
     /// Whether the command runs for files and settings that have passed before, as in a restart.
     pub(crate) is_repetition: bool,
+    /// Whether the change needs packages, users or a `prepare` that have not passed on this host.
+    pub(crate) needs_preparation: bool,
     /// The rendered files that are not written, because another program has edited them on disk and
     /// the hook sets `drift: report`.
     pub(crate) edited: Vec<Rendered>,
@@ -251,6 +253,7 @@ impl Applier {
             tree,
             is_forced: false,
             is_repetition: false,
+            needs_preparation: self.plan.must_prepare(&self.record),
             is_partial,
             has_key_changes,
             digests,

@@ -4,7 +4,6 @@ use tokio::time::timeout;
 
 use oxetcd_client::Client;
 use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::steps::predict_steps;
 
 use crate::hook::reconcile::deploy::Change;
 use crate::hook::reconcile::plan::StatePlan;
@@ -20,7 +19,7 @@ impl RenderRecord {
             plan.forget_owed_restart();
         }
 
-        if !change.is_repetition && self.has_effect(&plan.hook) {
+        if !change.is_repetition && self.has_effect(&plan.hook, change) {
             self.site.acted_at = change.index;
         } else if self.has_other_history(client, change.index) {
             self.site.acted_at = 0;
@@ -62,13 +61,12 @@ impl RenderRecord {
 
     /// Returns whether a pending change has written or run anything. An edit can call for the command of a
     /// service that has none, as when it drops the last start command.
-    fn has_effect(&self, hook: &Hook) -> bool {
-        let site = &self.site;
+    fn has_effect(&self, hook: &Hook, change: &Change) -> bool {
         let is_idle = hook.words.is_empty()
-            && site.changed_paths.is_empty()
-            && site.new_packages.is_empty()
-            && site.reversals.is_empty()
-            && !predict_steps(self.parse_hook().as_ref(), hook, &[]).prepare;
+            && self.working.is_empty()
+            && self.site.changed_paths.is_empty()
+            && self.site.reversals.is_empty()
+            && !change.needs_preparation;
         self.is_command_pending && !is_idle
     }
 }

@@ -105,7 +105,15 @@ pub(super) async fn find_for_hook(client: &Client, plan: &StatePlan, index: u64)
     {
         return find_undo_in_site(client, site, service).await.ok()?;
     }
-    find_in_keys(client, plan, index).await.ok()?
+
+    let last = fetch_last_of_hook(client, plan).await.ok()??;
+    let undo = find_undo(client, &last, index).await.ok()?;
+
+    // The history lacks the edits of a hook file. A path that leaves such a hook after it has
+    // applied a manual undo is no part of that undo.
+    let is_local_edit =
+        plan.hook.source.is_none() && last.index <= RenderRecord::peek(&plan.state).index;
+    undo.filter(|undo| undo.is_automatic || !is_local_edit)
 }
 
 /// Returns the undo that the keys at `index` add to those at `passed`, unless it restores a change
@@ -141,24 +149,6 @@ pub(super) async fn find_reversal(
         return Ok(None);
     }
     find_undo(client, &last, index).await
-}
-
-/// Calls [`find_undo`] for the last change of a running hook's keys or definition.
-async fn find_in_keys(
-    client: &Client,
-    plan: &StatePlan,
-    index: u64,
-) -> Result<Option<Undo>, HistoryError> {
-    let Some(last) = fetch_last_of_hook(client, plan).await? else {
-        return Ok(None);
-    };
-    let undo = find_undo(client, &last, index).await?;
-
-    // The history lacks the edits of a hook file. A path that leaves such a hook after it has
-    // applied a manual undo is no part of that undo.
-    let is_local_edit =
-        plan.hook.source.is_none() && last.index <= RenderRecord::peek(&plan.state).index;
-    Ok(undo.filter(|undo| undo.is_automatic || !is_local_edit))
 }
 
 /// Fetches the last recorded change of a running hook's keys or definition.

@@ -30,6 +30,7 @@ use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::site::balancer::{Balancer, Installed};
 use crate::hook::reconcile::site::inputs::BalancerInputs;
 use crate::hook::reconcile::storage::backup;
+use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::reconcile::storage::record::{RecordFile, RenderRecord};
 use crate::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all};
 use crate::hook::shutdown::Stage;
@@ -60,6 +61,8 @@ pub(crate) struct Change {
     pub(crate) index: u64,
     /// The digest of the watched keys. Empty for a hook with templates.
     tree: String,
+    /// The digest by which a rollout identifies the keys.
+    pub(crate) state: String,
     /// The digest of each rendered file, by destination.
     pub(crate) digests: BTreeMap<PathBuf, String>,
     /// The paths that are removed because the hook no longer names them.
@@ -67,12 +70,11 @@ pub(crate) struct Change {
     /// The pruned paths at which an undo restores what the hook has displaced.
     pub(crate) restored: BTreeSet<PathBuf>,
     is_partial: bool,
-    /// Whether the watched keys have changed. Used only for a hook without templates.
-    has_key_changes: bool,
     pub(crate) new: Vec<NewFile>,
     /// A log line for each file whose content changes.
     lines: Vec<String>,
-    /// Whether the service must load a changed path. Hand-written announcers are no part of the service.
+    /// Whether the service must load a changed path, or the changed keys of a hook without templates.
+    /// Hand-written announcers are no part of the service.
     alters_service: bool,
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
     /// Whether the hook's command runs even if no file or key has changed.
@@ -96,6 +98,8 @@ pub(crate) struct Change {
     /// The units and announcers whose files are pruned, and which would otherwise keep running.
     pub(crate) obsolete_units: Vec<String>,
     deferred: Option<DeferredWork>,
+    /// A copy of the new files for a later rollback.
+    pub(crate) captured: Option<FileSet>,
 }
 
 impl Change {
@@ -108,7 +112,7 @@ impl Change {
     }
 
     pub(crate) fn needs_command(&self) -> bool {
-        self.is_forced || self.has_key_changes || self.alters_service
+        self.is_forced || self.alters_service
     }
 
     /// Returns whether the content of any path changes.
@@ -195,6 +199,7 @@ impl Applier {
         let Prepared {
             index,
             tree,
+            state,
             files,
             is_missing,
             is_partial,
@@ -246,16 +251,16 @@ impl Applier {
         });
         Ok(Change {
             lines: lines.collect(),
-            alters_service: self.alters_service(&changed, &new),
+            alters_service: has_key_changes || self.alters_service(&changed, &new),
             inputs,
             obsolete_units: self.list_obsolete_units(&pruned, &restored, &changed),
             index,
             tree,
+            state,
             is_forced: false,
             is_repetition: false,
             needs_preparation: self.plan.must_prepare(&self.record),
             is_partial,
-            has_key_changes,
             digests,
             pruned,
             restored,
@@ -264,6 +269,7 @@ impl Applier {
             installed: None,
             service_lock: None,
             deferred: None,
+            captured: None,
         })
     }
 

@@ -6,13 +6,13 @@ use tokio::time::{sleep, timeout};
 
 use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
-use oxetcd_hookfile::wanted::Rendered;
 
 use super::{Applier, ApplyError, Change, in_thread};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::{NewFile, write_new};
 use crate::hook::reconcile::plan::FilePlan;
+use crate::hook::reconcile::rendering::prepare::Prepared;
 
 /// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After
 /// this time, a hook proceeds without the lock, to avoid a deadlock.
@@ -50,13 +50,16 @@ impl Applier {
         Ok(())
     }
 
-    /// Runs the templates' `check` commands on copies of the files that `change` does not touch.
-    /// This is needed after an edit of the hook, which may have added or changed checks.
-    pub(crate) async fn check_unchanged(
-        &self,
-        mut files: Vec<Rendered>,
-        change: &Change,
-    ) -> Result<(), ApplyError> {
+    /// Writes the new files beside the old ones, and runs their checks.
+    pub(crate) async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        if !self.plan.is_untried(&self.record) {
+            return self.write_and_check(prepared).await;
+        }
+
+        // The hook has a new definition that has not succeeded on this host yet. Its checks might
+        // be different, so run them on copies of the unchanged files too.
+        let mut files = prepared.files.clone().unwrap_or_default();
+        let change = self.write_and_check(prepared).await?;
         files.retain(|file| {
             let item = self.plan.find_exact_item(&file.dest);
             let has_check = item.is_some_and(|item| item.check.is_some());
@@ -64,7 +67,8 @@ impl Applier {
         });
 
         let copies: Vec<NewFile> = in_thread(move || files.iter().map(write_new).collect()).await?;
-        self.check_each(&copies).await
+        Box::pin(self.check_each(&copies)).await?;
+        Ok(change)
     }
 
     /// Runs the hook's `check`, if it has one, against the files already on disk.
@@ -120,7 +124,8 @@ impl Applier {
 
     async fn run_check(&self, spec: CommandSpec) -> Result<(), Outcome> {
         self.runner.output.begin_step(TurnStep::Check);
-        self.runner.execute(spec).await
+        self.runner.output.take();
+        self.runner.run(spec).await
     }
 
     /// Takes an exclusive lock that serializes all hooks whose `check` runs the same program, such

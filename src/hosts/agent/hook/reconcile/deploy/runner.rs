@@ -34,12 +34,6 @@ pub(crate) struct CommandRunner {
 }
 
 impl CommandRunner {
-    /// Runs a command, whose output replaces that of the last one.
-    pub(crate) async fn execute(&self, spec: CommandSpec) -> Result<(), Outcome> {
-        self.output.take();
-        self.run(spec).await
-    }
-
     /// Runs a command, and adds to the output.
     pub(crate) async fn run(&self, spec: CommandSpec) -> Result<(), Outcome> {
         self.run_in(None, spec).await

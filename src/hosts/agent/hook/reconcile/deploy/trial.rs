@@ -113,7 +113,6 @@ impl Applier {
     /// and owners, but does not run the hook's command.
     pub(crate) async fn adopt(&mut self, prepared: Prepared) -> Result<(), ApplyError> {
         self.refresh_context();
-        let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() || change.has_new_content() {
             // A file now differs from `prepared`, although it matched a moment ago, so another
@@ -123,8 +122,8 @@ impl Applier {
         }
 
         self.replace(&mut change).await?;
-        let files = self.capture(&change, &state).await?;
-        self.pass(change, files).await
+        self.capture(&mut change).await?;
+        self.pass(change).await
     }
 
     /// Saves the files that a rollback of `change` would restore, and reserves their disk space.
@@ -173,25 +172,8 @@ impl Applier {
         Ok(change)
     }
 
-    /// Writes the new files beside the old ones, and runs their checks.
-    pub(crate) async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
-        if !self.plan.is_untried(&self.record) {
-            return self.write_and_check(prepared).await;
-        }
-
-        // The hook has a new definition that has not succeeded on this host yet. Its checks might
-        // be different, so run them on the unchanged files too.
-        let files = prepared.files.clone().unwrap_or_default();
-        let change = self.write_and_check(prepared).await?;
-        Box::pin(self.check_unchanged(files, &change)).await?;
-        Ok(change)
-    }
-
-    pub(crate) async fn pass(
-        &mut self,
-        change: Change,
-        files: Option<FileSet>,
-    ) -> Result<(), ApplyError> {
+    pub(crate) async fn pass(&mut self, mut change: Change) -> Result<(), ApplyError> {
+        let files = change.captured.take();
         self.good = GoodFiles {
             unsaved: files.filter(|files| files.is_recorded_in(&self.record)),
             ..GoodFiles::default()
@@ -235,15 +217,11 @@ impl Applier {
         .await
     }
 
-    /// Reads the current output files, to keep them for a later rollback. Returns `None` if
+    /// Reads the current output files into `change`, to keep them for a later rollback. Does nothing if
     /// rollback is disabled.
-    pub(crate) async fn capture(
-        &self,
-        change: &Change,
-        state: &str,
-    ) -> Result<Option<FileSet>, ApplyError> {
+    pub(crate) async fn capture(&self, change: &mut Change) -> Result<(), ApplyError> {
         if !self.plan.rolls_back {
-            return Ok(None);
+            return Ok(());
         }
 
         let mut files = self.on_disk(|plan, _| FileSet::capture(plan)).await?;
@@ -265,10 +243,11 @@ impl Applier {
             };
             // A balancer keeps no older files, because they list instances that may be gone.
             if self.balancer.is_none() {
-                files.follow(previous, state);
+                files.follow(previous, &change.state);
             }
         }
-        Ok(Some(files))
+        change.captured = Some(files);
+        Ok(())
     }
 
     /// Returns the files that a rollback restores.

@@ -21,7 +21,6 @@ use crate::hook::reconcile::setup::owed_starts::OwedStarts;
 use crate::hook::reconcile::setup::start_owed_units;
 use crate::hook::reconcile::site::balancer::Installed;
 use crate::hook::reconcile::site::overwrite::note_prepared_files;
-use crate::hook::reconcile::storage::good::FileSet;
 use crate::hook::shutdown::{Stage, run_until};
 use crate::hook::status;
 use crate::hook::step_log::TrialStyle;
@@ -30,42 +29,34 @@ use crate::hook::step_log::TrialStyle;
 #[derive(Default)]
 struct Work {
     activation: Option<Box<Activation>>,
-    staged: Option<Staged>,
+    staged: Option<Change>,
+    /// The digest of the staged files and the settings.
+    digest: String,
     /// Whether the checks that need the new files in place wait for the withdrawal.
     is_check_deferred: bool,
     /// Whether the trial has reached the commands that no rollback reverses.
     has_begun_prepare: bool,
 }
 
-struct Staged {
-    change: Change,
-    /// The digest of the keys.
-    state: String,
-    /// The digest of the files and settings.
-    digest: String,
-    /// A copy of the new files for a later rollback.
-    files: Option<FileSet>,
-}
-
 impl Work {
-    fn staged(&mut self) -> &mut Staged {
+    fn staged(&mut self) -> &mut Change {
         self.staged.as_mut().expect("the files are staged first")
     }
 
     async fn install(&mut self, applier: &mut Applier) -> Result<(), ApplyError> {
-        let staged = self.staged();
-        if staged.change.has_new_content() {
+        let change = self.staged();
+        if change.has_new_content() {
             applier.runner.output.begin_step(TurnStep::Files);
         }
-        applier.replace(&mut staged.change).await?;
-        applier.log_written(&staged.change);
+        applier.replace(change).await?;
+        applier.log_written(change);
 
         // Copy the files for a later rollback now, because other programs may change them while the
         // command runs.
-        staged.files = applier.capture(&staged.change, &staged.state).await?;
+        applier.capture(change).await?;
 
-        let service_lock = staged.change.service_lock.take();
-        let obsolete_units = staged.change.obsolete_units.clone();
+        let service_lock = change.service_lock.take();
+        let obsolete_units = change.obsolete_units.clone();
         if let Some(activation) = &mut self.activation {
             activation.service_lock = service_lock;
             activation.obsolete_units = obsolete_units;
@@ -89,13 +80,13 @@ impl Work {
             applier.warn_on_error(settling.await);
         }
 
-        let mut staged = self.staged.take().expect("the files are staged first");
+        let mut change = self.staged.take().expect("the files are staged first");
         if applier.balancer.is_some() {
             // The files may list other instances than when they were installed.
-            staged.files = applier.capture(&staged.change, &staged.state).await?;
+            applier.capture(&mut change).await?;
         }
 
-        match applier.pass(staged.change, staged.files).await {
+        match applier.pass(change).await {
             // If the hook's state cannot be saved, log a warning instead of failing the change. The
             // service is healthy, and the save is retried later.
             Err(error) if applier.plan.is_guarded() => {
@@ -200,15 +191,13 @@ impl Executor {
                 let result = Box::pin(self.run_prepare(trial)).await;
                 result.and(note_prepared_files(&self.applier.plan).await)?;
             }
-            Step::Stage => work.staged = Some(self.stage(trial).await?),
+            Step::Stage => self.stage(trial, work).await?,
             Step::KeepGoodFiles => {
                 let proven = trial.terms.proven.as_deref();
-                applier
-                    .keep_good_files(&work.staged().change, proven)
-                    .await?;
+                applier.keep_good_files(work.staged(), proven).await?;
             }
             Step::Check => {
-                work.staged().change.is_forced = trial.terms.is_forced;
+                work.staged().is_forced = trial.terms.is_forced;
                 // Withdraw a site's instance first, because it may read its files for each request.
                 work.is_check_deferred = applier.plan.is_service()
                     && applier.plan.withholds()
@@ -329,13 +318,12 @@ impl Executor {
         Ok(())
     }
 
-    async fn stage(&mut self, trial: &mut Trial) -> Result<Staged, ApplyError> {
+    async fn stage(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
         let prepared = self.prepared.clone().expect("a change has rendered files");
         let applier = &mut self.applier;
         // A command that ran before a restart was requested does not count for that restart.
         let restart = trial.terms.restart.as_deref().unwrap_or_default();
-        let digest = applier.plan.digest_try(&prepared.digest) + restart;
-        let state = prepared.state.clone();
+        work.digest = applier.plan.digest_try(&prepared.digest) + restart;
 
         let holding = applier.record.holding.take();
         applier.good.proven = None;
@@ -360,14 +348,10 @@ impl Executor {
             // A new service must start its units and run its start commands, even if no file changes.
             found.untried = UntriedSteps::Command;
         }
-        found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
+        found.was_interrupted = holding.as_ref() == Some(&work.digest) && change.new.is_empty();
         found.has_checked_all = change.has_checked_every_file(&applier.plan);
-        Ok(Staged {
-            change,
-            state,
-            digest,
-            files: None,
-        })
+        work.staged = Some(change);
+        Ok(())
     }
 
     /// Discards the staged files if they are no longer wanted, and returns the unchanged instance to its balancers.
@@ -389,7 +373,7 @@ impl Executor {
 
     /// Runs the checks that need the new files in place.
     async fn run_checks(&self, work: &mut Work) -> Result<(), ApplyError> {
-        let change = &mut work.staged().change;
+        let change = work.staged();
         self.applier.check_together(change).await?;
         if let Some(prepared) = &self.prepared
             && let Ok(files) = &prepared.files
@@ -419,7 +403,7 @@ impl Executor {
         if trial.kind == TrialKind::Checks {
             return Ok(());
         }
-        let Some(Staged { change, .. }) = &work.staged else {
+        let Some(change) = &work.staged else {
             return self.applier.plan_units(None).await;
         };
 
@@ -452,7 +436,7 @@ impl Executor {
         if self.applier.balancer.is_some() {
             work.staged = None;
             self.refresh_edit().await?;
-            work.staged = Some(self.stage(trial).await?);
+            self.stage(trial, work).await?;
             if trial.findings.has_changes {
                 return Err(ApplyError::Postponed(String::from(
                     "the files have changed during the checks",
@@ -533,7 +517,7 @@ impl Executor {
             && trial.can_resume(&activation.turn)
             && self.preparer().sync_turn().await.is_ok()
         {
-            self.applier.record.holding = Some(work.staged().digest.clone());
+            self.applier.record.holding = Some(work.digest.clone());
             // Ignore a failed save. At worst, the command runs again when the hook restarts.
             let _ = self.applier.save().await;
         }

@@ -7,12 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Method;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{HOST, HeaderValue};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio::time::{timeout, timeout_at};
 
 use oxetcd_base::cluster::Address;
@@ -22,9 +18,9 @@ use oxetcd_fleet::report::{
     Items, LEGACY_ITEMS_BYTES_MAX, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS,
     to_json,
 };
-use oxetcd_system::net::http::{name_own_agent, root_cause};
+use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectOptions, open_duplex};
+use oxetcd_system::net::{ConnectOptions, ProxyRule};
 
 use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
@@ -51,12 +47,6 @@ const FINISH_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Publisher {
     /// The items, and the seconds for which they are valid.
     status: watch::Sender<(Items, u16)>,
-}
-
-/// A connection to the daemon whose end can be awaited, so that an idle process need not poll for it.
-struct DaemonLink {
-    sender: SendRequest<Full<Bytes>>,
-    task: JoinHandle<hyper::Result<()>>,
 }
 
 impl Publisher {
@@ -121,8 +111,7 @@ async fn publish(
                 retired: Vec::new(),
                 items,
             };
-            let pushing = push_again(connection.take(), socket, &push);
-            connection = timeout(INTERVAL, pushing).await.ok().flatten();
+            let _ = timeout(INTERVAL, deliver(socket, &mut connection, push)).await;
         }
         if ttl == 0 {
             return;
@@ -130,115 +119,81 @@ async fn publish(
 
         tokio::select! {
             change = changes.changed() => is_open = change.is_ok(),
-            () = wait_until_due(&mut connection, interval) => {}
+            () = wait_until_due(connection.as_mut(), interval) => {}
         }
     }
 }
 
 /// Waits until an unchanged status must be repeated. A restarted daemon needs it within `INTERVAL`.
-async fn wait_until_due(connection: &mut Option<DaemonLink>, interval: Duration) {
-    if let Some(open) = connection {
-        let has_closed = timeout_at(next_tick(interval), &mut open.task)
-            .await
-            .is_ok();
-        if !has_closed {
-            return;
-        }
+async fn wait_until_due(connection: Option<&mut Connection>, interval: Duration) {
+    let due = next_tick(interval);
+    let is_connected = match connection {
+        Some(connection) => timeout_at(due, connection.closed()).await.is_err(),
+        None => false,
+    };
+    if !is_connected {
+        wait_for_tick(INTERVAL).await;
     }
-
-    *connection = None;
-    wait_for_tick(INTERVAL).await;
 }
 
-/// Pushes a status on the connection of the last push or, if that fails, on a new one. Returns the connection for the next.
-async fn push_again(last: Option<DaemonLink>, socket: &Address, push: &Push) -> Option<DaemonLink> {
-    let json = Bytes::from(to_json(push));
-    if let Some(connection) = last
-        && let Some(connection) = push_on(connection, json.clone()).await
-    {
-        return Some(connection);
+/// Pushes a status on the `kept` connection or, if that fails, on a new one.
+async fn deliver(
+    socket: &Address,
+    kept: &mut Option<Connection>,
+    mut push: Push,
+) -> io::Result<()> {
+    if kept.is_some() && put_status(socket, kept, &push).await.is_ok() {
+        return Ok(());
     }
+    let Err(error) = put_status(socket, kept, &push).await else {
+        return Ok(());
+    };
 
-    if let Some(connection) = push_on(connect(socket).await.ok()?, json).await {
-        return Some(connection);
+    // Cut the status to the size that a daemon before 0.5.0 keeps.
+    let whole = push.items.clone();
+    push.items.shrink_to(LEGACY_ITEMS_BYTES_MAX);
+    if push.items == whole {
+        return Err(error);
     }
-
-    let smaller = encode_for_older_daemon(push)?;
-    push_on(connect(socket).await.ok()?, smaller.into()).await
+    put_status(socket, kept, &push).await
 }
 
-/// Cuts a status to the size that a daemon before 0.5.0 keeps. Returns `None` if it fits as it is.
-fn encode_for_older_daemon(push: &Push) -> Option<Vec<u8>> {
-    let mut items = push.items.clone();
-    items.shrink_to(LEGACY_ITEMS_BYTES_MAX);
-    if items == push.items {
-        return None;
-    }
-
-    Some(to_json(&Push {
-        source: push.source.clone(),
-        ttl: push.ttl,
-        retired: push.retired.clone(),
-        items,
-    }))
-}
-
-async fn connect(socket: &Address) -> io::Result<DaemonLink> {
+async fn connect(socket: &Address) -> io::Result<Connection> {
     let options = ConnectOptions {
         timeout: INTERVAL,
         keepalive: None,
     };
-    let stream = open_duplex(socket, &Connector::default(), options).await?;
-
-    let opened = handshake(TokioIo::new(stream)).await;
-    let (sender, driver) = opened.map_err(io::Error::other)?;
-    let task = tokio::spawn(driver);
-    Ok(DaemonLink { sender, task })
+    let opened = Connection::open(socket, &Connector::default(), &ProxyRule::Direct, options).await;
+    opened.map_err(Into::into)
 }
 
-/// Sends a request, and returns the status and the body of the response.
+/// Sends a request, and returns the status and the body of the response. Reuses the `kept`
+/// connection, and keeps a connection only after a success.
 async fn exchange(
-    sender: &mut SendRequest<Full<Bytes>>,
-    mut request: hyper::Request<Full<Bytes>>,
+    socket: &Address,
+    kept: &mut Option<Connection>,
+    request: hyper::Request<Full<Bytes>>,
 ) -> io::Result<(u16, Bytes)> {
-    let host = HeaderValue::from_static("localhost");
-    request.headers_mut().insert(HOST, host);
-    name_own_agent(&mut request);
+    let mut connection = match kept.take() {
+        Some(connection) => connection,
+        None => connect(socket).await?,
+    };
+    let response = connection.send(request).await.map_err(io::Error::other)?;
 
-    sender.ready().await.map_err(io::Error::other)?;
-    let sent = sender.send_request(request).await;
-    let response = sent.map_err(|error| io::Error::other(root_cause(&error).to_string()))?;
-
-    let status = response.status().as_u16();
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await;
-    Ok((status, body.map_err(io::Error::other)?.to_bytes()))
-}
-
-/// Pushes a status, and returns the connection if the daemon has accepted the status.
-async fn push_on(mut connection: DaemonLink, json: Bytes) -> Option<DaemonLink> {
-    let request = hyper::Request::put(STATUS_PATH)
-        .body(Full::new(json))
-        .ok()?;
-
-    match exchange(&mut connection.sender, request).await {
-        Ok((200..300, _)) => Some(connection),
-        Ok(_) | Err(_) => None,
+    let status = response.status();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
+    let body = body.collect().await.map_err(io::Error::other)?;
+    if status.is_success() {
+        *kept = Some(connection);
     }
+    Ok((status.as_u16(), body.to_bytes()))
 }
 
 /// Pushes a status once.
-pub async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
+pub async fn push(endpoints: &[Address], push: Push) -> io::Result<()> {
     let socket = LocalDaemon::find(endpoints).socket();
     let socket = socket.ok_or_else(unknown_socket)?;
-    let response = put_status(&socket, to_json(push)).await;
-    if response.is_err()
-        && let Some(smaller) = encode_for_older_daemon(push)
-    {
-        return put_status(&socket, smaller).await;
-    }
-    response
+    deliver(&socket, &mut None, push).await
 }
 
 /// Tells the daemon that the stopped announcer of `service` will not return.
@@ -251,7 +206,7 @@ pub async fn report_retirement(client: &Client, service: &str) -> io::Result<()>
         retired: vec![service.to_owned()],
         items: Items::default(),
     };
-    put_status(&socket, to_json(&push)).await
+    deliver(&socket, &mut None, push).await
 }
 
 /// Reads the report of this host from its daemon, without the statuses of the hooks.
@@ -276,7 +231,7 @@ async fn read_json<T: DeserializeOwned>(
 ) -> io::Result<T> {
     let socket = client.local_daemon().find_report_socket(client).await;
     let socket = socket.ok_or_else(unknown_socket)?;
-    let json = send_within(limit, &socket, Method::GET, path, Vec::new()).await?;
+    let json = send_within(limit, &socket, &mut None, Method::GET, path, Vec::new()).await?;
     Ok(serde_json::from_slice(&json)?)
 }
 
@@ -286,8 +241,20 @@ fn unknown_socket() -> io::Error {
     ))
 }
 
-async fn put_status(socket: &Address, json: Vec<u8>) -> io::Result<()> {
-    send_within(INTERVAL, socket, Method::PUT, STATUS_PATH, json).await?;
+async fn put_status(
+    socket: &Address,
+    kept: &mut Option<Connection>,
+    push: &Push,
+) -> io::Result<()> {
+    send_within(
+        INTERVAL,
+        socket,
+        kept,
+        Method::PUT,
+        STATUS_PATH,
+        to_json(push),
+    )
+    .await?;
     Ok(())
 }
 
@@ -295,6 +262,7 @@ async fn put_status(socket: &Address, json: Vec<u8>) -> io::Result<()> {
 async fn send_within(
     limit: Duration,
     socket: &Address,
+    kept: &mut Option<Connection>,
     method: Method,
     path: &str,
     body: Vec<u8>,
@@ -303,9 +271,8 @@ async fn send_within(
     *request.method_mut() = method;
     *request.uri_mut() = hyper::Uri::try_from(path).map_err(io::Error::other)?;
 
-    let exchanging = async { exchange(&mut connect(socket).await?.sender, request).await };
     let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));
-    let (status, body) = timeout(limit, exchanging)
+    let (status, body) = timeout(limit, exchange(socket, kept, request))
         .await
         .unwrap_or_else(|_| Err(io::Error::other("waiting for the answer timed out")))
         .map_err(|error| io::Error::new(io::ErrorKind::NotConnected, failed(&error.to_string())))?;

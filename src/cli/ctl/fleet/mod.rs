@@ -59,7 +59,7 @@ pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         items,
     };
     session::block_on(global.total_timeout, async {
-        let pushed = report::push(&global.members, &push).await;
+        let pushed = report::push(&global.members, push).await;
         pushed.map_err(|error| Exit::unreachable(error.to_string()))
     })
 }

@@ -35,7 +35,7 @@ pub const AS_HOST: (HeaderName, HeaderValue) = (
 pub struct Connection {
     sender: SendRequest<Full<Bytes>>,
     server: Address,
-    /// The task that does the IO; none after an error.
+    /// The task that does the IO; none once it has been awaited.
     task: Option<JoinHandle<hyper::Result<()>>>,
     /// Whether a request was sent on it.
     is_used: bool,
@@ -156,6 +156,14 @@ impl Connection {
 
     pub(super) fn is_ready_for(&self, server: &Address) -> bool {
         self.server == *server && self.sender.is_ready()
+    }
+
+    /// Waits until the connection has ended. It is cancel safe.
+    pub async fn closed(&mut self) {
+        if let Some(task) = &mut self.task {
+            let _ = task.await;
+        }
+        self.task = None;
     }
 
     /// Returns whether the connection has ended.

@@ -64,9 +64,16 @@ impl LocalService {
 
     /// Returns whether this service is in `keys`, a list of service keys from the cluster's records.
     pub(crate) fn is_among(&self, keys: &[String]) -> bool {
-        let recorded = to_service_keys(&[std::slice::from_ref(&self.name)]);
-        recorded.iter().any(|key| keys.contains(key))
+        contains_key(keys, &self.name)
     }
+}
+
+/// Normalizes `key` to the form in which the cluster records service keys, and returns whether
+/// `recorded` contains it.
+pub(crate) fn contains_key(recorded: &[String], key: &str) -> bool {
+    to_service_keys(&[&[key.to_owned()]])
+        .iter()
+        .any(|key| recorded.contains(key))
 }
 
 /// A service's progress towards being announced again after a reboot.
@@ -75,28 +82,26 @@ impl LocalService {
 /// maximum of their states.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServiceReturn {
-    /// The service has no running announcer.
+    /// The service has no announcer, or only one that has stopped or is stopping.
     Stopped,
-    Stopping,
     Complete,
     /// The service would be announced if the host were not drained.
     Drained,
     /// The service is announced, but load balancers may not have picked it up yet.
     Settling,
-    /// The service is not announced. The text describes its announcer's status.
-    Missing(String),
+    /// The service is not announced.
+    Missing,
 }
 
 impl ServiceReturn {
     pub(crate) fn of(key: &str, services: &[Item]) -> Self {
         let announcers = services.iter().filter(|item| item.key_or_name() == key);
         let states = announcers.map(|item| match item.state.as_str() {
-            NOT_RUNNING => Self::Stopped,
-            STOPPING => Self::Stopping,
+            NOT_RUNNING | STOPPING => Self::Stopped,
             ANNOUNCED if item.is_settling => Self::Settling,
             ANNOUNCED => Self::Complete,
             _ if is_only_drained(item) => Self::Drained,
-            _ => Self::Missing(item.describe()),
+            _ => Self::Missing,
         });
         states.max().unwrap_or(Self::Stopped)
     }
@@ -224,11 +229,10 @@ mod tests {
 
     #[test]
     fn the_status_of_a_predecessor_does_not_complete_a_return() {
-        let starting = ServiceReturn::Missing(String::from("starting"));
         for (states, expected) in [
             ([NOT_RUNNING, ANNOUNCED], ServiceReturn::Complete),
             ([STOPPING, ANNOUNCED], ServiceReturn::Complete),
-            ([ANNOUNCED, "starting"], starting),
+            ([ANNOUNCED, "starting"], ServiceReturn::Missing),
         ] {
             let items = states.map(|state| Item::new("/web", state, Level::Ok));
             assert_eq!(ServiceReturn::of("/web", &items), expected);

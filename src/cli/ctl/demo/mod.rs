@@ -10,9 +10,9 @@ mod tour;
 use std::io::{self, IsTerminal};
 
 use clap::{ArgMatches, Command};
-use futures_util::future::select_all;
-use nix::sys::signal::Signal;
-use tokio::signal::unix::{SignalKind, signal};
+use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+
+use oxetcd_agent::lock::Signals;
 
 use crate::{Exit, GlobalOptions, session};
 use hosts::Host;
@@ -43,13 +43,13 @@ pub(crate) fn start() -> Result<(), Exit> {
 
 async fn present(programs: &Programs) -> Result<(), DemoError> {
     // Listen first, so that no signal can skip the removal of the sandbox.
-    let mut interruption = Box::pin(listen_for_signals()?);
+    let mut signals = Signals::of(&[SIGHUP, SIGINT, SIGQUIT, SIGTERM]).map_err(io::Error::other)?;
     let mut hosts = Host::reserve_all()?;
     let sandbox = Sandbox::create(programs, &hosts::list_endpoints(&hosts))?;
 
     let result = tokio::select! {
         result = tour::show(&sandbox, &mut hosts) => result,
-        signal = &mut interruption => Err(DemoError::Interrupted(signal)),
+        signal = signals.next() => Err(DemoError::Interrupted(signal)),
     };
     if let Err(DemoError::Unexpected(_)) = result {
         hosts::print_logs(&sandbox, &hosts);
@@ -58,27 +58,9 @@ async fn present(programs: &Programs) -> Result<(), DemoError> {
 
     if io::stdin().is_terminal() && io::stdout().is_terminal() {
         tour::invite(&sandbox, &hosts)?;
-        interruption.await;
+        signals.next().await;
     }
     Ok(())
-}
-
-/// Returns a future of the first signal that would have ended this process.
-fn listen_for_signals() -> io::Result<impl Future<Output = Signal>> {
-    let mut arrivals = Vec::new();
-    for kind in [
-        Signal::SIGHUP,
-        Signal::SIGINT,
-        Signal::SIGQUIT,
-        Signal::SIGTERM,
-    ] {
-        let mut listener = signal(SignalKind::from_raw(kind as i32))?;
-        arrivals.push(Box::pin(async move {
-            listener.recv().await;
-            kind
-        }));
-    }
-    Ok(async { select_all(arrivals).await.0 })
 }
 
 fn to_exit(error: DemoError) -> Exit {

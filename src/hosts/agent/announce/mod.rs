@@ -53,7 +53,7 @@ use oxetcd_base::util::tick::next_tick;
 use oxetcd_client::Client;
 use oxetcd_client::renewal::rely_on_renewals;
 use oxetcd_client::report::Publisher;
-use oxetcd_fleet::report::AnnouncerFacts;
+use oxetcd_fleet::report::{AnnouncerFacts, StopCause};
 use oxetcd_system::host::{stderr, systemd};
 
 use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
@@ -66,7 +66,6 @@ pub use self::settling::select_awaited;
 use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
 use self::status::AnnouncerStatus;
 pub use self::status::describe_follower;
-use self::stop::StopTrigger;
 use super::drain::DrainWatch;
 use super::health::{HealthFault, HealthTracker};
 use super::lock::Signals;
@@ -197,15 +196,15 @@ impl<'a> Service<'a> {
 
             // Publish the reason for the stop before the key is removed, so that the leader does
             // not mistake a requested stop for a failure of the service.
-            let trigger = StopTrigger::find(self.unit).await;
+            let cause = stop::find_cause(self.unit).await;
             parts
                 .status
-                .update_facts(|facts| facts.stop = Some(trigger.to_cause()));
-            if !matches!(trigger, StopTrigger::Unknown | StopTrigger::Shutdown) {
+                .update_facts(|facts| facts.stop = cause.or(Some(StopCause::Other)));
+            if !matches!(cause, None | Some(StopCause::Shutdown)) {
                 stop_job.notify_one();
             }
 
-            let limits = StopLimits::of(trigger, parts.leases.has_turn());
+            let limits = StopLimits::of(cause, parts.leases.has_turn());
             follower_deadline.set(Instant::now() + limits.followers);
             // Ask systemd for more time. Despite its name, `extend_start` also extends the stop timeout.
             systemd::extend_start(limits.followers + stop_delay + 2 * STOP_TIMEOUT);
@@ -329,15 +328,15 @@ struct StopLimits {
 }
 
 impl StopLimits {
-    fn of(trigger: StopTrigger, is_in_turn: bool) -> Self {
+    fn of(cause: Option<StopCause>, is_in_turn: bool) -> Self {
         // If the service has already exited, do not wait for load balancers or for a cluster outage
         // to end. Requests to the service fail anyway, and waiting would delay its restart by
         // systemd.
-        if trigger == StopTrigger::ServiceEnded {
+        if cause == Some(StopCause::Other) {
             return Self::default();
         }
 
-        let outage = if is_in_turn && trigger != StopTrigger::Shutdown {
+        let outage = if is_in_turn && cause != Some(StopCause::Shutdown) {
             TURN_OUTAGE_TIMEOUT
         } else {
             Duration::ZERO

@@ -19,42 +19,19 @@ use crate::systemd::{Job, UnitState, list_jobs};
 /// delays the removal of the announced key.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StopTrigger {
-    Request,
-    Restart,
-    Shutdown,
-    /// The service, or a unit that it is bound to, has crashed or exited.
-    ServiceEnded,
-    /// The stop signal did not come from systemd, or systemd does not respond.
-    Unknown,
-}
+/// Asks systemd why this process, which announces the unit `service`, is being stopped.
+///
+/// Returns [`StopCause::Other`] if the service, or a unit that it is bound to, has crashed or exited.
+/// Returns `None` if the stop signal did not come from systemd, or systemd does not respond.
+pub(super) async fn find_cause(service: Option<&str>) -> Option<StopCause> {
+    let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let announcer = find_own_unit(&cgroups)?;
 
-impl StopTrigger {
-    /// Asks systemd why this process, which announces the unit `service`, is being stopped.
-    pub(super) async fn find(service: Option<&str>) -> Self {
-        let inquiry = async {
-            let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
-            let announcer = find_own_unit(&cgroups)?;
-            let jobs = list_jobs().await.ok()?;
-            classify(announcer, service, &jobs, UnitState::query).await
-        };
-
-        timeout(INQUIRY_TIMEOUT, inquiry)
-            .await
-            .ok()
-            .flatten()
-            .unwrap_or(Self::Unknown)
-    }
-
-    pub(super) fn to_cause(self) -> StopCause {
-        match self {
-            Self::Request => StopCause::Requested,
-            Self::Restart => StopCause::Restart,
-            Self::Shutdown => StopCause::Shutdown,
-            Self::ServiceEnded | Self::Unknown => StopCause::Other,
-        }
-    }
+    let inquiry = async {
+        let jobs = list_jobs().await.ok()?;
+        classify(announcer, service, &jobs, UnitState::query).await
+    };
+    timeout(INQUIRY_TIMEOUT, inquiry).await.ok()?
 }
 
 /// Determines why systemd is stopping the unit `announcer`. `query` returns the state of a unit.
@@ -63,17 +40,17 @@ async fn classify(
     service: Option<&str>,
     jobs: &[Job],
     query: impl AsyncFn(&str) -> Option<UnitState>,
-) -> Option<StopTrigger> {
+) -> Option<StopCause> {
     if find_job(jobs, "shutdown.target") == Some("start") {
-        return Some(StopTrigger::Shutdown);
+        return Some(StopCause::Shutdown);
     }
 
     let is_stopping = |unit: &str| matches!(find_job(jobs, unit), Some("stop" | "restart"));
-    let trigger = match find_job(jobs, announcer)? {
-        "stop" => StopTrigger::Request,
+    let cause = match find_job(jobs, announcer)? {
+        "stop" => StopCause::Requested,
         // Treat a queued start job as a restart. The announcer is already stopping, so the start
         // job must have replaced its stop job.
-        "restart" | "start" => StopTrigger::Restart,
+        "restart" | "start" => StopCause::Restart,
         _ => return None,
     };
 
@@ -89,7 +66,7 @@ async fn classify(
 
         let unit = query(&name).await?;
         if name != announcer && !unit.is_active() {
-            return Some(StopTrigger::ServiceEnded);
+            return Some(StopCause::Other);
         }
 
         if is_stopping(&name) {
@@ -97,7 +74,7 @@ async fn classify(
             unvisited.extend(unit.binds_to);
         }
     }
-    Some(trigger)
+    Some(cause)
 }
 
 /// Returns the type of the job for `unit`, such as "stop".
@@ -119,7 +96,7 @@ fn find_own_unit(cgroups: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::StopTrigger::{Request, Restart, ServiceEnded, Shutdown};
+    use super::StopCause::{Other, Requested, Restart, Shutdown};
     use super::*;
 
     /// The jobs and states are those of systemd 252, for an announcer that is bound to `web`, which is bound to `db`.
@@ -131,15 +108,15 @@ mod tests {
         let shutdown = "1 shutdown.target start waiting\n2 announcer stop running";
 
         for (jobs, web, db, expected) in [
-            (stop_both, "active", "active", Some(Request)),
-            (stop_alone, "active", "active", Some(Request)),
+            (stop_both, "active", "active", Some(Requested)),
+            (stop_alone, "active", "active", Some(Requested)),
             (restart_both, "active", "active", Some(Restart)),
             (shutdown, "active", "active", Some(Shutdown)),
-            (stop_alone, "failed", "active", Some(ServiceEnded)),
-            (stop_alone, "inactive", "active", Some(ServiceEnded)),
-            (stop_alone, "deactivating", "active", Some(ServiceEnded)),
-            (restart_both, "activating", "active", Some(ServiceEnded)),
-            (stop_both, "active", "failed", Some(ServiceEnded)),
+            (stop_alone, "failed", "active", Some(Other)),
+            (stop_alone, "inactive", "active", Some(Other)),
+            (stop_alone, "deactivating", "active", Some(Other)),
+            (restart_both, "activating", "active", Some(Other)),
+            (stop_both, "active", "failed", Some(Other)),
             ("", "active", "active", None),
         ] {
             let query = async |unit: &str| {

@@ -28,12 +28,10 @@ use super::tail::OutputTail;
 use super::unconfined;
 use super::user::User;
 use crate::inherit::set_environment;
+use crate::lock::CODE_SIGNALLED;
 
 /// The exit code that `timeout(1)` returns for a command that took too long.
 const CODE_TIMED_OUT: u8 = 124;
-
-/// The offset that a shell adds to a fatal signal's number to form the exit code.
-const CODE_SIGNALLED: i32 = 128;
 
 /// The environment variables that hold or point to this process's credentials. A command that runs
 /// as another user does not inherit them.

@@ -3,10 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use super::notify;
+use crate::lock::Signals;
 
 /// The time that a command has to exit after SIGTERM, before it gets SIGKILL.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
@@ -46,13 +46,12 @@ impl Shutdown {
     ///
     /// The system's error if a signal handler cannot be installed.
     pub fn listen() -> io::Result<Self> {
-        let mut interrupt = signal(SignalKind::interrupt())?;
-        let mut terminate = signal(SignalKind::terminate())?;
+        let mut signals = Signals::interrupts().map_err(io::Error::other)?;
         let (grace, grace_of_task) = watch::channel(GRACE);
         let (sender, stage) = watch::channel(Stage::Running);
 
         tokio::spawn(async move {
-            either(&mut interrupt, &mut terminate).await;
+            signals.next().await;
             notify::send_stopping();
             sender.send_replace(Stage::Stopping);
 
@@ -60,7 +59,7 @@ impl Shutdown {
             for (limit, next) in [(grace, Stage::Terminating), (KILL_AFTER, Stage::Killing)] {
                 // Advance to the next stage at the next signal or at the timeout, whichever comes
                 // first.
-                let _ = tokio::time::timeout(limit, either(&mut interrupt, &mut terminate)).await;
+                let _ = tokio::time::timeout(limit, signals.next()).await;
                 sender.send_replace(next);
             }
 
@@ -94,12 +93,5 @@ pub(super) async fn run_until<T>(
         biased;
         result = work => Some(result),
         _ = stage.wait_for(|stage| *stage >= last) => None,
-    }
-}
-
-async fn either(interrupt: &mut Signal, terminate: &mut Signal) {
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
     }
 }

@@ -26,16 +26,20 @@ pub struct Signals {
 impl Signals {
     /// Handles all fatal signals from now on. Real-time signals are reported as SIGTERM.
     pub fn fatal() -> Result<Self, LockError> {
-        let mut signals = Self::default();
-        signals.add(FATAL.map(|signal| signal as i32))?;
+        let mut signals = Self::of(&FATAL)?;
         signals.add(SIGRTMIN()..=SIGRTMAX())?;
         Ok(signals)
     }
 
     /// Handles SIGINT and SIGTERM from now on. Other signals keep their inherited disposition, so `nohup` still works.
     pub fn interrupts() -> Result<Self, LockError> {
+        Self::of(&[SIGINT, SIGTERM])
+    }
+
+    /// Handles the `listed` signals from now on.
+    pub fn of(listed: &[Signal]) -> Result<Self, LockError> {
         let mut signals = Self::default();
-        signals.add([SIGINT as i32, SIGTERM as i32])?;
+        signals.add(listed.iter().map(|signal| *signal as i32))?;
         Ok(signals)
     }
 

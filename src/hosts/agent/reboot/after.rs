@@ -13,10 +13,9 @@ use super::daemon::{Daemon, has_drain};
 use super::lock::Lock;
 use super::pending::{Pending, PendingFile};
 use super::plan::{After, Holder, Recovery};
-use super::withdrawal::contains_key;
 use super::{POLL_INTERVAL, Progress, RebootError, RebootFailure, RebootSession, limit, system};
 use crate::announce::describe_follower;
-use crate::services::ServiceReturn;
+use crate::services::{ServiceReturn, contains_key};
 
 /// The maximum wait for the services to be announced again after a cancelled reboot.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use oxetcd_fleet::report::{HOLDING, Item, Items};
-use oxetcd_fleet::rollout::to_service_keys;
 
 use crate::announce::describe_follower;
 use crate::lock::DRAIN_GRACE;
-use crate::services::may_be_announced;
+use crate::services::{contains_key, may_be_announced};
 
 /// The maximum wait for a drained host to withdraw its service announcements and release its locks.
 /// Any announcers and lock holders that remain after this time are stopped when the host shuts
@@ -95,14 +94,6 @@ impl DrainProgress {
             None => key.to_owned(),
         });
     }
-}
-
-/// Normalizes `key` to the form in which the cluster records service keys, and returns whether
-/// `recorded` contains it.
-pub(super) fn contains_key(recorded: &[String], key: &str) -> bool {
-    to_service_keys(&[&[key.to_owned()]])
-        .iter()
-        .any(|key| recorded.contains(key))
 }
 
 #[cfg(test)]

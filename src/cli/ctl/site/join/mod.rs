@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Command, ValueHint};
 use serde_json::{Map, json};
-use tokio::signal::unix::{SignalKind, signal};
 
+use oxetcd_agent::lock::{CODE_SIGNALLED, Signals};
 use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::report::view::Role;
@@ -318,14 +318,9 @@ fn list_warnings(plan: &HostPlan<'_>, cluster: &Cluster) -> Vec<String> {
 
 /// Waits for SIGINT or SIGTERM. Returns `None` if they cannot be caught.
 async fn wait_for_interruption() -> Option<Exit> {
-    let mut interrupt = signal(SignalKind::interrupt()).ok()?;
-    let mut terminate = signal(SignalKind::terminate()).ok()?;
-    let code = tokio::select! {
-        _ = interrupt.recv() => 130,
-        _ = terminate.recv() => 143,
-    };
+    let signal = Signals::interrupts().ok()?.next().await;
     Some(Exit::plain(
-        code,
+        u8::try_from(CODE_SIGNALLED + signal as i32).ok()?,
         "interrupted; a host finishes an installation that it has begun. Run this command again to continue",
     ))
 }

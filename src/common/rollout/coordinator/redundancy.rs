@@ -100,7 +100,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             // another host would not be recognized.
             // Also clear it once the instance passes its check alone, as a primary does.
             let runs_alone = instance.has_check
-                && instance.health == Health::Healthy
+                && instance.health.is_passing()
                 && instance.redundancy == Redundancy::Alone;
             if instance.had_peer
                 && (runs_alone || !has_peer(member, &members, Health::is_remembered))

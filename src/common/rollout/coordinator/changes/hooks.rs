@@ -430,6 +430,9 @@ impl<'a> KnownHook<'a> {
                     HookStage::Observing,
                     &format!("/{key} went down after the change"),
                 ),
+                None if self.is_down_between_turns(participant, since) => {
+                    self.because(HookStage::Observing, "its services are down")
+                }
                 None => self.at(HookStage::Applied),
             };
         }
@@ -444,6 +447,16 @@ impl<'a> KnownHook<'a> {
             return self.because(HookStage::Failed, &fault.reason);
         }
         self.rate_turn(rollout, participant, since)
+    }
+
+    /// Returns whether the host has had a turn after `since`, awaits another, and has no working service.
+    ///
+    /// Each grant ends the monitoring of the previous change. If the host then returns or rejects
+    /// that turn, only the health of its instances still shows the fault.
+    fn is_down_between_turns(&self, participant: &Participant, since: u64) -> bool {
+        participant.began_index > since
+            && matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected)
+            && self.fleet.state.availability(self.host, &participant.hook) == Availability::Down
     }
 
     /// Returns the key of a service instance that failed after the host applied a change. `since`

@@ -120,7 +120,7 @@ impl<'a> KnownHook<'a> {
             result = self.rate_removals();
         } else if result.stage == HookStage::Applied && progress.order.prunes {
             // Only the report tells of deferred removals, and it can be older than the steps.
-            let is_working = progress.failure.is_none() && progress.inability.is_none();
+            let is_working = self.result().failure.is_none() && progress.inability.is_none();
             let will_report = is_working || progress.is_of_former_cluster();
             if will_report && progress.applied <= since && !self.is_silent() {
                 result.stage = HookStage::Changing;

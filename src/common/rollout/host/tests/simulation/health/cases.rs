@@ -110,6 +110,8 @@ fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
 #[test]
 fn rare_situations_keep_the_promises() {
     for (seed, situation) in [
+        (18_635, "a primary moves just after it was announced"),
+        (21_905, "a host that stays down rejects a later change"),
         (41_255, "an old agent gets a bad template in a rollout"),
         (42_753, "a rejected change follows the loss of a service"),
         (43_826, "crash loops coincide for moments"),

@@ -94,6 +94,11 @@ fn a_change_waits_for_a_host_that_has_yet_to_start_the_service() {
     assert_promises(&[5097]);
 }
 
+#[test]
+fn a_change_waits_for_its_effects_while_a_report_shows_an_earlier_failure() {
+    assert_promises(&[23_869, 28_056]);
+}
+
 fn assert_promises(seeds: &[u64]) {
     for &seed in seeds {
         let mut world = World::new(seed);

@@ -4,7 +4,7 @@ use oxetcd_fleet::masking::Secrets;
 use oxetcd_template::site::VarValue;
 
 use super::diff::to_text;
-use super::model::{FileChange, Plan, PlanInput};
+use super::model::{Action, CommandKind, FileChange, Plan, PlanInput};
 use super::version::Keys;
 
 const REMARK: &str = "*** hides old text that may now be a secret";
@@ -66,6 +66,17 @@ pub(super) fn hide_values(plan: &mut Plan, known: &Secrets, is_any_unknown: bool
             }
             rewrite_removed_lines(file, |line| known.mask(line));
         }
+
+        // A service that leaves a host runs its stored check, which is old text too.
+        for command in &mut effect.commands {
+            if effect.action == Action::Remove && command.kind == CommandKind::Check {
+                command.text = if is_any_unknown {
+                    REMARK.to_owned()
+                } else {
+                    known.mask(&command.text)
+                };
+            }
+        }
     }
 }
 
@@ -99,7 +110,7 @@ pub(super) fn collect_values(secrets: &Keys, input: &PlanInput<'_>) -> Secrets {
 }
 
 fn rewrite_removed_lines(file: &mut FileChange, rewrite: impl Fn(&str) -> String) {
-    // The former health check is the only old text outside a diff that may have a password.
+    // The former health check is the only detail that may have a password.
     for detail in &mut file.details {
         let edit = detail.strip_prefix("health ");
         if let Some((old, new)) = edit.and_then(|edit| edit.rsplit_once(" -> ")) {

@@ -513,6 +513,14 @@ fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
         ("key = zqx\n", "pass: {{ password }}\n"),
         ("key = zqx\n", "key = {{ password or 'none' }}\n"),
         (
+            "{{ alias.root }}\nkey = zqx\n",
+            "{{ alias.root }}\npass: {{ alias.get('ann') }}\n",
+        ),
+        (
+            "{{ db.pass }}\nzqx\n",
+            "{{ db.pass }}\npass: {{ db.pass }}\n",
+        ),
+        (
             "{{ logins.root }}:zqx\n",
             "{{ logins.root }}:{{ logins.get('ann') }}\n",
         ),
@@ -548,6 +556,26 @@ fn a_value_that_moves_from_elsewhere_into_an_unknown_secret_is_not_shown() {
 
         let plan = format!("{:?}", fleet.plan());
         assert!(plan.contains("+port 2") && !plan.contains(CANARY), "{plan}");
+    }
+}
+
+#[test]
+fn the_check_of_a_service_that_leaves_a_host_shows_no_new_secret() {
+    let mut fleet = Fleet::new();
+    let settings = "restart: shop\nport: 80\ncheck: login";
+    fleet.write(SHOP, &format!("{settings} zqx1\nsecrets: [password]\n"));
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+
+    fleet.write(SHOP, &format!("{settings}\nsecrets: [password, token]\n"));
+    fleet.edit_site("w1, w2", "w1");
+    for (secrets, shown) in [
+        ("password: other", "*** hides"),
+        ("token: zqx1", "login ***"),
+    ] {
+        fleet.secrets = SuppliedSecrets::parse("secrets", secrets).expect("valid secrets");
+        let plan = format!("{:?}", fleet.plan());
+        assert!(plan.contains(shown) && !plan.contains(CANARY), "{plan}");
     }
 }
 

@@ -97,11 +97,18 @@ impl<'a> HostVersion<'a> {
         uses.into_iter().flat_map(|uses| &uses.secrets).collect()
     }
 
-    /// Returns whether a file uses the secret `name` in more places than in `old`.
+    /// Returns whether a file uses the secret `name`, or a variable made from it, in more places than in `old`.
     fn has_gained_use(self, old: HostVersion<'_>, path: &Path, name: &str) -> bool {
         let was_used = old.list_used_secrets(path).iter().any(|used| *used == name);
-        !was_used
-            || self.list_inputs(path).count_uses(name) > old.list_inputs(path).count_uses(name)
+        if !was_used {
+            return true;
+        }
+
+        let (before, after) = (old.list_inputs(path), self.list_inputs(path));
+        let aliases = after.list_aliases(name);
+        aliases
+            .iter()
+            .any(|alias| after.count_uses(alias) > before.count_uses(alias))
     }
 
     /// Lists the secrets of a file that are known to have another value in `old`.

@@ -42,14 +42,34 @@ impl TemplateInputs {
 
     /// Counts the word `name` in the tags of the template and of its variables.
     pub(super) fn count_uses(&self, name: &str) -> usize {
-        let text = format!("{}{}", self.template, self.variables);
-        count_in_tags(&text, "{{", "}}", name) + count_in_tags(&text, "{%", "%}", name)
+        count_in_code(&self.template, name) + count_in_code(&self.variables, name)
+    }
+
+    /// Lists `name` and the variables that read it, also through other variables.
+    pub(super) fn list_aliases<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let mut aliases = vec![name];
+        let mut pending = vec![name];
+
+        while let Some(source) = pending.pop() {
+            for line in self.variables.lines() {
+                let (variable, value) = line.split_once([':', '[']).unwrap_or_default();
+                if count_in_code(value, source) > 0 && !aliases.contains(&variable) {
+                    aliases.push(variable);
+                    pending.push(variable);
+                }
+            }
+        }
+        aliases
     }
 
     pub(super) fn list_texts(&self) -> [&str; 3] {
         let inventory = self.inventory.as_deref().unwrap_or_default();
         [&self.template, &self.variables, inventory]
     }
+}
+
+fn count_in_code(text: &str, name: &str) -> usize {
+    count_in_tags(text, "{{", "}}", name) + count_in_tags(text, "{%", "%}", name)
 }
 
 /// Counts the word `name` between the delimiters `open` and `close`.

@@ -85,7 +85,7 @@ impl Fleet {
         self.sources.files.insert(path.to_owned(), file);
     }
 
-    fn edit_site(&mut self, old: &str, new: &str) {
+    pub(super) fn edit_site(&mut self, old: &str, new: &str) {
         self.write("site.yaml", &SITE.replace(old, new));
     }
 

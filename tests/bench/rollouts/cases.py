@@ -194,6 +194,7 @@ def measure_dashboards(tool: Oxetcd, size: Size) -> Iterator[Row]:
 
 def measure_large(tool: Oxetcd, size: Size, has_balancer: bool) -> Iterator[Row]:
     tool.prefer_members()
+    tool.avoid_mounts()
     where = f"{size.hosts} hosts {describe_access(has_balancer)}"
     balancer = tool.add_hosts(1)[0] if has_balancer else None
     backends = tool.add_hosts(size.hosts)

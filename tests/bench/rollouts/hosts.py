@@ -100,6 +100,8 @@ class Fleet:
     def __init__(self, image: str) -> None:
         self.image = image
         self.hosts: list[Host] = []
+        # The files that each host gets before it boots, by path.
+        self.files: dict[str, str] = {}
 
     def boot(self, letter: str, count: int, image: str | None = None) -> list[Host]:
         hosts = [Host(f"{letter}{len(self.hosts) + number}") for number in range(1, count + 1)]
@@ -107,6 +109,8 @@ class Fleet:
         for host in hosts:
             call("host_make", host.name, HOSTS_BASE=image or self.image)
             (host.disk / "etc/credstore/etcd.peer-secret").unlink()
+            for path, text in self.files.items():
+                host.write(path, text)
         map_hosts(lambda host: call("host_boot", host.name), hosts)
         return hosts
 

@@ -13,6 +13,16 @@ from .tool import CONF, SHOP_FILES, UPSTREAM, Run, Shop, Tool, time_command, to_
 
 SERVERS = "{% for backend in backends('shop') %}\nserver {{ backend.endpoint }} max_fails=0;\n{% endfor %}\n"
 
+WITHOUT_MOUNTS = """[Service]
+PrivateDevices=no
+ProtectControlGroups=no
+ProtectHome=no
+ProtectKernelLogs=no
+ProtectKernelModules=no
+ProtectKernelTunables=no
+ProtectSystem=no
+"""
+
 # The defaults in docs/reference/rollouts.md, in seconds.
 STOP_DELAY = 3
 FIRST_HOLD = 10
@@ -70,6 +80,13 @@ class Oxetcd(Tool):
         """Raise the members' CPU priority. With one host's share of this machine, they would lose their leader."""
         for member in self.members:
             member.run("file=/proc/$(systemctl show -P MainPID etcd)/autogroup; [ ! -e $file ] || echo -18 >$file")
+
+    def avoid_mounts(self) -> None:
+        """Start the `etcd-*` units of later hosts, such as the announcers, without the mounts of their sandboxes.
+
+        The shared kernel has one lock for all mounts, on which a batch of hosts would wait beyond its `health-timeout`.
+        """
+        self.fleet.files["/etc/systemd/system/etcd-.service.d/without-mounts.conf"] = WITHOUT_MOUNTS
 
     def fetch(self, member: Host, path: str) -> str:
         return member.run(f"curl --silent --fail --unix-socket /run/etcd/client.sock http://member{path}")

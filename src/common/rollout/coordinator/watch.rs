@@ -36,7 +36,7 @@ const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The time for which a service must pass its check before its host retries a failed repair, so that
-/// a crash loop causes no retry.
+/// a crash loop does not count as a recovery.
 const RECOVERY_MIN: Duration = Duration::from_secs(3);
 
 /// The ratio of the pause after a failed `prepare` to its duration. A `prepare` that hangs thus holds
@@ -332,13 +332,22 @@ impl Watched<'_> {
     /// Returns whether a host that was already broken may try again. During a change, that takes
     /// a sign of recovery, so that the host cannot delay the outcome.
     fn is_repair_due(&self, timers: &mut Timers) -> bool {
+        let setback = self.participant.setback.as_ref();
+        let held = Duration::from_secs(setback.map_or(0, |setback| setback.seconds));
+        let pause = RETRY_INTERVAL.max(held.saturating_mul(SETBACK_FACTOR));
+
+        // Keep this timer running while the service is up, or a crash loop would reset it forever.
+        let mut changes = self.state.list_changes_in_progress();
+        let is_pause_over = !changes.any(|(_, change)| change.covers(self.group))
+            && timers.elapsed(self.timer(Timer::SetAside)) >= pause;
+
         let mut instances = self
             .state
             .affected_instances(self.host, &self.participant.hook);
         let has_recovered = instances.any(|(_, instance)| {
             instance.health.is_passing() || instance.health == Health::Withdrawn
         });
-        if has_recovered && self.participant.setback.is_none() {
+        if has_recovered && setback.is_none() {
             // A service that has relapsed is known to pass its check for a while.
             let failure = self.participant.state.failure();
             let has_relapsed = failure.is_some_and(|failure| failure.has_relapsed);
@@ -349,14 +358,7 @@ impl Watched<'_> {
             };
             return timers.elapsed(self.timer(Timer::Recovered)) >= required;
         }
-
-        let setback = self.participant.setback.as_ref();
-        let held = Duration::from_secs(setback.map_or(0, |setback| setback.seconds));
-        let pause = RETRY_INTERVAL.max(held.saturating_mul(SETBACK_FACTOR));
-
-        let mut changes = self.state.list_changes_in_progress();
-        !changes.any(|(_, change)| change.covers(self.group))
-            && timers.elapsed(self.timer(Timer::SetAside)) >= pause
+        is_pause_over
     }
 
     /// Returns whether the host is rebooting, or one of its hooks is running a command in a turn.

@@ -301,6 +301,13 @@ impl Machine {
     /// Sets whether the next change must wait for another hook. Reports and rollbacks continue.
     pub(crate) fn defer(&mut self, is_deferred: bool) {
         self.is_deferred = is_deferred;
+
+        // A deferred hook stops asking, so it would not learn that the other host has had its turn.
+        // End that wait, or the next request would be overdue and could skip a working host.
+        let awaits_other_host = matches!(self.obstacle, Some((Obstacle::Precedence { .. }, _)));
+        if is_deferred && self.can_defer() && awaits_other_host {
+            self.obstacle = None;
+        }
     }
 
     /// Handles an operator's request to retry now, by resetting the backoff.

@@ -102,6 +102,7 @@ fn rare_situations_of_parallel_turns_keep_the_promises() {
         (25_427, "a resumed host meets a withheld instance"),
         (26_836, "a restore meets a host that is set aside"),
         (28_590, "a host that is down returns the turn of an edit"),
+        (38_771, "a host that is set aside keeps crashing"),
         (41_385, "a crash loop postpones every turn"),
         (41_565, "all hosts are drained during their turns"),
     ] {

@@ -99,6 +99,16 @@ fn a_change_waits_for_its_effects_while_a_report_shows_an_earlier_failure() {
     assert_promises(&[23_869, 28_056]);
 }
 
+#[test]
+fn a_host_that_loses_a_service_during_a_power_cut_returns_its_turn() {
+    assert_promises(&[33_971]);
+}
+
+#[test]
+fn a_long_wait_for_a_predecessor_makes_no_request_overdue() {
+    assert_promises(&[38_927]);
+}
+
 fn assert_promises(seeds: &[u64]) {
     for &seed in seeds {
         let mut world = World::new(seed);

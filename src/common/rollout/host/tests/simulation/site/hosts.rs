@@ -178,6 +178,10 @@ impl World {
         if !is_assigned && !hook.machine.as_ref().is_some_and(Machine::owes_rollback) {
             return self.retire(host, service);
         }
+        if !is_assigned {
+            // Roll back an interrupted change, as `Deployer::next` does for a retiring hook.
+            hook.machine().abandon();
+        }
 
         if hook.machine.is_none() {
             hook.start(service);

@@ -105,6 +105,8 @@ fn rare_situations_of_parallel_turns_keep_the_promises() {
         (38_771, "a host that is set aside keeps crashing"),
         (41_385, "a crash loop postpones every turn"),
         (41_565, "all hosts are drained during their turns"),
+        (48_241, "a failed undo rolls back into a crash loop"),
+        (48_499, "a host reconnects too briefly to report"),
     ] {
         let mut world = World::with_pace(seed).expect("a fleet with a pace");
         if let Err(violation) = world.run() {

@@ -101,7 +101,7 @@ fn a_change_waits_for_its_effects_while_a_report_shows_an_earlier_failure() {
 
 #[test]
 fn a_host_that_loses_a_service_during_a_power_cut_returns_its_turn() {
-    assert_promises(&[33_971]);
+    assert_promises(&[33_971, 48_040]);
 }
 
 #[test]

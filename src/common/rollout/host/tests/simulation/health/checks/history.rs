@@ -103,10 +103,12 @@ impl World {
             let is_unheard = !self.is_connected(host);
             let history = &mut self.judge.hosts[host];
             history.unheard.record(is_unheard, self.now);
-            if history
-                .unheard
-                .has_lasted(SILENCE - 2 * REPORT_LAG, self.now)
-            {
+
+            // A connection between two outages can be too short to deliver a report.
+            let limit = SILENCE - 2 * REPORT_LAG;
+            let report = self.cluster.reports.get(&self.hosts[host].name);
+            let is_report_old = report.is_some_and(|report| report.age.as_millis() > limit.into());
+            if history.unheard.has_lasted(limit, self.now) || is_unheard && is_report_old {
                 history.silent_at = self.now;
             }
 

@@ -517,6 +517,14 @@ fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
             "{{ alias.root }}\npass: {{ alias.get('ann') }}\n",
         ),
         (
+            "{% set p = password %}{{ p }}\nkey = zqx\n",
+            "{% set p = password %}{{ p }}\npass: {{ p }}\n",
+        ),
+        (
+            "{% for u, p in logins.items() %}{{ p }}\nkey = zqx\n{% endfor %}",
+            "{% for u, p in logins.items() %}{{ p }}\npass: {{ p }}\n{% endfor %}",
+        ),
+        (
             "{{ db.pass }}\nzqx\n",
             "{{ db.pass }}\npass: {{ db.pass }}\n",
         ),

@@ -51,15 +51,39 @@ impl TemplateInputs {
         let mut pending = vec![name];
 
         while let Some(source) = pending.pop() {
-            for line in self.variables.lines() {
-                let (variable, value) = line.split_once([':', '[']).unwrap_or_default();
-                if count_in_code(value, source) > 0 && !aliases.contains(&variable) {
+            for variable in self.list_readers(source) {
+                if !aliases.contains(&variable) {
                     aliases.push(variable);
                     pending.push(variable);
                 }
             }
         }
         aliases
+    }
+
+    /// Lists the site's variables that read `name`, and those that a `set`, `with` or `for` binds to it.
+    fn list_readers(&self, name: &str) -> Vec<&str> {
+        let mut readers = Vec::new();
+        for line in self.variables.lines() {
+            let (variable, value) = line.split_once([':', '[']).unwrap_or_default();
+            if count_in_code(value, name) > 0 {
+                readers.push(variable);
+            }
+        }
+
+        for tag in list_tags(&self.template, "{%", "%}") {
+            let binding = match list_words(tag).next() {
+                Some("set" | "with") => tag.split_once('='),
+                Some("for") => tag.split_once(" in "),
+                _ => None,
+            };
+            if let Some((targets, value)) = binding
+                && list_words(value).any(|word| word == name)
+            {
+                readers.extend(list_words(targets).skip(1));
+            }
+        }
+        readers
     }
 
     pub(super) fn list_texts(&self) -> [&str; 3] {
@@ -74,14 +98,18 @@ fn count_in_code(text: &str, name: &str) -> usize {
 
 /// Counts the word `name` between the delimiters `open` and `close`.
 pub(super) fn count_in_tags(text: &str, open: &str, close: &str, name: &str) -> usize {
-    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
-
-    let tags = text
-        .split(open)
-        .skip(1)
-        .filter_map(|rest| rest.split_once(close));
-    let words = tags.flat_map(|(tag, _)| tag.split(is_separator));
+    let words = list_tags(text, open, close).flat_map(list_words);
     words.filter(|word| *word == name).count()
+}
+
+fn list_tags<'a>(text: &'a str, open: &str, close: &str) -> impl Iterator<Item = &'a str> {
+    let openings = text.split(open).skip(1);
+    openings.filter_map(move |rest| Some(rest.split_once(close)?.0))
+}
+
+fn list_words(code: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    code.split(is_separator).filter(|word| !word.is_empty())
 }
 
 fn format_inventory(vars: &SiteVars) -> String {

@@ -193,7 +193,8 @@ impl Executor {
                     let backends = Balancer::wait(self.find_following());
                     let starts = list_stale_starts(&self.applier.record);
                     tokio::select! {
-                        () = self.turn.wait_for_queue_status(&self.applier.client,
+                        () = self.turn.wait_for_queue_status(
+                            &self.applier.client,
                             &mut self.deployer,
                             self.prepared.as_ref(),
                             until,

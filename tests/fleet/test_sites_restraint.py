@@ -117,7 +117,7 @@ def test_a_rollback_does_not_wait_for_health_that_never_existed(programs, proces
     for tries in (1, 2):
         printed = site.ctl("apply", ".", status=FAILED)
         assert "was undone" in printed
-        assert printed.index("\n  | the `health` command failed") < printed.index("Error: ")
+        assert printed.count("\n  | the `health` command failed") == 1
         assert processes.read_log("w1-hooks").count("did not pass within") == tries
         assert w1.read("/srv/cache.conf") == "packaged\n"
 

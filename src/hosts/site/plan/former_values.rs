@@ -12,6 +12,16 @@ const REMARK: &str = "*** hides old text that may now be a secret";
 /// The start of a secret's expression in a diff.
 const MASK: &str = "<secret ";
 
+/// Returns whether the added lines of `file` have more secrets than the removed lines.
+pub(super) fn has_gained_mask(file: &FileChange) -> bool {
+    let diff = file.diff.as_deref().unwrap_or_default();
+    let count_masks = |sign: char| {
+        let lines = diff.lines().filter(|line| line.starts_with(sign));
+        lines.flat_map(|line| line.matches(MASK)).count()
+    };
+    count_masks('+') > count_masks('-')
+}
+
 /// Cuts each removed line of `file` where it differs from the added lines. This needs no secret's
 /// value, so it works for every role and for every encoding.
 pub(super) fn hide_removed_lines(file: &mut FileChange) {
@@ -80,9 +90,8 @@ pub(super) fn hide_values(plan: &mut Plan, known: &Secrets, is_any_unknown: bool
     }
 }
 
-/// Returns the new and the stored values of `secrets`.
-pub(super) fn collect_values(secrets: &Keys, input: &PlanInput<'_>) -> Secrets {
-    let mut known = Secrets::default();
+/// Adds the new and the stored values of `secrets` to `known`. This searches all of the site's public files.
+pub(super) fn add_values(known: &mut Secrets, secrets: &Keys, input: &PlanInput<'_>) {
     let public = Vec::from_iter(
         input
             .compiled
@@ -106,7 +115,6 @@ pub(super) fn collect_values(secrets: &Keys, input: &PlanInput<'_>) -> Secrets {
             }
         }
     }
-    known
 }
 
 fn rewrite_removed_lines(file: &mut FileChange, rewrite: impl Fn(&str) -> String) {

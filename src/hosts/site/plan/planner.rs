@@ -164,7 +164,7 @@ fn compare_services(
         faults: HostFaults::default(),
         doubts: HostFaults::default(),
         applied_faults: HostFaults::default(),
-        known_secrets: former_values::collect_values(&merged.keys, input),
+        known_secrets: Secrets::default(),
         has_unknown_secret: !merged.missing.is_empty(),
         plan: Plan::default(),
     };
@@ -175,11 +175,14 @@ fn compare_services(
         }
     }
 
-    former_values::hide_values(
-        &mut planner.plan,
-        &planner.known_secrets,
-        planner.has_unknown_secret,
-    );
+    if !planner.plan.changes.is_empty() {
+        former_values::add_values(&mut planner.known_secrets, &merged.keys, input);
+        former_values::hide_values(
+            &mut planner.plan,
+            &planner.known_secrets,
+            planner.has_unknown_secret,
+        );
+    }
     findings.extend(planner.faults.locate(compiled));
 
     // Only warn of what is already applied, because a refusal would block every other change and repair nothing.

@@ -508,6 +508,23 @@ fn an_ordinary_edit_beside_a_secret_shows_its_old_text() {
 }
 
 #[test]
+fn another_use_of_a_public_loop_variable_shows_the_old_text() {
+    let with_line = |line: &str| {
+        let parts = ["{% for n in [7] %}", line, " {{ password }}\n{% endfor %}"];
+        Version::with_template(&parts.concat())
+    };
+    let fleet = with_line("node {{ n }} weight 1").apply();
+    let edited = with_line("node {{ n }} weight {{ n }}");
+
+    let file = edited.plan(&fleet, Access::Denied).expect("a change");
+    let diff = file.diff.expect("a diff");
+    assert!(
+        diff.contains("-node 7 weight 1 <secret password>\n"),
+        "{diff}"
+    );
+}
+
+#[test]
 fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
     for (old, new) in [
         ("key = zqx\n", "pass: {{ password }}\n"),
@@ -523,6 +540,22 @@ fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
         (
             "{% for u, p in logins.items() %}{{ p }}\nkey = zqx\n{% endfor %}",
             "{% for u, p in logins.items() %}{{ p }}\npass: {{ p }}\n{% endfor %}",
+        ),
+        (
+            "{% macro m(p) %}{{ p }}\nkey = zqx\n{% endmacro %}{{ m(password) }}",
+            "{% macro m(p) %}{{ p }}\npass: {{ p }}\n{% endmacro %}{{ m(password) }}",
+        ),
+        (
+            "{% macro m() %}{{ password }}{% endmacro %}{{ m() }}\nkey = zqx\n",
+            "{% macro m() %}{{ password }}{% endmacro %}{{ m() }}\npass: {{ m() }}\n",
+        ),
+        (
+            "{% set p %}{{ password }}{% endset %}{{ p }}\nkey = zqx\n",
+            "{% set p %}{{ password }}{% endset %}{{ p }}\npass: {{ p }}\n",
+        ),
+        (
+            "{% with p = password %}{{ p }}\nkey = zqx\n{% endwith %}",
+            "{% with p = password %}{{ p }}\npass: {{ p }}\n{% endwith %}",
         ),
         (
             "{{ db.pass }}\nzqx\n",

@@ -33,8 +33,10 @@ pub(super) fn describe<'a>(
 
         let mut gained = new.list_used_secrets(&file.path);
         if let Some(old) = old {
-            gained.retain(|name| new.has_gained_use(old, &file.path, name));
+            gained.retain(|name| new.has_gained_use(old, file, name));
         }
+
+        former_values::hide_replaced_values(file);
         if !gained.is_empty() {
             former_values::hide_removed_lines(file);
         }
@@ -58,7 +60,6 @@ fn describe_file(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostV
     }
 
     add_diff(file, old, new);
-    former_values::hide_replaced_values(file);
 }
 
 fn add_diff(file: &mut FileChange, old: Option<HostVersion<'_>>, new: HostVersion<'_>) {
@@ -97,18 +98,23 @@ impl<'a> HostVersion<'a> {
         uses.into_iter().flat_map(|uses| &uses.secrets).collect()
     }
 
-    /// Returns whether a file uses the secret `name`, or a variable made from it, in more places than in `old`.
-    fn has_gained_use(self, old: HostVersion<'_>, path: &Path, name: &str) -> bool {
+    /// Returns whether `file` may use the secret `name`, or a variable made from it, in more places than in `old`.
+    fn has_gained_use(self, old: HostVersion<'_>, file: &FileChange, name: &str) -> bool {
+        let path = file.path.as_path();
         let was_used = old.list_used_secrets(path).iter().any(|used| *used == name);
         if !was_used {
             return true;
         }
 
         let (before, after) = (old.list_inputs(path), self.list_inputs(path));
-        let aliases = after.list_aliases(name);
-        aliases
-            .iter()
-            .any(|alias| after.count_uses(alias) > before.count_uses(alias))
+        let is_used_more = |word: &str| after.count_uses(word) > before.count_uses(word);
+        if after.list_aliases(name).into_iter().any(is_used_more) {
+            return true;
+        }
+
+        // Any local name can hold the secret. Only rendered lines show whether one does.
+        let may_be_secret = file.is_template_diff || former_values::has_gained_mask(file);
+        may_be_secret && after.locals.iter().any(|local| is_used_more(local))
     }
 
     /// Lists the secrets of a file that are known to have another value in `old`.

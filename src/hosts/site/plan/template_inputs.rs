@@ -1,6 +1,6 @@
 //! Lists the public inputs of a template on one host, as text that a diff can compare.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_template::site::{SiteVars, Uses, VarValue};
 
@@ -11,6 +11,8 @@ pub(super) struct TemplateInputs {
     pub(super) variables: String,
     /// The whole inventory, if the template reads `hostvars`.
     pub(super) inventory: Option<String>,
+    /// The names that the template assigns.
+    pub(super) locals: BTreeSet<String>,
 }
 
 impl TemplateInputs {
@@ -37,6 +39,7 @@ impl TemplateInputs {
                 .words
                 .contains("hostvars")
                 .then(|| format_inventory(vars)),
+            locals: uses.locals.clone(),
         }
     }
 
@@ -51,39 +54,15 @@ impl TemplateInputs {
         let mut pending = vec![name];
 
         while let Some(source) = pending.pop() {
-            for variable in self.list_readers(source) {
-                if !aliases.contains(&variable) {
+            for line in self.variables.lines() {
+                let (variable, value) = line.split_once([':', '[']).unwrap_or_default();
+                if count_in_code(value, source) > 0 && !aliases.contains(&variable) {
                     aliases.push(variable);
                     pending.push(variable);
                 }
             }
         }
         aliases
-    }
-
-    /// Lists the site's variables that read `name`, and those that a `set`, `with` or `for` binds to it.
-    fn list_readers(&self, name: &str) -> Vec<&str> {
-        let mut readers = Vec::new();
-        for line in self.variables.lines() {
-            let (variable, value) = line.split_once([':', '[']).unwrap_or_default();
-            if count_in_code(value, name) > 0 {
-                readers.push(variable);
-            }
-        }
-
-        for tag in list_tags(&self.template, "{%", "%}") {
-            let binding = match list_words(tag).next() {
-                Some("set" | "with") => tag.split_once('='),
-                Some("for") => tag.split_once(" in "),
-                _ => None,
-            };
-            if let Some((targets, value)) = binding
-                && list_words(value).any(|word| word == name)
-            {
-                readers.extend(list_words(targets).skip(1));
-            }
-        }
-        readers
     }
 
     pub(super) fn list_texts(&self) -> [&str; 3] {

@@ -58,6 +58,8 @@ pub struct Uses {
     pub words: BTreeSet<String>,
     /// The names that are read, and that the reading template never assigns.
     pub reads: BTreeSet<String>,
+    /// The names that a template assigns, such as loop variables, macros and their arguments.
+    pub locals: BTreeSet<String>,
     pub secrets: BTreeSet<String>,
     pub backends: BTreeSet<String>,
 }

@@ -62,6 +62,9 @@ fn add_names(uses: &mut Uses, names: &Names<'_>) -> Vec<String> {
     let free = names.read.difference(&names.assigned);
     uses.reads.extend(free.map(|name| String::from(*name)));
 
+    let assigned = names.assigned.iter();
+    uses.locals.extend(assigned.map(|name| String::from(*name)));
+
     let words = names
         .read
         .union(&names.called)

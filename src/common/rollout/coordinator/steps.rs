@@ -502,6 +502,8 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
         .halts()
         .any(|halt| before.has_passed_with(&halt.view));
     if has_changed {
+        participant.earlier_began_at = before.began_at;
+        participant.earlier_began_index = Some(before.began_index);
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
         participant.setback = None;

@@ -1,5 +1,6 @@
 //! The outcomes of changes, their automatic undo, and pauses.
 
+use oxetcd_fleet::rollout::RestartRequest;
 use oxetcd_fleet::rollout::history::KeyChange;
 use oxetcd_fleet::rollout::presence::AnnouncerState;
 
@@ -218,17 +219,68 @@ fn a_turn_that_is_given_back_does_not_hide_a_loss_from_the_previous_change() {
     assert_eq!(site.outcome(change), "succeeded");
 }
 
+/// Adds a second service on each host, which the hook affects too.
+fn start_mail(site: &mut Site) {
+    for (host, slot) in [("a", "a-mail"), ("b", "b-mail"), ("c", "c-mail")] {
+        let Some(report) = site.reports.get_mut(host) else {
+            continue;
+        };
+        let mut mail = report.services[0].clone();
+        mail.key = format!("services/mail/{host}");
+        site.announced.insert(slot, mail.key.clone());
+        report.services.push(mail);
+    }
+    site.wait(30);
+}
+
+fn crash_mail_on_a(site: &mut Site) {
+    site.announced.remove("a-mail");
+    site.reports.get_mut("a").expect("a report").services[1].state = AnnouncerState::Down;
+}
+
+#[test]
+fn a_returned_turn_does_not_hide_the_loss_of_one_of_two_services() {
+    for (cause, index) in [("key", 3_u64), ("edit", 2), ("restart", 2)] {
+        let mut site = backends("a b");
+        site.facts.has_command = Some(true);
+        start_mail(&mut site);
+
+        let change = site.write("port", 2);
+        site.update("a", 2);
+        assert_eq!(site.ask("b", 2), "ok");
+        crash_mail_on_a(&mut site);
+        site.wait(5);
+        site.pass("b", 2);
+
+        if cause == "key" {
+            site.write("threads", index);
+        } else if cause == "edit" {
+            site.file("edited");
+        } else {
+            let request = RestartRequest {
+                group: group("app"),
+                id: "x".to_owned(),
+            };
+            assert_eq!(site.decide(Some(&FleetRequest::Restart(request))), "ok");
+        }
+
+        assert_eq!(site.ask("a", index), "ok");
+        let unable = RolloutStep::Unable {
+            view: index.to_view(),
+            reason: "disk full".to_owned(),
+        };
+        assert_eq!(site.send("a", unable), "ok");
+
+        site.wait(130);
+        assert_eq!(site.outcome(change), "failed", "{cause}");
+    }
+}
+
 #[test]
 fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
     let mut site = backends("a b c");
-    let mut mail = site.reports["a"].services[0].clone();
-    mail.key = "services/mail/a".to_owned();
-    mail.state = AnnouncerState::Down;
-    site.reports
-        .get_mut("a")
-        .expect("a report")
-        .services
-        .push(mail);
+    start_mail(&mut site);
+    crash_mail_on_a(&mut site);
     site.wait(60);
 
     let change = site.write("port", 2);
@@ -248,6 +300,28 @@ fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
     assert_eq!(site.ask("c", 2), "ok");
     assert_ne!(site.ask("a", (3, "2")), "ok");
     site.pass("c", 2);
+
+    site.wait(130);
+    assert_eq!(site.outcome(change), "succeeded");
+}
+
+#[test]
+fn a_change_that_needed_no_turn_is_not_blamed_for_an_older_failure() {
+    let mut site = backends("a b");
+    start_mail(&mut site);
+    crash_mail_on_a(&mut site);
+    site.wait(60);
+
+    let change = site.write("port", 2);
+    site.pass("a", 2);
+    site.file("edited");
+    assert_eq!(site.ask("a", 2), "ok");
+    let unable = RolloutStep::Unable {
+        view: 2.to_view(),
+        reason: "disk full".to_owned(),
+    };
+    assert_eq!(site.send("a", unable), "ok");
+    site.pass("b", 2);
 
     site.wait(130);
     assert_eq!(site.outcome(change), "succeeded");

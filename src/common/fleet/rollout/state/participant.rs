@@ -55,11 +55,14 @@ pub struct Participant {
     pub began_at: u64,
     /// The store index of the keys that the host most recently started to apply.
     pub began_index: u64,
-    /// The value that `began_at` had for the host's previous successful change.
+    /// The value that `began_at` had for the host's last successful change.
     ///
     /// It is used if the host gave up its latest turn without replacing any file. The host then
     /// still runs the previous change, so service failures are compared with this time.
     pub earlier_began_at: u64,
+    /// The value that `began_index` had for that change. Leaders before 0.7.0 do not update it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub earlier_began_index: Option<u64>,
     /// Whether a failed change might have overwritten the files of the host's last successful
     /// change. The flag stays set after a rollback, because a rollback can restore an even older
     /// version of the files.
@@ -585,10 +588,6 @@ impl Participant {
         let follows_setback = self.setback.is_some() && !self.has_turn();
         if self.has_failed_with(view) || follows_setback {
             self.retries = self.retries.saturating_add(1);
-        }
-
-        if self.applied_index >= Some(self.began_index) {
-            self.earlier_began_at = self.began_at;
         }
 
         self.enter(ParticipantState::Changing { turn }, view);

@@ -472,16 +472,18 @@ impl<'a> KnownHook<'a> {
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
         // The files are also intact if the host applied this change, then began another turn, and
         // went back to waiting or failed a check without overwriting any file.
-        let has_returned_turn = !has_passed_turn
-            && matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected)
+        let is_between_turns =
+            matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected);
+        let has_returned_turn = is_between_turns
             && !participant.has_lost_passed_files
-            && participant.applied_index > Some(since);
+            && participant.earlier_began_index > Some(since);
         let is_last_change =
             participant.began_index > since && (has_passed_turn || has_returned_turn);
         if !is_last_change {
             return None;
         }
 
+        // Every grant moves `began_at`, including that for an edit or a restart with the same keys.
         let changed_at = if has_returned_turn {
             participant.earlier_began_at
         } else {

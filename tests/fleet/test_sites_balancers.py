@@ -148,6 +148,11 @@ def test_a_move_beside_the_balancer_outlasts_the_leader_and_the_old_hosts_agent(
     assert "shop cannot restart there in the same apply" in site.ctl("plan", ".", status=MISTAKE)
 
 
+def has_followed(balancer, index):
+    edge = json.loads(balancer.run("etcdctl", "-o", "json", "hook", "status"))["hooks"]["edge"]
+    return not any(edge["following"].values()) and edge["follower"]["applied"] >= index
+
+
 def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs, processes):
     site, w1, w2, w3 = start_shop(programs, processes)
     before = [host.list_units()["shop"] for host in (w1, w2)]
@@ -163,6 +168,10 @@ def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs
 
         wait_for(lambda: "shop/w1" in site.member.ctl("ls", "--recursive", "/"), "w1 returns", interval=0.5)
         assert [host.list_units()["shop"] for host in (w1, w2)] == before
+
+        # Until the balancer has seen an instance return, it cannot tell a stop from a late return.
+        returned = site.read_json("get", "/services/production.shop/w1")["node"]["createdIndex"]
+        wait_for(lambda: has_followed(w3, returned), "the balancer has seen w1", interval=0.5)
 
         # Only the instance that has not returned can take over.
         w1.run("systemctl", "stop", "shop")

@@ -6,6 +6,7 @@ hooks_run() { host_run h1 bash -ec "$1"; }
 hooks_set() { host_run h1 etcdctl set "$1" "$2" >/dev/null; }
 hooks_add() { host_run h1 "cat >/root/draft && mv /root/draft /etc/etcd/hooks.d/$1.yaml"; }
 hooks_has_status() { hooks_run "etcdctl hook status | grep -E '^$1 .* $2'"; }
+hooks_has_successes() { hooks_run "etcdctl hook metrics | grep -Fx 'oxetcd_hook_successes_total{hook=\"$1\"} $2'"; }
 hooks_count_loads() { hooks_run "wc -l </run/$1.loads"; }
 hooks_count_skips() { hooks_run "journalctl -u etcd-hooks | grep -c '$1.service is stopped' || true"; }
 hooks_has_more_skips() { [ "$(hooks_count_skips "$1")" -gt "$2" ]; }
@@ -124,11 +125,12 @@ scenario_hooks_stopped() {
     "ExecStart=/bin/sh -c 'trap \"exit 143\" TERM; sleep infinity & wait'"
   hooks_add_copy java 'restart: java'
   hooks_wait_for java 'start 1'
-  within 60 hooks_has_status java 'up to date'
+  within 60 hooks_has_successes java 1
   hooks_run 'systemctl kill --signal=KILL java'
   hooks_set /java/value 2
   hooks_wait_for java 'start 2'
-  within 60 hooks_has_status java 'up to date'
+  # Wait for the end of this run, because a unit that fails within its first second is started again.
+  within 60 hooks_has_successes java 2
   hooks_check_stop java 3
   is failed hooks_run 'systemctl show -P ActiveState java'
 }

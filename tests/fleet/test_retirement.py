@@ -76,6 +76,23 @@ def test_a_failed_retirement_fails_the_change_and_goes_on_after_a_crash(group):
     host.start().wait_for_count("reload", "*.conf", 2)
 
 
+def test_a_hook_that_is_removed_while_its_service_is_dead_leaves_the_report(group):
+    [host] = group.hosts
+
+    def is_reported():
+        return '"name":"brief"' in group.ctl("-o", "json", "host", "show", host.name)
+
+    # Repeat, because the removal races with the first report of the new process.
+    for _ in range(5):
+        group.ctl("apply", commit(group, brief=group.to_hook()), "--wait")
+        assert is_reported()
+
+        host.kill()
+        group.ctl("apply", commit(group))
+        host.start()
+        wait_for(lambda: not is_reported(), "the report drops the hook", interval=0.5)
+
+
 def test_without_prune_only_an_automatic_undo_removes_files(group):
     [host] = group.hosts
     group.change(group.to_hook())

@@ -35,6 +35,7 @@
 mod checkout;
 mod command;
 pub mod confd;
+mod early_removals;
 mod elsewhere;
 mod environment;
 mod event;

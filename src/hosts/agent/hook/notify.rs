@@ -12,11 +12,12 @@ use sd_notify::NotifyState;
 use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
-use oxetcd_fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
+use oxetcd_fleet::report::{Item, REMOVED_HOOKS_MAX, RemovedHook};
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_system::host::atomic_file;
 
+use super::early_removals::EarlyRemovals;
 use super::status::{self, Condition, EXTENSION, HookStatus, Statuses};
 use super::tail::OutputTail;
 
@@ -42,6 +43,7 @@ pub(super) struct Notify {
     tails: RefCell<BTreeMap<String, (OutputTail, ShowOutput)>>,
     /// The hooks whose status files are out of date.
     changed: RefCell<BTreeSet<String>>,
+    early_removals: RefCell<EarlyRemovals>,
     /// The directory of the hooks' status files. `None` for `etcdctl exec-watch`, which writes no
     /// status files.
     directory: Option<PathBuf>,
@@ -70,6 +72,7 @@ impl Notify {
             hooks: RefCell::default(),
             tails: RefCell::default(),
             changed: RefCell::default(),
+            early_removals: RefCell::new(EarlyRemovals::new(Instant::now())),
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
             publisher: None,
@@ -101,6 +104,8 @@ impl Notify {
             self.changed.borrow_mut().insert(name.clone());
         }
 
+        // The daemon keeps the last report for an hour.
+        self.early_removals.borrow_mut().clear();
         self.publish();
         if let Some(publisher) = &self.publisher {
             publisher.finish().await;
@@ -175,6 +180,9 @@ impl Notify {
     /// for that hook.
     pub(super) fn remove(&self, name: &str) {
         self.tails.borrow_mut().remove(name);
+        if name != SOURCE_NAME {
+            self.early_removals.borrow_mut().add(name);
+        }
         let mut hooks = self.hooks.borrow_mut();
 
         // Keep the last failure of a hook from a key. The undo of a new hook removes that hook,
@@ -310,6 +318,12 @@ impl Notify {
                     item.activity = tail.to_activity(*audience);
                 }
             }
+
+            let mut removals = self.early_removals.borrow_mut();
+            let is_gone = |item: &Item| !hooks.contains_key(&item.name) && !is_foreign(&item.name);
+            items
+                .hooks
+                .extend(removals.list(Instant::now()).filter(is_gone));
             publisher.set(items);
         }
     }

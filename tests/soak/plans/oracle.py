@@ -46,6 +46,13 @@ def list_predictions(plan, host):
     return certain, unknown
 
 
+def alters_host(effect: str) -> bool:
+    """Return whether an effect makes a host "changed". An announcer counts only if it replaces an earlier one."""
+    if "etcd-announce@" in effect:
+        return effect.startswith("change ")
+    return not effect.endswith(" check")
+
+
 def list_errors(plan, host, before, after, steps, has_crashed=False):
     effects = list_effects(before, after, steps)
     certain, unknown = list_predictions(plan, host)

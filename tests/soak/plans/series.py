@@ -252,7 +252,7 @@ class PlanSeries:
             errors = oracle.list_errors(plan, name, before[name], after, steps, has_crashed=name == change.crashed)
 
             effects = oracle.list_effects(before[name], after, steps)
-            has_changed = any(not effect.endswith(" check") and "etcd-announce@" not in effect for effect in effects)
+            has_changed = any(oracle.alters_host(effect) for effect in effects)
             if verdicts.get(name) != ("changed" if has_changed else "unchanged"):
                 errors.append(f"apply calls the host {verdicts.get(name)}")
             findings += [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]

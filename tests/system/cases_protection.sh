@@ -6,7 +6,8 @@
 refuses_to_start() {
   host_run "$1" 'systemctl daemon-reload; ! systemctl restart etcd 2>/dev/null'
   is 78 host_run "$1" systemctl show -P ExecMainStatus etcd
-  within 10 host_run "$1" "journalctl -u etcd -o cat | grep -F '$2'"
+  # Select by identifier, because journald cannot find the unit of a process that has already exited.
+  within 10 host_run "$1" "journalctl -t etcd -o cat | grep -F '$2'"
 }
 
 case_protection() {
@@ -34,7 +35,7 @@ case_protection() {
   # The fallback of a credential does not replace a file that a drop-in names, even if only root can read the drop-in.
   host_run h1 'set -e; umask 077; printf "[Service]\nLoadCredential=etcd.ca:/root/late.crt\n" >/etc/systemd/system/etcd.service.d/late.conf
     systemctl daemon-reload; ! systemctl restart etcd 2>/dev/null'
-  within 10 host_run h1 "journalctl -u etcd -o cat | grep -F 'the credential etcd.ca from /root/late.crt'"
+  within 10 host_run h1 "journalctl -o cat | grep -F 'the credential etcd.ca from /root/late.crt'"
   host_run h1 'cp /root/ca.crt /root/late.crt'
   within 30 is_active h1 etcd
   host_run h1 'rm /etc/systemd/system/etcd.service.d/late.conf'

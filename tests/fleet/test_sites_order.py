@@ -186,3 +186,20 @@ def test_a_change_that_arrives_during_a_hold_keeps_the_order(site, journal):
             site.hosts[DB].open_gate("db")
         applying.result()
     assert take_lines(journal)[-2:] == ["db two", "app two"]
+
+
+def test_a_service_that_left_a_host_while_it_was_off_fails_no_later_apply(site):
+    site.write_service("notes", {"/srv/notes": "text\n"})
+
+    # Repeat, because the retirement races with the first report after the boot.
+    for _ in range(3):
+        site.place(notes=[DB, APP])
+        site.apply()
+
+        site.power_off(APP)
+        site.place(notes=[DB])
+        site.ctl("apply", ".")
+        site.power_on(APP)
+
+        wait_for(lambda: not (site.hosts[APP].root / "srv/notes").exists(), "the host retires the service")
+        site.apply()

@@ -1,9 +1,9 @@
 //! Reports the hooks that the hook service removes just after its start.
 //!
-//! The daemon keeps a status from the previous process until another process reports a hook of that
-//! name. A hook that is gone before the first report would therefore count as dead for an hour.
+//! The daemon and the members keep the status from the previous process until they see the same name
+//! and key again. A hook that is gone before the first report would stay listed, and fail changes.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
@@ -13,24 +13,25 @@ use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
 const PERIOD: Duration = Duration::from_secs(3);
 
 pub(super) struct EarlyRemovals {
-    names: BTreeSet<String>,
+    /// The watched key of each removed hook, by its name.
+    keys: BTreeMap<String, String>,
     deadline: Instant,
 }
 
 impl EarlyRemovals {
     pub(super) fn new(started_at: Instant) -> Self {
         Self {
-            names: BTreeSet::new(),
+            keys: BTreeMap::new(),
             deadline: started_at + PERIOD,
         }
     }
 
-    pub(super) fn add(&mut self, name: &str) {
-        self.names.insert(name.to_owned());
+    pub(super) fn add(&mut self, name: &str, key: &str) {
+        self.keys.insert(name.to_owned(), key.to_owned());
     }
 
     pub(super) fn clear(&mut self) {
-        self.names.clear();
+        self.keys.clear();
     }
 
     /// Lists the statuses to report at `now`. They have no progress, which marks a hook as removed.
@@ -38,8 +39,8 @@ impl EarlyRemovals {
         if now >= self.deadline {
             self.clear();
         }
-        self.names
+        self.keys
             .iter()
-            .map(|name| Item::new(name, NOT_RUNNING, Level::Ok))
+            .map(|(name, key)| Item::new(name, NOT_RUNNING, Level::Ok).with_key(key))
     }
 }

@@ -180,10 +180,12 @@ impl Notify {
     /// for that hook.
     pub(super) fn remove(&self, name: &str) {
         self.tails.borrow_mut().remove(name);
-        if name != SOURCE_NAME {
-            self.early_removals.borrow_mut().add(name);
-        }
         let mut hooks = self.hooks.borrow_mut();
+
+        if name != SOURCE_NAME {
+            let key = hooks.get(name).map_or("", |status| &status.key);
+            self.early_removals.borrow_mut().add(name, key);
+        }
 
         // Keep the last failure of a hook from a key. The undo of a new hook removes that hook,
         // possibly before any report has carried the cause.

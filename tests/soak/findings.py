@@ -29,7 +29,6 @@ class Limit(Enum):
     SET_ASIDE = "good changes with exit status 5 beside a broken backend (rollouts.md#2-a-broken-host-delays-no-other)"
     DOWN_HOST_RETRY = "restarts for the second try of a down host (rollouts.md#2-a-broken-host-delays-no-other)"
     HOST_FAILED = "good changes that failed with a host's power (rollouts.md#rollbacks-and-failed-hooks)"
-    STALE_ROUTE = "requests that failed after a boot within the announcement's TTL (rollouts.md#restarts-and-restores)"
     REPEATED_COMMAND = "commands repeated after an interrupted turn (rollouts.md#restarts-and-restores)"
 
 

@@ -188,10 +188,5 @@ def judge_spread(evidence):
 
 def judge_requests(record):
     for request, count in Counter(record.failed_requests).items():
-        if request.follows_death:
-            kind = Limit.DETECTION_DELAY
-        elif request.has_stale_route:
-            kind = Limit.STALE_ROUTE
-        else:
-            kind = Anomaly.FAILED_REQUEST
+        kind = Limit.DETECTION_DELAY if request.follows_death else Anomaly.FAILED_REQUEST
         yield Finding(kind, f"{count} to {request.target}", count)

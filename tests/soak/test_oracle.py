@@ -94,9 +94,7 @@ def test_a_bad_revision_must_stop_at_the_canary():
     assert list_kinds(job, restarts=Counter({W1: 2, W2: 2})) == [Anomaly.NEEDLESS_RESTART]
 
 
-def test_only_a_death_or_its_stale_route_excuses_a_failed_request():
-    stale = FailedRequest("w1", follows_death=False, has_stale_route=True)
-    assert list_kinds(failed_requests=[stale]) == [Limit.STALE_ROUTE]
+def test_only_a_death_excuses_a_failed_request():
     assert list_kinds(failed_requests=[FailedRequest("w1", follows_death=True)]) == [Limit.DETECTION_DELAY]
     assert list_kinds(failed_requests=[FailedRequest("w1", follows_death=False)]) == [Anomaly.FAILED_REQUEST]
 

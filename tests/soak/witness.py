@@ -36,8 +36,6 @@ class FailedRequest(NamedTuple):
     target: str
     # Whether a death of a backend explains it.
     follows_death: bool
-    # Whether it met the repeated command of a rebooted backend that the balancer has never dropped.
-    has_stale_route: bool = False
 
 
 @dataclass
@@ -53,8 +51,6 @@ class Record:
     first_responses: dict = field(default_factory=dict)
     # The names of the services of which an instance has died.
     deaths: set = field(default_factory=set)
-    # The instances that lost their power after a restart, and have been routed ever since.
-    stale_routes: set = field(default_factory=set)
 
 
 class Witness:
@@ -77,20 +73,12 @@ class Witness:
         self.record.events += 1
         if instance.has_died:
             self.record.deaths.add(instance.name)
-        self.track_stale_routes(instance)
         self.record.first_responses.setdefault((instance, send_request(instance.port)), time.monotonic())
 
         for name, ports in self.balancer.routes.items():
             if instance is self.balancer or instance.name == name:
                 self.send_requests(name, ports)
         self.changed.notify_all()
-
-    def track_stale_routes(self, instance):
-        if not instance.host.is_on and self.record.restarts[instance]:
-            self.record.stale_routes.add(instance)
-
-        routed = {port for ports in self.balancer.routes.values() for port in ports}
-        self.record.stale_routes = {backend for backend in self.record.stale_routes if backend.port in routed}
 
     def send_requests(self, name, ports):
         self.record.requests += len(ports) or 1
@@ -100,7 +88,7 @@ class Witness:
         for port in ports:
             if not send_request(port):
                 backend = next(instance for instance in self.instances if instance.port == port)
-                self.note_failure(FailedRequest(str(backend), backend.has_died, backend in self.record.stale_routes))
+                self.note_failure(FailedRequest(str(backend), backend.has_died))
 
     def note_failure(self, request):
         self.journal.note("client", f"failed request to {request.target}")

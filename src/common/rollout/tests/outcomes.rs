@@ -205,11 +205,7 @@ fn a_turn_that_is_given_back_does_not_hide_a_loss_from_the_previous_change() {
     site.write("threads", 3);
     assert_eq!(site.ask("a", 3), "ok");
     site.report("a", AnnouncerState::Down);
-    let postponed = RolloutStep::Unable {
-        view: 3.to_view(),
-        reason: "postponed".to_owned(),
-    };
-    assert_eq!(site.send("a", postponed), "ok");
+    site.return_turn("a", 3, "postponed");
 
     site.update("c/other", 2);
     site.wait(10);
@@ -265,11 +261,7 @@ fn a_returned_turn_does_not_hide_the_loss_of_one_of_two_services() {
         }
 
         assert_eq!(site.ask("a", index), "ok");
-        let unable = RolloutStep::Unable {
-            view: index.to_view(),
-            reason: "disk full".to_owned(),
-        };
-        assert_eq!(site.send("a", unable), "ok");
+        site.return_turn("a", index, "disk full");
 
         site.wait(130);
         assert_eq!(site.outcome(change), "failed", "{cause}");
@@ -291,11 +283,7 @@ fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
     site.update("b", 2);
     site.wait(10);
     assert_eq!(site.ask("a", (3, "2")), "ok");
-    let unable = RolloutStep::Unable {
-        view: (3, "2").to_view(),
-        reason: "disk full".to_owned(),
-    };
-    site.send("a", unable);
+    site.return_turn("a", (3, "2"), "disk full");
     site.wait(10);
     assert_eq!(site.ask("c", 2), "ok");
     assert_ne!(site.ask("a", (3, "2")), "ok");
@@ -316,11 +304,7 @@ fn a_change_that_needed_no_turn_is_not_blamed_for_an_older_failure() {
     site.pass("a", 2);
     site.file("edited");
     assert_eq!(site.ask("a", 2), "ok");
-    let unable = RolloutStep::Unable {
-        view: 2.to_view(),
-        reason: "disk full".to_owned(),
-    };
-    assert_eq!(site.send("a", unable), "ok");
+    site.return_turn("a", 2, "disk full");
     site.pass("b", 2);
 
     site.wait(130);

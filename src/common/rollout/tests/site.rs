@@ -281,6 +281,16 @@ impl Site {
         );
     }
 
+    /// Gives a turn back, by reporting that the hook cannot begin.
+    #[track_caller]
+    pub(super) fn return_turn(&mut self, hook: &str, keys: impl Keys, reason: &str) {
+        let unable = RolloutStep::Unable {
+            view: keys.to_view(),
+            reason: reason.to_owned(),
+        };
+        assert_eq!(self.send(hook, unable), "ok");
+    }
+
     /// Takes a turn, and passes.
     #[track_caller]
     pub(super) fn update(&mut self, hook: &str, keys: impl Keys) {

@@ -26,8 +26,11 @@ impl EarlyRemovals {
         }
     }
 
+    /// Adds a hook. Keeps the key from its first removal, because a repeated one no longer knows it.
     pub(super) fn add(&mut self, name: &str, key: &str) {
-        self.keys.insert(name.to_owned(), key.to_owned());
+        self.keys
+            .entry(name.to_owned())
+            .or_insert_with(|| key.to_owned());
     }
 
     pub(super) fn clear(&mut self) {

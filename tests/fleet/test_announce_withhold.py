@@ -22,11 +22,11 @@ def machine(programs, processes):
     return Machine(fleet.members[0].start().wait_until_served(), processes)
 
 
-def write_lease(machine, keys=(), names=(), seconds=600, owner=0):
+def write_lease(machine, keys=(), names=(), seconds=600, owner=0, **selection):
     lease = {
         "format": 1,
         "hook": "app",
-        "selection": {"keys": keys, "names": names},
+        "selection": {"keys": keys, "names": names} | selection,
         "expiresAt": int(time.monotonic()) + seconds,
     }
     draft = Path(f"{machine.host.socket}.withhold/draft")
@@ -59,6 +59,19 @@ def test_a_new_announcer_obeys_a_lease_and_stops_without_a_delay(machine):
 
     announcer.terminate()
     assert announcer.wait(TIMEOUT) == 0
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_withheld_announcer_removes_the_key_of_another_only_after_an_interrupted_turn(machine, is_interrupted):
+    earlier = start_announcer(machine, "--ttl", "600")
+    wait_until_settled(machine)
+    earlier.kill()
+    earlier.wait(TIMEOUT)
+
+    write_lease(machine, names=["web"], leftovers=[KEY] if is_interrupted else [])
+    start_announcer(machine)
+    wait_until_settled(machine, WITHDRAWN)
+    assert is_announced(machine, KEY) != is_interrupted
 
 
 def test_the_lease_of_another_user_has_no_effect(machine):

@@ -1,8 +1,11 @@
-"""A site's balancer does not list an instance again that has left its host. Needs root."""
+"""A site's balancer does not list an instance that has left its host, or is about to restart. Needs root."""
 
+import json
 import shutil
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from fixture.balanced import BalancedSite, SupervisedHost, to_gate
+from fixture.balanced import SHOP, BalancedSite, SupervisedHost, to_gate
 from fixture.ports import free_ports
 from fixture.processes import wait_for
 
@@ -59,3 +62,44 @@ def test_a_backup_from_before_a_move_does_not_bring_the_old_instance_back(progra
         wait_for(lambda: ("shop", "w1") not in site.list_instances(), "the announcement expires", interval=0.2)
         site.hosts["w1"].open_gate("shop")
         wait_for(lambda: "one w1" in site.list_pages("w2"), "the new instance gets requests", interval=0.2)
+
+
+def test_a_service_that_usually_reloads_is_withdrawn_again_after_a_power_cut_in_its_rollback(programs, processes):
+    site = BalancedSite(programs, processes, ["w1", "w2", "lb"])
+    w1, _, balancer = site.hosts.values()
+
+    def write_version(value):
+        site.place(value, shop=["w1", "w2"], edge=["lb"])
+        site.write_nginx("shop", SHOP, reload="shop", health="! grep -q bad /srv/shop.conf", **{"health-timeout": 8})
+        # A changed unit needs a restart.
+        site.replace("services/shop/files/etc/systemd/system/shop.service", "[Service]\n", f"[Service]\nEnvironment=V={value}\n")
+
+    write_version("one")
+    site.write_edge(check=to_gate("edge"))
+    site.apply()
+
+    # The rollback lasts until the balancer lists the instance again.
+    write_version("bad")
+    first = w1.list_units()["shop"]
+    with ThreadPoolExecutor() as pool:
+        applying = pool.submit(site.attempt, "apply", ".", "--first", "w1")
+        wait_for(lambda: w1.list_units().get("shop", first) != first, "the change restarts the service")
+        balancer.close_gate("edge")
+        wait_for(lambda: ("shop", "w1") in site.list_instances(), "the rollback announces w1")
+        site.power_off("w1")
+        for unit in w1.root.glob("run/units/*"):
+            unit.unlink()
+        balancer.open_gate("edge")
+
+        # In this boot, the hook is up before the service, and the daemon comes last.
+        w1.start_services()
+        leases = Path(f"{site.daemons['w1'].socket}.withhold")
+        wait_for(lambda: any(json.loads(lease.read_text())["selection"]["keys"] for lease in leases.glob("*.lease")), "w1 withdraws")
+        w1.run("systemctl", "start", "shop")
+        booted = w1.list_units()["shop"]
+        site.fleet.restart_worker(site.daemons["w1"], token=None)
+
+        balancer.wait_for_backends("w2")
+        wait_for(lambda: w1.list_units().get("shop", booted) != booted, "the rollback restarts the service")
+        balancer.wait_for_backends("w1", "w2")
+        assert applying.result().returncode == 5

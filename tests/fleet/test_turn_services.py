@@ -3,12 +3,14 @@
 import json
 import signal
 import subprocess
+import time
+from pathlib import Path
 
 import pytest
 from fixture.backends import CHECK, QUICK_ANNOUNCER, Site
 from fixture.fleet import request
 from fixture.hooks import HookHost
-from fixture.processes import TIMEOUT, pause, wait_for
+from fixture.processes import TIMEOUT, kill_tree, pause, wait_for
 
 both_keyspaces = pytest.mark.parametrize("api", ["v2", "v3"])
 
@@ -54,10 +56,13 @@ def has_key(host, service="web"):
     return f"/services/{service}/{host.name}" in host.ctl(*listing, "/services").split()
 
 
+def list_announcers(host):
+    return json.loads(request(host.daemon.as_root(), "GET", "/v2/local/report")[1])["services"]
+
+
 def wait_for_announcer(host, state, service="web"):
     def has_state():
-        report = json.loads(request(host.daemon.as_root(), "GET", "/v2/local/report")[1])
-        return [item["state"] for item in report["services"] if item["name"] == service] == [state]
+        return [item["state"] for item in list_announcers(host) if item["name"] == service] == [state]
 
     wait_for(has_state, f"{service} is {state} on {host.name}", interval=0.2)
 
@@ -156,6 +161,70 @@ def test_a_follower_that_fails_during_the_withdrawal_postpones_the_turn(site, pr
 
     broken.unlink()
     assert_passes(site, host)
+
+
+def interrupt_return(balancer, host, value):
+    """Kill the hook while its turn waits for the balancer to list the instance again."""
+    served = "first" if value == "bad" else value
+    hold = host.flag(f"hold-{served}")
+    host.put(value)
+    host.wait_for_count("begins", served)
+
+    balancer.flag("slow")
+    hold.unlink()
+    wait_for(lambda: balancer.read() == "w1;w2;", "the balancer begins to list the instance")
+    host.kill()
+
+    (balancer.folder / "slow").unlink()
+    wait_for(lambda: not any(item.get("isSettling") for item in list_announcers(host)), "the balancer confirms", interval=0.2)
+    return served
+
+
+@pytest.mark.parametrize(
+    ("api", "value", "loses_announcer"),
+    [("v2", "bad", True), ("v3", "bad", True), ("v2", "second", True), ("v3", "bad", False)],
+)
+def test_an_interrupted_turn_leaves_the_balancer_before_it_repeats_its_command(programs, processes, api, value, loses_announcer):
+    options = ("--ttl", "600", "--check-interval", "1")
+    site = Site(programs, processes, api, 2, announcer=options)
+    balancer = start_balancer(site, programs)
+    host = start_hook(site, services=["web"])
+    served = interrupt_return(balancer, host, value)
+
+    kill_tree(host.daemon.process)
+    if loses_announcer:
+        kill_tree(host.announcer)
+
+    # The hook is up first, so it cannot ask the cluster for the terms of a rollback.
+    host.start()
+    wait_for(lambda: list(Path(f"{host.daemon.socket}.withhold").glob("*.lease")), "the hook withholds the service")
+    slow = balancer.flag("slow")
+    host.daemon.start("-proxy", "on", "-peers", host.daemon.fleet.peers)
+    if loses_announcer:
+        # The first check ends after the hook is ready for its command.
+        host.announce(options, check=f"[ -e warm ] || {{ touch warm; sleep 5; }}\n{CHECK}")
+
+    # A correct host waits for the balancer much longer than this pause.
+    wait_for(lambda: balancer.read() == "w2;", "the balancer begins to drop the instance")
+    time.sleep(4)
+    assert host.count("begins", served) == 1
+
+    slow.unlink()
+    host.wait_for_count("begins", served, 2)
+    site.wait_for_phase("rolled-back" if value == "bad" else "applied", host)
+    assert has_key(host)
+
+
+@pytest.mark.parametrize("api", ["v2"])
+def test_an_interrupted_rollback_needs_no_cluster_for_its_withdrawal(site, programs):
+    balancer = start_balancer(site, programs)
+    host = start_hook(site, services=["web"])
+    interrupt_return(balancer, host, "bad")
+
+    kill_tree(site.member.process)
+    host.start()
+    host.wait_for_count("begins", "first", 2)
+    assert "balancers may still list" not in host.read_log()
 
 
 @pytest.mark.parametrize("api", ["v2"])

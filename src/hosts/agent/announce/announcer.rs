@@ -93,6 +93,8 @@ pub(super) struct Announcer<'a, 'c, K> {
     /// Whether this host may have been away, because the announcer is new or its key has expired.
     /// A withdrawal does not set it, so that an instance can return if its retirement has to wait.
     may_be_reassigned: bool,
+    /// Whether this announcer has neither written the key, nor removed that of a predecessor.
+    is_new: bool,
     /// Whether the current cluster outage has already been reported, so that it is logged only
     /// once.
     is_waiting: bool,
@@ -112,6 +114,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             next_reaction: Instant::now(),
             may_be_listed: false,
             may_be_reassigned: true,
+            is_new: true,
             is_waiting: false,
         }
     }
@@ -342,6 +345,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             }
 
             self.may_be_listed = true;
+            self.is_new = false;
             self.keyspace.write().await?;
             self.may_be_reassigned = false;
             self.parts
@@ -423,13 +427,22 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         self.sharing.end();
 
         let mut found = self.read().await?;
+
+        // A predecessor's key would send clients to the service while the hook repeats its command.
+        // Remove it only once, so that a running announcer of the same key can take it back for good.
+        let inherits_key = self.is_new && self.parts.leases.is_leftover();
+        if inherits_key && matches!(found, Found::Shared(_)) {
+            found = Found::Orphaned;
+        }
+
         while self.claim.give_up(found) == Some(Action::Remove) && !self.keyspace.remove().await? {
             found = self.read().await?;
         }
         self.keyspace.release().await;
+        self.is_new &= !inherits_key;
 
         let left = self.claim.describe_left(self.parts.entry.key, found);
-        if std::mem::take(&mut self.may_be_listed) {
+        if std::mem::take(&mut self.may_be_listed) || inherits_key {
             if matches!(found, Found::Shared(_)) {
                 // Another announcer keeps the key alive, so load balancers see no change. Do not
                 // wait for them.

@@ -57,6 +57,13 @@ impl<'a> LeaseWatch<'a> {
         self.find_lease(is_announced).map(|lease| lease.hook)
     }
 
+    /// Returns whether a hook has declared the key to be left over from an interrupted turn.
+    pub(super) fn is_leftover(&self) -> bool {
+        let label = self.entry.api.label(self.entry.key);
+        let mut leases = self.directory.iter().flat_map(|path| list_leases(path));
+        leases.any(|lease| lease.selection.leftovers.contains(&label))
+    }
+
     /// Returns whether any hook on this host is in its rollout turn. During its turn, a hook keeps
     /// a file in `directory` that tells announcers which services to withdraw.
     pub(super) fn has_turn(&self) -> bool {
@@ -160,10 +167,7 @@ mod tests {
     };
 
     fn withhold(directory: &Path, key: &str, name: &str) -> ServiceLease {
-        let selection = Selection {
-            keys: vec![key.to_owned()],
-            names: vec![name.to_owned()],
-        };
+        let selection = Selection::new(vec![key.to_owned()], vec![name.to_owned()]);
         ServiceLease::begin_in(directory.to_owned(), "site", selection).expect("a lease")
     }
 

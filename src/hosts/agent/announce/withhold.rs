@@ -45,6 +45,20 @@ pub(crate) struct Selection {
     /// The names of services that must not be newly announced. A service that is already announced
     /// stays announced.
     pub(crate) names: Vec<String>,
+    /// The keys that may be left over from an interrupted turn, as after a power cut. A new announcer
+    /// removes such a key, although another announcer has written it.
+    #[serde(default)]
+    pub(crate) leftovers: Vec<String>,
+}
+
+impl Selection {
+    pub(crate) fn new(keys: Vec<String>, names: Vec<String>) -> Self {
+        Self {
+            keys,
+            names,
+            leftovers: Vec::new(),
+        }
+    }
 }
 
 /// A guard that keeps a hook's services from being announced until the guard is dropped.

@@ -292,6 +292,10 @@ impl Applier {
         });
 
         let before = self.lease.selection.clone();
+        if activation.turn.is_withholding() && !is_resumed {
+            Box::pin(self.withdraw_leftovers(terms)).await?;
+        }
+
         self.begin_withholding(&activation.turn, terms).await?;
         if !is_resumed && let Err(error) = Box::pin(self.drive(&mut activation)).await {
             if self.withholds() && self.withhold(before).is_err() {
@@ -299,6 +303,7 @@ impl Applier {
             }
             return Err(error);
         }
+        self.forget_leftovers();
         Ok(activation)
     }
 
@@ -457,6 +462,10 @@ impl Applier {
         turn: &TurnMachine,
         terms: &TrialTerms,
     ) -> Result<(), ApplyError> {
+        if !self.record.is_command_pending {
+            self.record.withdrawn.clear();
+        }
+
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
                 // Tell the announcers that a turn is running, without withdrawing any service. A
@@ -471,6 +480,7 @@ impl Applier {
         let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
+            self.record.withdrawn.extend(keys.iter().cloned());
             // Save the list of services before withdrawing them, because a restarted hook cannot
             // rediscover withdrawn services. Ignore an error here: if it persists, a later save
             // reports it.
@@ -478,8 +488,12 @@ impl Applier {
         }
 
         keys.extend_from_slice(&self.lease.selection.keys);
-        let names = self.plan.named_services().to_vec();
-        if let Err(error) = self.withhold(Selection { keys, names }) {
+        let selection = Selection {
+            keys,
+            names: self.plan.named_services().to_vec(),
+            leftovers: self.lease.selection.leftovers.clone(),
+        };
+        if let Err(error) = self.withhold(selection) {
             let reason = format!("cannot withhold the services: {error}");
             if may_postpone {
                 return Err(ApplyError::Postponed(reason));

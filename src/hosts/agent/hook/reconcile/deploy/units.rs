@@ -252,8 +252,12 @@ impl Applier {
             }
         }
 
-        let withdraws = !change.reloads || !interrupted.is_empty();
         let must_start = |unit: &UnitState| unit.is_listed && !unit.is_active();
+        // After a boot, a unit that is not active yet can start before the repeated restart.
+        let may_start_first =
+            !self.lease.selection.leftovers.is_empty() && units.iter().any(must_start);
+        let withdraws = !change.reloads || !interrupted.is_empty() || may_start_first;
+
         plan.unit_turn = Some(Arc::new(UnitTurn {
             withdraws,
             only_reloads: !withdraws && !units.is_empty() && !units.iter().any(must_start),

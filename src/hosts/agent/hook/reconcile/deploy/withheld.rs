@@ -4,10 +4,12 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use oxetcd_fleet::report::{ANNOUNCED, Item, NOT_RUNNING};
 use oxetcd_fleet::rollout::TurnTerms;
 
+use super::activate::TrialTerms;
 use super::{Applier, ApplyError};
 use crate::announce::withhold::{self, Selection};
 use crate::services::{list_announced, list_reported, read_complete_report};
@@ -15,7 +17,10 @@ use crate::services::{list_announced, list_reported, read_complete_report};
 /// The longest wait for the announcement of an instance that a turn has left unchanged.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
-const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest wait for balancers to drop the announcements that an interrupted turn has left.
+const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Applier {
     /// Records which of the services that the hook affects are announced now. After the change, the
@@ -71,13 +76,17 @@ impl Applier {
         let services = self.record.services.iter();
         let replaceable = services.filter(|service| service.is_among(&granted.replaceable));
         let keys = replaceable.map(|service| service.name.clone()).collect();
-        self.withhold_until_verified(keys);
+        self.withhold_until_verified(Selection::new(keys, Vec::new()));
     }
 
-    /// Withdraws `keys`, and forbids new announcements of the hook's services.
-    fn withhold_until_verified(&mut self, keys: Vec<String>) {
-        let names = self.plan.list_affected_services().unwrap_or_default();
-        if let Err(error) = self.withhold(Selection { keys, names }) {
+    /// Withholds `selection`, and also forbids new announcements of the hook's services.
+    fn withhold_until_verified(&mut self, mut selection: Selection) {
+        selection.names = self.plan.list_affected_services().unwrap_or_default();
+        self.withhold_or_warn(selection);
+    }
+
+    fn withhold_or_warn(&mut self, selection: Selection) {
+        if let Err(error) = self.withhold(selection) {
             self.log(&format!("warning: cannot withhold the services: {error}"));
         }
     }
@@ -85,7 +94,9 @@ impl Applier {
     /// Allows the hook's services to be announced again. Does nothing if the hook has a `services`
     /// list and a change is unfinished, because services with unverified files must get no traffic.
     pub(crate) fn release_unless_pending(&mut self) {
-        if !self.record.is_command_pending || self.lease.selection.names.is_empty() {
+        let selection = &self.lease.selection;
+        let lasts_until_retry = !selection.names.is_empty() || !selection.leftovers.is_empty();
+        if !self.record.is_command_pending || !lasts_until_retry {
             self.lease.release();
         }
     }
@@ -105,7 +116,7 @@ impl Applier {
                 if services.all(|service| announced.contains(service)) {
                     return;
                 }
-                sleep(RETURN_POLL_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         // After the timeout, `status` reports the missing instance.
@@ -118,11 +129,88 @@ impl Applier {
     /// Rewrites the file if the services must still wait for an unfinished change. Otherwise
     /// removes any leftover file, if the hook uses `rollout`.
     pub(crate) fn inherit_lease(&mut self) {
-        if self.withholds() && self.record.is_command_pending {
+        let is_pending = self.record.is_command_pending;
+        let selection = Selection {
+            leftovers: self.record.withdrawn.iter().cloned().collect(),
+            ..Selection::default()
+        };
+
+        if is_pending && self.withholds() {
             // The change is unfinished, so keep clients away until the files are verified.
-            self.withhold_until_verified(Vec::new());
+            self.withhold_until_verified(selection);
+        } else if is_pending && !selection.leftovers.is_empty() {
+            // A service that usually reloads may be announced until its turn restarts it again.
+            self.withhold_or_warn(selection);
         } else if self.plan.at_once.is_some() {
             withhold::release(&self.client, &self.plan.name);
         }
+    }
+
+    /// Waits until balancers have dropped the announcements that an interrupted turn has left.
+    ///
+    /// A rollback may begin before the cluster has answered, so it withdraws the same keys as that turn.
+    /// It must also work in an outage, so an announcer that is cut off is not awaited.
+    pub(super) async fn withdraw_leftovers(
+        &mut self,
+        terms: &TrialTerms,
+    ) -> Result<(), ApplyError> {
+        let mut selection = self.lease.selection.clone();
+        if selection.leftovers.is_empty() {
+            return Ok(());
+        }
+        if terms.is_rollback {
+            selection.keys.extend_from_slice(&selection.leftovers);
+            self.withhold_until_verified(selection);
+        }
+
+        // Do not let a broken daemon prevent the rollback that may repair it.
+        let deadline = Instant::now() + LEFTOVER_TIMEOUT;
+        while let Ok(report) = read_complete_report(&self.client).await {
+            let mut announcers = report.items.services.iter();
+            let Some(leaving) = announcers.find(|item| is_leaving(item, &self.lease.selection))
+            else {
+                break;
+            };
+
+            if self.is_stopping() {
+                return Err(ApplyError::Interrupted);
+            }
+            if Instant::now() >= deadline {
+                let key = leaving.label();
+                self.log(&format!("warning: balancers may still list {key}"));
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Spares the announcers that the command starts another wait for their balancers.
+    pub(super) fn forget_leftovers(&mut self) {
+        let mut selection = self.lease.selection.clone();
+        if !selection.leftovers.is_empty() {
+            selection.leftovers.clear();
+            self.withhold_or_warn(selection);
+        }
+    }
+}
+
+/// Returns whether an announcer has yet to remove a leftover key, or is waiting for balancers to follow.
+fn is_leaving(announcer: &Item, selection: &Selection) -> bool {
+    let key = announcer.label();
+    let Some(facts) = &announcer.announcer else {
+        return false;
+    };
+    if !selection.leftovers.contains(&key) {
+        return false;
+    }
+
+    let is_stuck = facts.waits_for.as_ref().is_some_and(|hook| hook.is_failing);
+    match announcer.state.as_str() {
+        // An announcer first reads its key when it knows the service's health.
+        "starting" => true,
+        ANNOUNCED => selection.keys.contains(&key),
+        NOT_RUNNING => false,
+        _ => announcer.is_settling && !is_stuck,
     }
 }

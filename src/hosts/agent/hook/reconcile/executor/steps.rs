@@ -366,7 +366,7 @@ impl Executor {
         work.staged = None;
         if !self.applier.record.is_command_pending {
             self.applier.return_unchanged().await;
-            self.applier.record.services.clear();
+            self.applier.record.forget_services();
         }
         Err(ApplyError::Cancelled)
     }

@@ -126,7 +126,7 @@ impl Executor {
 
         self.fail(error);
         if !self.applier.record.is_command_pending {
-            self.applier.record.services.clear();
+            self.applier.record.forget_services();
         }
         fault
     }

@@ -37,10 +37,8 @@ impl Retirement {
             let mut announcers = report.items.services;
             announcers.retain(|item| can_withdraw(item, &names));
 
-            let selection = Selection {
-                keys: announcers.iter().map(Item::label).collect(),
-                names: names.clone(),
-            };
+            let keys = announcers.iter().map(Item::label).collect();
+            let selection = Selection::new(keys, names.clone());
             if selection != applier.lease.selection {
                 applier.withhold(selection).map_err(failed)?;
             }

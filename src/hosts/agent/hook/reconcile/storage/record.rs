@@ -3,7 +3,7 @@
 //! Format 1 has no version field. Format 2 adds `format` and `progress`, and is only written by a
 //! hook with `verify`, rollback or `rollout`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -67,6 +67,9 @@ pub(crate) struct RenderRecord {
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
+    /// The keys that the pending change has withdrawn. Releases before 0.7.0 ignore this field.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) withdrawn: BTreeSet<String>,
     /// A digest of the files and settings of a change that was interrupted after the hook's command
     /// had succeeded. It lets the change resume without running the command again. Release 0.2.0
     /// ignores this field.
@@ -179,7 +182,7 @@ impl RenderRecord {
         self.evidence.complete(&plan.to_definition(), accepted);
 
         if plan.at_once.is_none() {
-            self.services.clear();
+            self.forget_services();
         }
         Ok(())
     }
@@ -222,7 +225,12 @@ impl RenderRecord {
         self.site.running_units.clear();
         self.site.needs_only_reload = false;
         self.site.has_failed_undo = false;
+        self.forget_services();
+    }
+
+    pub(crate) fn forget_services(&mut self) {
         self.services.clear();
+        self.withdrawn.clear();
     }
 
     /// Returns the index up to which the hook has passed with `changes`, which are newest first.
@@ -315,6 +323,7 @@ impl RecordFile {
             record = RenderRecord {
                 had_other_key: !record.has_never_passed(),
                 services: record.services,
+                withdrawn: record.withdrawn,
                 preparation: record.preparation,
                 site: record.site,
                 format: record.format,
@@ -391,7 +400,8 @@ mod tests {
         let spared = include_str!("../../../../../../tests/data/hook-state/spared.rendered");
         let limits = include_str!("../../../../../../tests/data/hook-state/limits.rendered");
         let prepared = include_str!("../../../../../../tests/data/hook-state/prepared.rendered");
-        for text in [first, drift, spared, services, prepared, limits]
+        let withdrawn = include_str!("../../../../../../tests/data/hook-state/withdrawn.rendered");
+        for text in [first, drift, spared, services, prepared, limits, withdrawn]
             .into_iter()
             .chain(second.split_inclusive('\n'))
         {

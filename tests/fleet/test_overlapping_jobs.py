@@ -97,6 +97,20 @@ def test_a_job_shares_the_outcome_of_the_open_change_that_wrote_its_other_value(
     assert bool(ci.diff()) == bool(status)
 
 
+def test_a_job_ends_only_after_the_undo_of_the_change_that_wrote_its_other_value(ci):
+    # The hook's `wait` delays the undo beyond the end of the rollback.
+    host = ci.add_host("w1", wait={"min": 4, "max": 4})
+    ci.add_host("lb", BALANCER, rollout=None)
+    cancelled, gate = ci.start_held_job(host, "bad")
+    cancelled.kill()
+
+    job = ci.start_job(value="bad", balancer="new")
+    job.wait_for_text(f"following change {cancelled.change}")
+    gate.unlink()
+    job.finish(5)
+    assert ci.read_rollout()["halt"] is None
+
+
 def test_a_halt_of_another_hook_fails_a_job_only_if_that_hook_lacks_a_value_of_the_file(ci):
     template = {"inline": "{{ get('/config/private/mode', '') ~ get('/config/app/value') }}"}
     host = ci.add_host("w1", key=[PREFIX, "/config/private"], template=template)

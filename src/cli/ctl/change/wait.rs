@@ -30,7 +30,7 @@ use crate::Exit;
 use crate::rollout::explain::describe;
 use crate::rollout::{
     AppliedFile, AwaitedHooks, FollowedChange, KeysReport, Observer, WaitDeadline, explain_lagging,
-    print_warning,
+    print_progress, print_warning,
 };
 use crate::session::Session;
 use crate::terminal::diff::to_safe_line;
@@ -67,7 +67,7 @@ pub(super) async fn find_hooks(
     found.map_err(|exit| exit.with_note(note))
 }
 
-impl ChangeWait<'_> {
+impl<'a> ChangeWait<'a> {
     /// Waits until the keys are in force on the hosts. Fails with an explanation if they are not.
     pub(super) async fn follow(&mut self, deadline: WaitDeadline) -> Result<(), Exit> {
         let job = self.to_job();
@@ -235,15 +235,35 @@ impl ChangeWait<'_> {
         }
     }
 
+    /// Says why the change `id` of another job is not in force. First waits for its automatic undo,
+    /// because the rollout stays halted until the hosts have that undo.
     async fn describe_other_change(&self, observer: &Observer<'_>, id: u64) -> String {
-        let state = match observer.find_change(id) {
+        let other = observer.find_change(id);
+        let state = match other {
             Some(other) if other.progress.is_undone() => "was undone",
             Some(other) if other.progress.is_in_progress() => "is still in progress",
             Some(_) | None => "has not succeeded",
         };
         let cause = self.describe_change(observer, id).await;
         let noun = self.noun();
-        format!("{cause}\nchange {id} {state}, and it has keys of this {noun}")
+        let reason = format!("{cause}\nchange {id} {state}, and it has keys of this {noun}");
+
+        let undone = other.filter(|other| other.is_undone_by_cluster());
+        let Some(undo) = undone.and_then(|other| other.progress.undone_by) else {
+            return reason;
+        };
+
+        let heading = format!("following change {undo}, which undoes change {id}");
+        print_progress(self.session, &heading);
+        let fault = match self.await_undo(id, undo).await {
+            Ok((_, ChangeVerdict::InForce)) => return reason,
+            Ok((waited, _)) => {
+                let decisive = find_decisive_change(&waited.seen).unwrap_or(undo);
+                self.describe_change(&waited, decisive).await
+            }
+            Err(exit) => exit.reason().to_owned(),
+        };
+        format!("{reason}\nafter that undo: {fault}")
     }
 
     /// Adds to `exit`, the failure of the present keys, what has become of the job's change.
@@ -390,6 +410,24 @@ impl ChangeWait<'_> {
         let counts = count_keys(self.session, undo).await?;
         self.report.add_change("undo", &counts, Some(failed))?;
 
+        let (observer, verdict) = self.await_undo(failed, undo).await?;
+        let id = find_decisive_change(&observer.seen).unwrap_or(undo);
+        if let Some(followed) = observer.find_change(id) {
+            self.report_change("undoWait", true, followed).await?;
+        }
+        if verdict == ChangeVerdict::InForce {
+            return Ok(());
+        }
+        Err(Exit::incomplete(self.describe_change(&observer, id).await))
+    }
+
+    /// Waits for the verdict on `undo`, which takes back the change `failed`.
+    async fn await_undo(
+        &self,
+        failed: u64,
+        undo: u64,
+    ) -> Result<(Observer<'a>, ChangeVerdict), Exit> {
+        set_pending(Some(PendingWork::Undo(failed)));
         let job = Job {
             goal: Goal::Outcome,
             change: Some(undo),
@@ -402,14 +440,7 @@ impl ChangeWait<'_> {
         set_pending(None);
 
         let verdict = ended.map_err(|(_, exit)| exit)?;
-        let id = find_decisive_change(&observer.seen).unwrap_or(undo);
-        if let Some(followed) = observer.find_change(id) {
-            self.report_change("undoWait", true, followed).await?;
-        }
-        if verdict == ChangeVerdict::InForce {
-            return Ok(());
-        }
-        Err(Exit::incomplete(self.describe_change(&observer, id).await))
+        Ok((observer, verdict))
     }
 
     /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.

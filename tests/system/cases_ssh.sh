@@ -144,6 +144,33 @@ scenario_ssh_added_rpm_host() {
   shop_run 'etcdctl host forget h5' >/dev/null
 }
 
+# A second site shares the members, of which h1 runs no service. Its newer package must reach only its own host.
+scenario_ssh_staging() {
+  local before host
+  ssh_boot_host h5
+  for host in h1 h2 h3 h6; do host_run "$host" ip neighbour flush all; done
+  shop_write staging.yaml <<END
+name: staging
+$(grep ^members: "$(shop_path site.yaml)")
+groups:
+  trial: {hosts: [h5], services: [shop], vars: {version: staged}}
+END
+  shop_commit
+  shop_guide deploy/staging-login
+  ssh_repack trial 's/^Version: .*/&+trial/'
+  before=$(ssh_print_state h1 h2 h3 h4)
+
+  says "$(ssh_join 4 --site staging.yaml --host h1 ../trial.deb)" '^h1: it has joined as a member of the site production'
+  says "$(ssh_join 0 --site staging.yaml ../trial.deb)" '^h1: left out' '^h3: left out' '^h5 +changed +install .*trial, join as a worker'
+  is "$before" ssh_print_state h1 h2 h3 h4
+  print_failure 0 shop_run 'etcdctl apply staging.yaml' >/dev/null
+  says "$(host_run h6 curl http://h5:8000/)" 'staged on h5'
+
+  host_end h5
+  shop_run 'etcdctl host forget h5; rm staging.yaml' >/dev/null
+  shop_commit
+}
+
 # The package's etcd does not start. It must reach only one member, however often the command runs.
 scenario_ssh_bad_upgrade() {
   local broken

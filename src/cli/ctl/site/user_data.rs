@@ -116,6 +116,13 @@ pub(super) fn is_generated(document: &str) -> bool {
     has_credential && document.lines().map(str::trim).all(is_known)
 }
 
+/// Lists the sites whose roles a member's cloud-config creates.
+pub(super) fn list_sites(document: &str) -> Vec<&str> {
+    let to_role = |line| str::trim(line).strip_prefix('"')?.split('"').next();
+    let roles = document.lines().filter_map(to_role);
+    roles.filter_map(layout::parse_apply_role).collect()
+}
+
 pub(super) fn find_token(document: &str) -> Option<JoinToken> {
     document
         .split('"')
@@ -296,6 +303,8 @@ mod tests {
                 .expect("the document is embedded");
             assert!(is_generated(content));
             assert!(!is_generated(&format!("{content}  hooks: []\n")));
+            let sites: &[&str] = if host == "h1" { &["production"] } else { &[] };
+            assert_eq!(list_sites(content), sites);
 
             let root = read(content, &mut report).expect("the document is YAML");
             let options = document::parse(&root, &Sections::default(), &mut report)

@@ -197,7 +197,16 @@ impl Join<'_> {
         };
 
         let mut plans = Vec::new();
+        let has_named_hosts = self.matches.contains_id("host");
         for host in hosts {
+            // The planner refuses another site's member that was asked for, or that is not in this cluster.
+            let may_leave_out = !has_named_hosts && cluster.role(&host.name).is_some();
+            if may_leave_out && let Some(site) = planner.find_owner(host) {
+                let text = format!("left out, because it is a member of the site {site}");
+                print_progress(self.session(), &label_with_host(&host.name, text));
+                continue;
+            }
+
             print_progress(self.session(), &format!("{}: checking", host.name));
             match planner.plan(host).await {
                 Ok(plan) => plans.push(plan),

@@ -7,7 +7,7 @@ use super::cluster::Cluster;
 use super::inspection::InspectedHost;
 use super::package::Package;
 use super::ssh::Facts;
-use crate::site::user_data::{find_token, format_for_host, is_generated};
+use crate::site::user_data::{find_token, format_for_host, is_generated, list_sites};
 
 const DOCUMENT_PATH: &str = "/etc/credstore/etcd.cloud-config";
 
@@ -38,6 +38,12 @@ pub(super) struct Installation<'a> {
 
 impl<'a> Planner<'a> {
     pub(super) async fn plan(&self, host: &'a InspectedHost) -> Result<HostPlan<'a>, String> {
+        if let Some(site) = self.find_owner(host) {
+            return Err(format!(
+                "it has joined as a member of the site {site}, so join and upgrade it from there; \
+                 to take it over, move {DOCUMENT_PATH} away"
+            ));
+        }
         self.check_member(host)?;
         let document = self.choose_document(host)?;
 
@@ -71,6 +77,18 @@ impl<'a> Planner<'a> {
             needs_join,
             is_absent_member: host.is_member && !host.has_quorum && !is_seen,
         })
+    }
+
+    /// Returns the other site that has joined `host` as a member, unless a group of this site claims that host.
+    ///
+    /// Sites can share members, and a new package for staging must not reach those of production.
+    pub(super) fn find_owner<'h>(&self, host: &'h InspectedHost) -> Option<&'h str> {
+        let sites = list_sites(host.document.as_deref()?);
+        let is_ours = sites.iter().any(|site| *site == self.header.name);
+        if is_ours || self.header.hosts.contains(&host.name) {
+            return None;
+        }
+        sites.first().copied()
     }
 
     fn check_member(&self, host: &InspectedHost) -> Result<(), String> {

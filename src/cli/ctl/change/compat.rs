@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use oxetcd_fleet::history::{PlannedChange, UndoRequest};
 use oxetcd_fleet::rollout::ListedRollout;
-use oxetcd_rollout::verdict::Fault;
+use oxetcd_rollout::verdict::ChangeFault;
 
 use super::report::ChangeReport;
 use super::verb::Verb;
@@ -69,7 +69,7 @@ impl UnguardedChange<'_> {
             Some("")
         } else if proven.iter().any(has_changed_key) {
             None
-        } else if waited.verdict != Fault::Halted.into() {
+        } else if waited.verdict != ChangeFault::Halted.into() {
             Some(", since no rollout is halted")
         } else if proven.is_empty() {
             Some(", since the failed host has not proven its name")

@@ -15,7 +15,7 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_fleet::services::view::ServiceView;
 use oxetcd_rollout::verdict::{
-    AwaitedInstances, ChangeRole, ChangeVerdict, Fault, Goal, Job, Question, ValueLoss,
+    AwaitedInstances, ChangeFault, ChangeRole, ChangeVerdict, Goal, Job, Question, ValueLoss,
     find_decisive_change,
 };
 
@@ -96,7 +96,7 @@ impl<'a> ChangeWait<'a> {
         let mut observer = Observer::new(self.session, self.hooks, self.file, job, deadline);
 
         let health = match self.await_fault(&mut observer).await? {
-            Some(fault @ Fault::Instances) => Err(self.explain_fault(&observer, fault).await),
+            Some(fault @ ChangeFault::Instances) => Err(self.explain_fault(&observer, fault).await),
             Some(fault) => return Err(self.explain_fault(&observer, fault).await),
             None => Ok(()),
         };
@@ -134,7 +134,10 @@ impl<'a> ChangeWait<'a> {
     }
 
     /// Waits for the verdict, and reports the state of the hosts. Returns the fault unless the keys are in force.
-    async fn await_fault(&mut self, observer: &mut Observer<'_>) -> Result<Option<Fault>, Exit> {
+    async fn await_fault(
+        &mut self,
+        observer: &mut Observer<'_>,
+    ) -> Result<Option<ChangeFault>, Exit> {
         let display = self.hooks.to_display(self.session);
         let ended = display.during(Box::pin(observer.await_verdict())).await;
         set_pending(None);
@@ -167,7 +170,7 @@ impl<'a> ChangeWait<'a> {
     }
 
     /// Builds the error for a fault. If the cluster has undone the change, first waits for that undo.
-    async fn explain_fault(&mut self, observer: &Observer<'_>, fault: Fault) -> Exit {
+    async fn explain_fault(&mut self, observer: &Observer<'_>, fault: ChangeFault) -> Exit {
         if let Some(waited) = &observer.keys
             && let Err(exit) = waited.to_result()
         {
@@ -175,21 +178,21 @@ impl<'a> ChangeWait<'a> {
         }
 
         let exit = match fault {
-            Fault::Change(id) => return Box::pin(self.explain_change(observer, id)).await,
-            Fault::Halted | Fault::Reversed(_) => {
+            ChangeFault::Change(id) => return Box::pin(self.explain_change(observer, id)).await,
+            ChangeFault::Halted | ChangeFault::Reversed(_) => {
                 unreachable!("only the present keys have this fault")
             }
-            Fault::Unconfirmed => {
+            ChangeFault::Unconfirmed => {
                 return Exit::incomplete("no host has confirmed the keys: start or resume a host");
             }
-            Fault::Undone { id, by } => {
+            ChangeFault::Undone { id, by } => {
                 Exit::incomplete(format!("change {id} was undone by change {by}"))
             }
-            Fault::OtherChange(id) => {
+            ChangeFault::OtherChange(id) => {
                 let reason = Box::pin(self.describe_other_change(observer, id)).await;
                 note_success(observer, self.explain_missing(&reason))
             }
-            Fault::Lagging { is_overdue } => {
+            ChangeFault::Lagging { is_overdue } => {
                 let summary = if is_overdue {
                     let state = observer.deadline.describe();
                     format!("the rollout of its other keys is {state}")
@@ -201,8 +204,8 @@ impl<'a> ChangeWait<'a> {
                 let reason = [vec![summary], causes].concat().join("\n");
                 note_success(observer, self.explain_missing(&reason))
             }
-            Fault::LostValue(key, loss) => self.explain_missing(&describe_loss(&key, loss)),
-            Fault::Instances => {
+            ChangeFault::LostValue(key, loss) => self.explain_missing(&describe_loss(&key, loss)),
+            ChangeFault::Instances => {
                 let view = observer.seen.instances();
                 Exit::incomplete(view.map(explain_down).unwrap_or_default())
             }

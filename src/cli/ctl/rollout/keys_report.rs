@@ -5,7 +5,9 @@ use serde_json::{Value, json};
 use oxetcd_base::util::plural::counted;
 use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::{HookStage, ListedHost, ListedRollout, Phase};
-use oxetcd_rollout::verdict::{AwaitedKeys, ChangeVerdict, Fault, Reversal, has_halted_by_loss};
+use oxetcd_rollout::verdict::{
+    AwaitedKeys, ChangeFault, ChangeVerdict, Reversal, has_halted_by_loss,
+};
 use oxetcd_system::host::stderr;
 
 use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
@@ -19,7 +21,7 @@ use crate::{Exit, Output};
 
 const UNCONFIRMED: &str = "has not confirmed its files";
 
-const TIMED_OUT: ChangeVerdict = ChangeVerdict::Failed(Fault::Lagging { is_overdue: true });
+const TIMED_OUT: ChangeVerdict = ChangeVerdict::Failed(ChangeFault::Lagging { is_overdue: true });
 
 /// The verdict on the present keys, with the final state of their hosts.
 pub(crate) struct KeysReport {
@@ -50,17 +52,17 @@ impl KeysReport {
                 let names = Vec::from_iter(hosts.iter().map(|host| to_line(host))).join(", ");
                 format!("the rollout is complete except on {names}; the change is not blamed")
             }
-            ChangeVerdict::Failed(Fault::Halted) => "the rollout is halted".to_owned(),
-            ChangeVerdict::Failed(Fault::Lagging { is_overdue: false }) => {
+            ChangeVerdict::Failed(ChangeFault::Halted) => "the rollout is halted".to_owned(),
+            ChangeVerdict::Failed(ChangeFault::Lagging { is_overdue: false }) => {
                 "not all hooks have applied the keys".to_owned()
             }
-            ChangeVerdict::Failed(Fault::Reversed(reversals)) => {
+            ChangeVerdict::Failed(ChangeFault::Reversed(reversals)) => {
                 for Reversal { group, cause, .. } in reversals {
                     remarks.push(format!("{}: {}", describe(group), to_line(cause)));
                 }
                 "the rollout is superseded".to_owned()
             }
-            ChangeVerdict::Failed(Fault::Undone { id, by }) => {
+            ChangeVerdict::Failed(ChangeFault::Undone { id, by }) => {
                 remarks.push(format!("change {id} was undone by change {by}"));
                 "the rollout is superseded".to_owned()
             }
@@ -185,7 +187,7 @@ impl KeysReport {
         let stage = self.keys.rate(rollout, host);
         let is_superseded = matches!(
             self.verdict,
-            ChangeVerdict::Failed(Fault::Reversed(_) | Fault::Undone { .. })
+            ChangeVerdict::Failed(ChangeFault::Reversed(_) | ChangeFault::Undone { .. })
         );
         if stage == HookStage::Applied && is_superseded {
             return format!("{name}: has a later change");
@@ -248,7 +250,10 @@ impl KeysReport {
         let is_stuck = self.silent.has(&host.name)
             || self.is_unresponsive(rollout, host)
             || has_no_known_cause;
-        let has_given_up = matches!(self.verdict, ChangeVerdict::Failed(Fault::Lagging { .. }));
+        let has_given_up = matches!(
+            self.verdict,
+            ChangeVerdict::Failed(ChangeFault::Lagging { .. })
+        );
         if !has_given_up || !self.keys.is_pending(rollout, host) || !is_stuck {
             return String::new();
         }

@@ -39,7 +39,7 @@ pub(crate) struct Observer<'a> {
 
 /// One attempt to answer a question.
 #[derive(Clone, Copy)]
-struct Inquiry {
+struct AnswerAttempt {
     question: Question,
     /// Whether the previous attempt was about another question.
     is_new: bool,
@@ -86,7 +86,7 @@ impl<'a> Observer<'a> {
                 sleep(pause).await;
             }
 
-            let inquiry = Inquiry {
+            let inquiry = AnswerAttempt {
                 question,
                 is_new,
                 waited: self.seen.begin_attempt(question, start.elapsed()),
@@ -102,7 +102,7 @@ impl<'a> Observer<'a> {
     }
 
     /// Records one answer. Returns the pause before the same question is asked again.
-    async fn answer(&mut self, inquiry: Inquiry) -> Result<Duration, Exit> {
+    async fn answer(&mut self, inquiry: AnswerAttempt) -> Result<Duration, Exit> {
         match inquiry.question {
             Question::Change(id, role) => return self.poll_change(id, role, inquiry).await,
             Question::Leftovers(id) => self.read_leftovers(id).await,
@@ -151,7 +151,7 @@ impl<'a> Observer<'a> {
         &mut self,
         id: u64,
         role: ChangeRole,
-        inquiry: Inquiry,
+        inquiry: AnswerAttempt,
     ) -> Result<Duration, Exit> {
         if inquiry.is_new {
             self.begin_following(id, role).await;
@@ -222,7 +222,7 @@ impl<'a> Observer<'a> {
         Ok(())
     }
 
-    async fn confirm_keys(&mut self, inquiry: Inquiry) -> Result<Duration, Exit> {
+    async fn confirm_keys(&mut self, inquiry: AnswerAttempt) -> Result<Duration, Exit> {
         if self.keys.take().is_some() {
             let line = "another job has run; checking the hosts again";
             print_progress(self.session, line);
@@ -258,7 +258,7 @@ impl<'a> Observer<'a> {
         Ok(pause)
     }
 
-    async fn poll_other_jobs(&mut self, inquiry: Inquiry) -> Result<(), RecordError> {
+    async fn poll_other_jobs(&mut self, inquiry: AnswerAttempt) -> Result<(), RecordError> {
         if inquiry.is_new {
             self.deadline.note_progress();
         }
@@ -281,7 +281,7 @@ impl<'a> Observer<'a> {
         Ok(())
     }
 
-    async fn poll_instances(&mut self, inquiry: Inquiry) -> Result<(), Exit> {
+    async fn poll_instances(&mut self, inquiry: AnswerAttempt) -> Result<(), Exit> {
         // Only `--timeout` may shorten the time that the instances get.
         self.deadline.note_progress();
         let remaining = INSTANCE_GRACE.saturating_sub(inquiry.waited);

@@ -9,7 +9,7 @@ use oxetcd_base::api::Api;
 use oxetcd_client::random_key;
 use oxetcd_fleet::rollout::advice::format_resume;
 use oxetcd_fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
-use oxetcd_rollout::verdict::Fault;
+use oxetcd_rollout::verdict::ChangeFault;
 
 use super::explain::{describe, to_line};
 use super::operator::explain_refusal;
@@ -189,7 +189,7 @@ fn to_result(group: &Group, report: &KeysReport, missing: &[String]) -> Result<(
         )));
     };
 
-    exit.message += &if report.verdict == Fault::Halted.into() {
+    exit.message += &if report.verdict == ChangeFault::Halted.into() {
         format!(
             "\n{summary}; repair the failed host, and the restart continues when its retry passes, or after {}",
             format_resume(group)

@@ -9,7 +9,7 @@ use super::queue::{Answer, Queue, admit};
 use super::redundancy::note_peers;
 
 /// A request to begin a drain, or to end the drain if `reason` is `None`.
-pub(super) struct Drain<'a> {
+pub(super) struct DrainRequest<'a> {
     pub(super) host: &'a str,
     pub(super) cause: Cause,
     pub(super) reason: Option<&'a str>,
@@ -27,9 +27,9 @@ pub(super) struct Drain<'a> {
 pub(super) fn set_drain(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
-    drain: &Drain<'_>,
+    drain: &DrainRequest<'_>,
 ) -> Result<Answer, Refusal> {
-    let &Drain { host, cause, .. } = drain;
+    let &DrainRequest { host, cause, .. } = drain;
     if !is_current(state, drain)? {
         return Ok(Answer::outdated());
     }
@@ -74,7 +74,7 @@ pub(super) fn request_reboot(
     request: &RebootRequest,
 ) -> Result<Answer, Refusal> {
     let host = request.host.as_str();
-    let drain = Drain {
+    let drain = DrainRequest {
         host,
         cause: Cause::Reboot,
         reason: request.reason.as_deref(),
@@ -111,7 +111,7 @@ pub(super) fn request_reboot(
 
 /// Validates a drain request, and returns whether the request is up to date. It is outdated if any
 /// host's drain has changed since the sender last read the fleet's state, at revision `drain.seen`.
-fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
+fn is_current(state: &FleetState, drain: &DrainRequest<'_>) -> Result<bool, Refusal> {
     check_drain(drain.host, drain.reason)?;
 
     let adds_record = drain.reason.is_some() && !state.hosts.contains_key(drain.host);
@@ -124,7 +124,7 @@ fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
 fn admit_reboot(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
-    drain: &Drain<'_>,
+    drain: &DrainRequest<'_>,
     is_overdue: bool,
 ) -> Answer {
     let new = QueuedReboot {
@@ -139,8 +139,8 @@ fn admit_reboot(
     admit(state, evidence, (drain.host, None), is_overdue)
 }
 
-fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'_>) {
-    let &Drain { host, cause, .. } = drain;
+fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &DrainRequest<'_>) {
+    let &DrainRequest { host, cause, .. } = drain;
     let revision = state.next_revision();
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();

@@ -226,7 +226,7 @@ fn carry_out(
     match request {
         FleetRequest::Change(change) => carry_out_change(state, evidence, change),
         FleetRequest::ForcedDrain { host, reason, seen } => {
-            let drain = drains::Drain {
+            let drain = drains::DrainRequest {
                 host,
                 cause: Cause::Operator,
                 reason: Some(reason),
@@ -293,7 +293,7 @@ fn carry_out_change(
             services,
         } => {
             let is_trusted = services.is_some() || *cause == Cause::Operator;
-            let drain = drains::Drain {
+            let drain = drains::DrainRequest {
                 host,
                 cause: *cause,
                 reason: reason.as_deref(),

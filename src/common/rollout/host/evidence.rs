@@ -12,7 +12,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(7);
 /// The settings that have passed. They are part of the hook's state file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Evidence {
+pub struct HookEvidence {
     /// The digest of the `verify` command that last passed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verified: Option<String>,
@@ -40,7 +40,7 @@ pub struct Evidence {
     pub baseline: Option<Baseline>,
 }
 
-/// The present settings of a hook, in the form in which [`Evidence`] records them.
+/// The present settings of a hook, in the form in which [`HookEvidence`] records them.
 #[derive(Clone, Debug, Default)]
 pub struct Definition {
     pub verify: String,
@@ -68,7 +68,7 @@ pub struct Durations {
     pub verify: Duration,
 }
 
-impl Evidence {
+impl HookEvidence {
     /// Fills in what a new state file, or one of an older release, lacks. `accepted` are the
     /// limits of the last version of the hook that this host has applied.
     pub fn complete(&mut self, present: &Definition, accepted: Limits) {
@@ -202,13 +202,13 @@ mod tests {
         }
     }
 
-    fn pass() -> Evidence {
+    fn pass() -> HookEvidence {
         let durations = Durations {
             command: Duration::from_secs(5),
             startup: Duration::from_secs(8),
             verify: Duration::from_secs(2),
         };
-        let mut evidence = Evidence::default();
+        let mut evidence = HookEvidence::default();
         evidence.note_change(&define("old", "old", 30, 20), Some(durations));
         evidence
     }
@@ -247,7 +247,7 @@ mod tests {
     fn a_reload_gets_more_time_only_if_the_last_change_was_slow() {
         let seconds = Duration::from_secs;
         for (evidence, configured, expected) in [
-            (Evidence::default(), 30, 7),
+            (HookEvidence::default(), 30, 7),
             (pass(), 30, 16),
             (pass(), 12, 12),
         ] {
@@ -284,7 +284,7 @@ mod tests {
             let edited = define("old", "old", command, verify);
             assert!(!pass().defers_limits(edited.limits));
 
-            let mut evidence = Evidence::default();
+            let mut evidence = HookEvidence::default();
             evidence.complete(&edited, first);
             assert!(!evidence.defers_limits(first));
             assert!(evidence.defers_limits(edited.limits));

@@ -12,5 +12,5 @@ mod timer;
 pub mod turn;
 
 pub(crate) use machine::{Action, Machine, Target};
-pub use machine::{Options, Outcome, Progress};
+pub use machine::{Options, Progress, TrialOutcome};
 pub use status::Status;

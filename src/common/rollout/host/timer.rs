@@ -8,12 +8,12 @@ const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 
 /// A retry timer with exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Timer {
+pub(super) struct RetryTimer {
     pub(super) at: Option<Instant>,
     pub(super) failures: u32,
 }
 
-impl Timer {
+impl RetryTimer {
     /// Returns whether the timer has expired. If it has not, sets `wake` to the timer's deadline,
     /// unless `wake` is already earlier.
     pub(super) fn is_due(self, now: Instant, wake: &mut Option<Instant>) -> bool {

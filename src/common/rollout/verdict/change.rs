@@ -16,13 +16,13 @@ pub enum ChangeVerdict {
     /// All hosts run the keys, apart from those that are silent or drained.
     InForce,
     /// Only these hosts are faulty, and nothing shows that the change is to blame.
-    InForceExcept(BTreeSet<String>, Fault),
-    Failed(Fault),
+    InForceExcept(BTreeSet<String>, ChangeFault),
+    Failed(ChangeFault),
 }
 
 /// The reason why the keys are not in force on all hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum ChangeFault {
     /// The change that decides the job has failed, was superseded, or has not ended in time.
     Change(u64),
     /// The hosts have finished, but the change `by` has undone the awaited change.
@@ -48,7 +48,7 @@ pub enum Fault {
 }
 
 impl ChangeVerdict {
-    pub fn into_fault(self) -> Option<Fault> {
+    pub fn into_fault(self) -> Option<ChangeFault> {
         match self {
             Self::InForceExcept(_, fault) | Self::Failed(fault) => Some(fault),
             Self::Waiting(_) | Self::InForce => None,
@@ -58,7 +58,7 @@ impl ChangeVerdict {
 
 /// Returns the verdict on change `id` by itself.
 pub(super) fn judge_change(id: u64, progress: &ChangeProgress) -> ChangeVerdict {
-    let failed = ChangeVerdict::Failed(Fault::Change(id));
+    let failed = ChangeVerdict::Failed(ChangeFault::Change(id));
 
     match &progress.outcome {
         Some(ChangeOutcome::InProgress) => {
@@ -69,7 +69,7 @@ pub(super) fn judge_change(id: u64, progress: &ChangeProgress) -> ChangeVerdict 
             let is_suspect = suspects.contains(&Suspect::Change { id });
             match find_faulty_hosts(progress) {
                 Some(hosts) if !is_suspect && !progress.is_undone() => {
-                    ChangeVerdict::InForceExcept(hosts, Fault::Change(id))
+                    ChangeVerdict::InForceExcept(hosts, ChangeFault::Change(id))
                 }
                 Some(_) | None => failed,
             }

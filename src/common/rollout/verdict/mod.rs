@@ -22,7 +22,7 @@ mod rules;
 mod tests;
 mod values;
 
-pub use self::change::{ChangeVerdict, Fault, list_exceptions};
+pub use self::change::{ChangeFault, ChangeVerdict, list_exceptions};
 pub use self::instances::{AwaitedInstances, INSTANCE_GRACE, REPORT_DELAY, list_down};
 pub use self::job::{ChangeRole, Goal, Job, Question, list_lagging_at_start};
 pub use self::keys::{

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use oxetcd_fleet::rollout::{ChangeOutcome, ChangeProgress, HookStage, Supersession};
 
-use super::change::{ChangeVerdict, Fault, judge_change};
+use super::change::{ChangeFault, ChangeVerdict, judge_change};
 use super::instances::{choose_grace, list_down};
 use super::job::{ChangeRole, Goal, Question};
 use super::observations::JobObservations;
@@ -26,7 +26,7 @@ const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for the report that says whether a finished turn has altered its host.
 const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Check = Result<(), ChangeVerdict>;
+type RuleResult = Result<(), ChangeVerdict>;
 
 impl From<Question> for ChangeVerdict {
     fn from(question: Question) -> Self {
@@ -34,8 +34,8 @@ impl From<Question> for ChangeVerdict {
     }
 }
 
-impl From<Fault> for ChangeVerdict {
-    fn from(fault: Fault) -> Self {
+impl From<ChangeFault> for ChangeVerdict {
+    fn from(fault: ChangeFault) -> Self {
         Self::Failed(fault)
     }
 }
@@ -54,7 +54,7 @@ pub fn find_decisive_change(seen: &JobObservations) -> Option<u64> {
     Some(id)
 }
 
-fn check_keys(seen: &JobObservations) -> Check {
+fn check_keys(seen: &JobObservations) -> RuleResult {
     let goal = seen.job.goal;
     if goal == Goal::Instances {
         return Ok(());
@@ -100,7 +100,7 @@ fn find_decisive(seen: &JobObservations) -> Result<Option<(u64, &ChangeProgress)
     Ok(None)
 }
 
-fn check_change(seen: &JobObservations, id: u64, progress: &ChangeProgress) -> Check {
+fn check_change(seen: &JobObservations, id: u64, progress: &ChangeProgress) -> RuleResult {
     let leftovers = Question::Leftovers(id);
     if progress.awaits_leftovers && seen.measure_wait(leftovers) < LEFTOVERS_TIMEOUT {
         return Err(leftovers.into());
@@ -108,17 +108,17 @@ fn check_change(seen: &JobObservations, id: u64, progress: &ChangeProgress) -> C
 
     match judge_change(id, progress) {
         ChangeVerdict::InForce => match progress.undone_by {
-            Some(by) if seen.job.goal == Goal::Undo => Err(Fault::Undone { id, by }.into()),
+            Some(by) if seen.job.goal == Goal::Undo => Err(ChangeFault::Undone { id, by }.into()),
             Some(_) | None => Ok(()),
         },
         // The change is overdue.
-        ChangeVerdict::Waiting(_) => Err(Fault::Change(id).into()),
+        ChangeVerdict::Waiting(_) => Err(ChangeFault::Change(id).into()),
         verdict @ (ChangeVerdict::InForceExcept(..) | ChangeVerdict::Failed(_)) => Err(verdict),
     }
 }
 
 /// Checks the changes from which the file has the values that the change `own` did not write.
-fn check_other_changes(seen: &JobObservations, own: u64) -> Check {
+fn check_other_changes(seen: &JobObservations, own: u64) -> RuleResult {
     for &id in &seen.job.start.in_progress {
         if !*seen.overlaps.get(&id).ok_or(Question::Overlap(id))? {
             continue;
@@ -133,21 +133,21 @@ fn check_other_changes(seen: &JobObservations, own: u64) -> Check {
             }) if by > own
         );
         if earlier.is_in_progress() || earlier.is_undone() || was_withdrawn {
-            return Err(Fault::OtherChange(id).into());
+            return Err(ChangeFault::OtherChange(id).into());
         }
     }
 
     let present = seen.present.as_ref().ok_or(Question::Present)?;
     for id in seen.list_concurrent(present) {
         if seen.find_ended(id, ChangeRole::OtherKeys)?.is_in_progress() {
-            return Err(Fault::OtherChange(id).into());
+            return Err(ChangeFault::OtherChange(id).into());
         }
     }
     Ok(())
 }
 
 /// Checks that each hook which has lacked a value of the file has caught up once.
-fn check_lagging(seen: &JobObservations) -> Check {
+fn check_lagging(seen: &JobObservations) -> RuleResult {
     if seen.list_lagging().is_empty() {
         return Ok(());
     }
@@ -170,13 +170,13 @@ fn judge_lag(seen: &JobObservations, question: Question) -> ChangeVerdict {
         .is_some_and(|lag| seen.measure_since(lag.pending_at) >= grace);
     if have_failed && is_lasting || seen.is_overdue(question) {
         let is_overdue = !have_failed;
-        return Fault::Lagging { is_overdue }.into();
+        return ChangeFault::Lagging { is_overdue }.into();
     }
     question.into()
 }
 
 /// Checks that the hosts confirm the present keys, for a job that has no outcome to go by.
-fn check_present_keys(seen: &JobObservations) -> Check {
+fn check_present_keys(seen: &JobObservations) -> RuleResult {
     if seen.job.allows_no_hooks {
         let present = seen.present.as_ref().ok_or(Question::Present)?;
         if present.hooks.is_empty() && !present.lacks_reports {
@@ -189,7 +189,7 @@ fn check_present_keys(seen: &JobObservations) -> Check {
     match judge_keys(seen) {
         ChangeVerdict::Waiting(question) => Err(question.into()),
         ChangeVerdict::InForce if has_skipped_all && seen.job.goal != Goal::Rollouts => {
-            Err(Fault::Unconfirmed.into())
+            Err(ChangeFault::Unconfirmed.into())
         }
         ChangeVerdict::InForce => Ok(()),
         _ if may_blame_other_job => Err(Question::OtherJobs.into()),
@@ -203,12 +203,12 @@ pub fn judge_keys(seen: &JobObservations) -> ChangeVerdict {
         return judge_lag(seen, Question::Keys);
     };
     if keys.is_halted && (!keys.awaits_failed_host || seen.is_overdue(Question::Keys)) {
-        return Fault::Halted.into();
+        return ChangeFault::Halted.into();
     }
 
     let unfinished = seen.lagging_results().iter();
     let hosts = BTreeSet::from_iter(unfinished.map(|hook| hook.host.clone()));
-    let failure = Fault::Lagging { is_overdue: false };
+    let failure = ChangeFault::Lagging { is_overdue: false };
     if !hosts.is_empty() || keys.may_miss_hook {
         let verdict = judge_lag(seen, Question::Keys);
         if verdict != failure.clone().into() || !keys.has_only_faulty_hosts {
@@ -219,23 +219,25 @@ pub fn judge_keys(seen: &JobObservations) -> ChangeVerdict {
     // The rollouts are complete, but that may be because the keys were taken back.
     match (&seen.reversals, seen.undo) {
         (None, _) => Question::Reversals.into(),
-        (Some(reversals), _) if !reversals.is_empty() => Fault::Reversed(reversals.clone()).into(),
+        (Some(reversals), _) if !reversals.is_empty() => {
+            ChangeFault::Reversed(reversals.clone()).into()
+        }
         _ if !hosts.is_empty() => ChangeVerdict::InForceExcept(hosts, failure),
-        (_, Some((id, by))) => Fault::Undone { id, by }.into(),
+        (_, Some((id, by))) => ChangeFault::Undone { id, by }.into(),
         (_, None) => ChangeVerdict::InForce,
     }
 }
 
 /// Checks that no value of the file was undone during the job, or replaced by a failed change.
-fn check_values(seen: &JobObservations) -> Check {
+fn check_values(seen: &JobObservations) -> RuleResult {
     let (differing, later) = seen.values.as_ref().ok_or(Question::Values)?;
     match find_lost_value(differing, later) {
-        Some((key, loss)) => Err(Fault::LostValue(key.clone(), loss).into()),
+        Some((key, loss)) => Err(ChangeFault::LostValue(key.clone(), loss).into()),
         None => Ok(()),
     }
 }
 
-fn check_effects(seen: &JobObservations) -> Check {
+fn check_effects(seen: &JobObservations) -> RuleResult {
     if !seen.job.lists_effects || seen.list_behind().is_empty() {
         return Ok(());
     }
@@ -248,7 +250,7 @@ fn check_effects(seen: &JobObservations) -> Check {
     Ok(())
 }
 
-fn check_instances(seen: &JobObservations) -> Check {
+fn check_instances(seen: &JobObservations) -> RuleResult {
     if seen.job.instances.is_none() {
         return Ok(());
     }
@@ -264,5 +266,5 @@ fn check_instances(seen: &JobObservations) -> Check {
     if hosts.is_empty() {
         return Ok(());
     }
-    Err(ChangeVerdict::InForceExcept(hosts, Fault::Instances))
+    Err(ChangeVerdict::InForceExcept(hosts, ChangeFault::Instances))
 }

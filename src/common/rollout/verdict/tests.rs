@@ -12,8 +12,8 @@ use super::ChangeRole::{Adopted, OtherKeys, Own, Replaces};
 use super::ChangeVerdict::{Failed, InForce, InForceExcept, Waiting};
 use super::change::judge_change;
 use super::{
-    AwaitedInstances, ChangeVerdict, Fault, Goal, Job, JobObservations, KeysProgress, Question,
-    decide,
+    AwaitedInstances, ChangeFault, ChangeVerdict, Goal, Job, JobObservations, KeysProgress,
+    Question, decide,
 };
 
 /// Parses a list such as `h1:applied h2:failed`.
@@ -57,7 +57,7 @@ fn begin(goal: Goal, change: Option<u64>, start: Value) -> JobObservations {
     })
 }
 
-fn except(host: &str, fault: Fault) -> ChangeVerdict {
+fn except(host: &str, fault: ChangeFault) -> ChangeVerdict {
     InForceExcept(BTreeSet::from([host.to_owned()]), fault)
 }
 
@@ -88,14 +88,14 @@ fn a_change_is_in_force_beside_a_broken_host_only_if_all_others_run_it_and_it_is
     ] {
         let mut progress = ended(&failure(&suspects, "not-requested"), stages);
         let expected = if is_in_force {
-            except("h2", Fault::Change(5))
+            except("h2", ChangeFault::Change(5))
         } else {
-            Failed(Fault::Change(5))
+            Failed(ChangeFault::Change(5))
         };
         assert_eq!(judge_change(5, &progress), expected, "{stages}");
 
         progress.undone_by = Some(6);
-        assert_eq!(judge_change(5, &progress), Failed(Fault::Change(5)));
+        assert_eq!(judge_change(5, &progress), Failed(ChangeFault::Change(5)));
     }
 }
 
@@ -110,7 +110,7 @@ fn a_failure_is_final_once_the_rollback_has_ended_and_the_undo_is_recorded() {
         progress.undone_by = undone_by;
         seen.record_change(5, progress.clone());
     }
-    assert_eq!(decide(&seen), Failed(Fault::Change(5)));
+    assert_eq!(decide(&seen), Failed(ChangeFault::Change(5)));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn a_replaced_change_shares_the_verdict_of_its_successor() {
     let question = Question::Change(6, Replaces(5));
     assert_eq!(decide(&seen), Waiting(question));
     seen.give_up(question);
-    assert_eq!(decide(&seen), Failed(Fault::Change(6)));
+    assert_eq!(decide(&seen), Failed(ChangeFault::Change(6)));
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_file_fails_if_an_earlier_change_with_one_of_its_values_is_undone() {
     let mut undone = ended(&failure(&[4], "done"), "h2:failed");
     undone.undone_by = Some(6);
     seen.record_change(4, undone);
-    assert_eq!(decide(&seen), Failed(Fault::OtherChange(4)));
+    assert_eq!(decide(&seen), Failed(ChangeFault::OtherChange(4)));
 }
 
 #[test]
@@ -172,7 +172,10 @@ fn a_lagging_hook_must_catch_up_once_and_gets_time_to_retry() {
         let present = parse(json!({"hooks": hooks(stages)}));
         assert_eq!(seen.record_lagging(&present), has_advanced, "{second}");
     }
-    assert_eq!(decide(&seen), Failed(Fault::Lagging { is_overdue: false }));
+    assert_eq!(
+        decide(&seen),
+        Failed(ChangeFault::Lagging { is_overdue: false })
+    );
     assert_eq!(seen.lagging_results().len(), 1);
 }
 
@@ -204,7 +207,7 @@ fn a_job_without_a_change_checks_the_keys_again_after_each_other_job() {
         ask(&mut seen, Question::OtherJobs, 0);
         seen.record_ended_jobs(undone);
     }
-    assert_eq!(decide(&seen), Failed(Fault::Halted));
+    assert_eq!(decide(&seen), Failed(ChangeFault::Halted));
 }
 
 #[test]
@@ -216,7 +219,7 @@ fn an_undo_fails_a_wait_before_the_leader_has_processed_it() {
     });
 
     for (open, expected) in [
-        (vec![7], Failed(Fault::Undone { id: 7, by: 8 })),
+        (vec![7], Failed(ChangeFault::Undone { id: 7, by: 8 })),
         (vec![6], InForce),
         (vec![7, 8], InForce),
     ] {
@@ -242,7 +245,10 @@ fn a_wait_without_a_response_or_without_all_reports_never_succeeds() {
         ask(&mut seen, Question::Keys, 0);
         ask(&mut seen, Question::Keys, 100);
         seen.give_up(Question::Keys);
-        assert_eq!(decide(&seen), Failed(Fault::Lagging { is_overdue: true }));
+        assert_eq!(
+            decide(&seen),
+            Failed(ChangeFault::Lagging { is_overdue: true })
+        );
     }
 }
 
@@ -250,7 +256,7 @@ fn a_wait_without_a_response_or_without_all_reports_never_succeeds() {
 fn an_undo_waits_a_limited_time_for_its_leftovers_and_must_stay_in_force() {
     for (undone_by, expected) in [
         (None, InForce),
-        (Some(6), Failed(Fault::Undone { id: 5, by: 6 })),
+        (Some(6), Failed(ChangeFault::Undone { id: 5, by: 6 })),
     ] {
         let mut seen = begin(Goal::Undo, Some(5), json!({}));
         let progress = ChangeProgress {
@@ -269,7 +275,7 @@ fn an_undo_waits_a_limited_time_for_its_leftovers_and_must_stay_in_force() {
 
 #[test]
 fn an_instance_gets_time_to_return_unless_the_time_is_over() {
-    let down = except("h2", Fault::Instances);
+    let down = except("h2", ChangeFault::Instances);
     for (state, is_overdue, last_second, expected) in [
         ("healthy", false, 0, InForce),
         ("silent", false, 0, InForce),

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use oxetcd_client::{Client, v3};
 use oxetcd_fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRAWN};
 
-use super::claim::{Action, Claim, Found, StorePosition};
+use super::claim::{Claim, ClaimAction, Found, StorePosition};
 use super::delays::Transition;
-use super::health::Health;
+use super::health::CheckedHealth;
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use super::lease_watch::LeaseWatch;
 use super::settling::Settling;
@@ -29,7 +29,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Default)]
 pub(super) struct AnnouncerInput {
-    pub(super) health: Health,
+    pub(super) health: CheckedHealth,
     pub(super) is_stopping: bool,
 }
 
@@ -51,18 +51,20 @@ pub(super) struct AnnouncerParts<'a> {
 
 /// A reason to remove the announced key, whatever the service's health is.
 #[derive(Clone, Copy)]
-enum Blocker<'a> {
+enum RemovalCause<'a> {
     Stop,
     Drain { reason: &'a str },
     Turn { hook: &'a str },
 }
 
-impl<'a> Blocker<'a> {
+impl<'a> RemovalCause<'a> {
     fn find(input: &AnnouncerInput, host: &'a HostState, hook: Option<&'a str>) -> Option<Self> {
         match (host.reason(), hook) {
             _ if input.is_stopping => Some(Self::Stop),
             (Some(reason), _) => Some(Self::Drain { reason }),
-            (None, Some(hook)) if input.health != Health::Unknown => Some(Self::Turn { hook }),
+            (None, Some(hook)) if input.health != CheckedHealth::Unknown => {
+                Some(Self::Turn { hook })
+            }
             (None, _) => None,
         }
     }
@@ -140,24 +142,24 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let input = inputs.borrow_and_update().clone();
             let host = drains.borrow_and_update().clone();
             let hook = leases.find_hook(self.may_be_listed);
-            let blocker = Blocker::find(&input, &host, hook.as_deref());
+            let blocker = RemovalCause::find(&input, &host, hook.as_deref());
             let mut next = Instant::now() + entry.ttl / 3;
 
             if was_withheld
                 && hook.is_none()
                 && blocker.is_none()
-                && input.health != Health::Passing
+                && input.health != CheckedHealth::Passing
             {
                 release.notify_one();
             }
             was_withheld = hook.is_some();
 
             let result = match (blocker, &input.health) {
-                (Some(Blocker::Stop), _) if !self.is_connected => return Ok(()),
+                (Some(RemovalCause::Stop), _) if !self.is_connected => return Ok(()),
                 // Leave the key of a previous announcer alone until the health is known.
-                (None, Health::Unknown) => Ok(None),
-                (None, Health::Passing) => self.update(true).await,
-                (Some(_), _) | (None, Health::Failing(_)) => self.update(false).await,
+                (None, CheckedHealth::Unknown) => Ok(None),
+                (None, CheckedHealth::Passing) => self.update(true).await,
+                (Some(_), _) | (None, CheckedHealth::Failing(_)) => self.update(false).await,
             };
 
             match result {
@@ -223,8 +225,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     /// remove the key, `left` is the message that explains why.
     fn report_state(
         &mut self,
-        blocker: Option<Blocker<'_>>,
-        health: &Health,
+        blocker: Option<RemovalCause<'_>>,
+        health: &CheckedHealth,
         left: Option<String>,
     ) {
         let status = self.parts.status;
@@ -232,24 +234,26 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         self.is_waiting = false;
 
         let line = match (blocker, health) {
-            (None, Health::Unknown) => return status.set_state("starting", Level::Warning, ""),
-            (None, Health::Passing) => {
+            (None, CheckedHealth::Unknown) => {
+                return status.set_state("starting", Level::Warning, "");
+            }
+            (None, CheckedHealth::Passing) => {
                 status.set_state(ANNOUNCED, Level::Ok, "");
                 format!("announcing {key}")
             }
-            (None, Health::Failing(reason)) => {
+            (None, CheckedHealth::Failing(reason)) => {
                 status.set_state("failing", Level::Problem, &reason.to_string());
                 format!("not announcing {key}: {reason}")
             }
-            (Some(Blocker::Drain { reason }), _) => {
+            (Some(RemovalCause::Drain { reason }), _) => {
                 status.set_kept_out(DRAINED, health);
                 format!("not announcing {key}: {reason}")
             }
-            (Some(Blocker::Turn { hook }), _) => {
+            (Some(RemovalCause::Turn { hook }), _) => {
                 status.set_kept_out(WITHDRAWN, health);
                 format!("not announcing {key}: the hook {hook} is applying a change")
             }
-            (Some(Blocker::Stop), _) => {
+            (Some(RemovalCause::Stop), _) => {
                 if self.parts.settling.is_pending() {
                     status.set_state(STOPPING, Level::Ok, "");
                 }
@@ -259,7 +263,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
         status.show(match left {
             None => line,
-            Some(left) if matches!(blocker, Some(Blocker::Stop)) => left,
+            Some(left) if matches!(blocker, Some(RemovalCause::Stop)) => left,
             Some(left) => format!("{line}; {left}"),
         });
     }
@@ -410,13 +414,13 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let found = self.read().await?;
             match self.claim.keep(found) {
                 None => return Ok(true),
-                Some(Action::Renew) if self.keyspace.renew().await? => {
+                Some(ClaimAction::Renew) if self.keyspace.renew().await? => {
                     self.sharing
                         .begin(self.parts.client, self.keyspace.own_index());
                     return Ok(true);
                 }
-                Some(Action::Renew) => {}
-                Some(Action::Write | Action::Remove) => break,
+                Some(ClaimAction::Renew) => {}
+                Some(ClaimAction::Write | ClaimAction::Remove) => break,
             }
         }
         Ok(false)
@@ -435,7 +439,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             found = Found::Orphaned;
         }
 
-        while self.claim.give_up(found) == Some(Action::Remove) && !self.keyspace.remove().await? {
+        while self.claim.give_up(found) == Some(ClaimAction::Remove)
+            && !self.keyspace.remove().await?
+        {
             found = self.read().await?;
         }
         self.keyspace.release().await;

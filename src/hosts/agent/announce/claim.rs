@@ -60,7 +60,7 @@ impl StorePosition {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum ClaimAction {
     Write,
     Renew,
     Remove,
@@ -91,10 +91,10 @@ impl Claim {
     }
 
     /// Returns the action needed to keep the key announced, or `None` if another announcer is renewing it.
-    pub(crate) fn keep(&mut self, found: Found) -> Option<Action> {
+    pub(crate) fn keep(&mut self, found: Found) -> Option<ClaimAction> {
         match found {
-            Found::Own => Some(Action::Renew),
-            Found::Missing | Found::Different | Found::Orphaned => Some(Action::Write),
+            Found::Own => Some(ClaimAction::Renew),
+            Found::Missing | Found::Different | Found::Orphaned => Some(ClaimAction::Write),
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
 
@@ -102,7 +102,7 @@ impl Claim {
                 // assume that the other announcer is gone, and take the key over.
                 let is_abandoned = ttl <= self.shared_ttl / 2;
                 if is_abandoned {
-                    Some(Action::Write)
+                    Some(ClaimAction::Write)
                 } else {
                     None
                 }
@@ -112,10 +112,10 @@ impl Claim {
 
     /// Gives up ownership of the key. Returns `Remove`, unless the key is already gone or belongs
     /// to another writer.
-    pub(crate) fn give_up(&mut self, found: Found) -> Option<Action> {
+    pub(crate) fn give_up(&mut self, found: Found) -> Option<ClaimAction> {
         self.is_made = false;
         match found {
-            Found::Own | Found::Orphaned => Some(Action::Remove),
+            Found::Own | Found::Orphaned => Some(ClaimAction::Remove),
             Found::Missing | Found::Different | Found::Shared(_) => None,
         }
     }
@@ -147,9 +147,17 @@ mod tests {
     #[test]
     fn the_write_of_another_announcer_is_left_alone() {
         for (found, kept, given_up) in [
-            (Found::Own, Some(Action::Renew), Some(Action::Remove)),
-            (Found::Orphaned, Some(Action::Write), Some(Action::Remove)),
-            (Found::Different, Some(Action::Write), None),
+            (
+                Found::Own,
+                Some(ClaimAction::Renew),
+                Some(ClaimAction::Remove),
+            ),
+            (
+                Found::Orphaned,
+                Some(ClaimAction::Write),
+                Some(ClaimAction::Remove),
+            ),
+            (Found::Different, Some(ClaimAction::Write), None),
             (Found::Shared(30), None, None),
         ] {
             let mut claim = Claim::default();
@@ -165,7 +173,7 @@ mod tests {
         for ttl in [21, 30, 20, 27, 17] {
             assert_eq!(claim.keep(Found::Shared(ttl)), None);
         }
-        assert_eq!(claim.keep(Found::Shared(7)), Some(Action::Write));
+        assert_eq!(claim.keep(Found::Shared(7)), Some(ClaimAction::Write));
         claim.make();
         assert_eq!(claim.keep(Found::Shared(7)), None);
     }

@@ -34,7 +34,7 @@ impl fmt::Display for Reason {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Health {
+pub(crate) enum CheckedHealth {
     /// No check has failed yet, but the success threshold has not been reached either.
     #[default]
     Unknown,
@@ -65,7 +65,7 @@ pub struct CheckIntervals {
 #[derive(Debug)]
 pub(crate) struct Hysteresis {
     thresholds: Thresholds,
-    health: Health,
+    health: CheckedHealth,
     /// The number of consecutive check results that contradict `health`: failures while the service
     /// is passing, and successes while it is not.
     streak: u64,
@@ -76,13 +76,13 @@ impl Hysteresis {
     pub(crate) fn new(thresholds: Thresholds) -> Self {
         Self {
             thresholds,
-            health: Health::Unknown,
+            health: CheckedHealth::Unknown,
             streak: 0,
             has_passed: false,
         }
     }
 
-    pub(crate) fn health(&self) -> &Health {
+    pub(crate) fn health(&self) -> &CheckedHealth {
         &self.health
     }
 
@@ -93,7 +93,7 @@ impl Hysteresis {
             failures,
             successes,
         } = self.thresholds;
-        let is_passing = self.health == Health::Passing;
+        let is_passing = self.health == CheckedHealth::Passing;
         let streak = std::mem::take(&mut self.streak) + 1;
 
         match result {
@@ -106,10 +106,10 @@ impl Hysteresis {
                 return Some(format!("failure {streak} of {failures}: {reason}"));
             }
             Ok(()) => {
-                self.health = Health::Passing;
+                self.health = CheckedHealth::Passing;
                 self.has_passed = true;
             }
-            Err(reason) => self.health = Health::Failing(reason),
+            Err(reason) => self.health = CheckedHealth::Failing(reason),
         }
         None
     }
@@ -118,7 +118,7 @@ impl Hysteresis {
     pub(crate) fn pause(&self, intervals: CheckIntervals) -> Duration {
         if !self.has_passed {
             STARTING_INTERVAL
-        } else if self.health != Health::Passing && self.streak == 0 {
+        } else if self.health != CheckedHealth::Passing && self.streak == 0 {
             intervals.withdrawn
         } else {
             intervals.regular
@@ -141,9 +141,9 @@ mod tests {
             let fault = HealthFault::Failed(result.to_string());
             hysteresis.record((result == '+').then_some(()).ok_or(fault.into()));
             seen.push_str(&match hysteresis.health() {
-                Health::Unknown => "?".to_owned(),
-                Health::Passing => "+".to_owned(),
-                Health::Failing(reason) => reason.fault.to_string(),
+                CheckedHealth::Unknown => "?".to_owned(),
+                CheckedHealth::Passing => "+".to_owned(),
+                CheckedHealth::Failing(reason) => reason.fault.to_string(),
             });
             let pause = hysteresis.pause(CheckIntervals {
                 regular: Duration::MAX,

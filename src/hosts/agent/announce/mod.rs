@@ -59,7 +59,7 @@ use oxetcd_system::host::{stderr, systemd};
 use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
 pub use self::check::Check;
 use self::delays::AnnouncerKind;
-use self::health::{CheckIntervals, Health, Hysteresis, Thresholds};
+use self::health::{CheckIntervals, CheckedHealth, Hysteresis, Thresholds};
 pub use self::keyspace::Entry;
 use self::lease_watch::LeaseWatch;
 pub use self::settling::select_awaited;
@@ -239,7 +239,7 @@ impl<'a> Service<'a> {
     /// Runs the health check periodically, and sends the service's health to the announcer loop. Never returns.
     async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, parts: AnnouncerParts<'_>) {
         let Some(check) = &self.check else {
-            input.send_modify(|input| input.health = Health::Passing);
+            input.send_modify(|input| input.health = CheckedHealth::Passing);
             return pending().await;
         };
 
@@ -283,7 +283,7 @@ impl<'a> Service<'a> {
             // Check the healthy services of a host in one wakeup. Commands stay spread out, because
             // they would compete for the CPU.
             let pause = hysteresis.pause(intervals);
-            let is_steady = has_passed && *health == Health::Passing;
+            let is_steady = has_passed && *health == CheckedHealth::Passing;
             let due = if is_steady && !check.starts_process() {
                 next_tick(pause)
             } else {
@@ -291,8 +291,8 @@ impl<'a> Service<'a> {
             };
 
             // A hook releases the service once its `verify` has passed, so a failure is outdated then.
-            let has_failed = matches!(health, Health::Failing(_));
-            let watches_unit = check.is_generated() && *health == Health::Passing;
+            let has_failed = matches!(health, CheckedHealth::Failing(_));
+            let watches_unit = check.is_generated() && *health == CheckedHealth::Passing;
             let unit = self.unit.unwrap_or_default();
             tokio::select! {
                 () = Box::pin(tracker.wait_for_end(unit)), if watches_unit => {}

@@ -7,7 +7,7 @@ use oxetcd_client::report::Publisher;
 use oxetcd_fleet::report::{AnnouncerFacts, CUT_OFF, Item, Items, Level, PendingFollower};
 use oxetcd_system::host::{stderr, systemd};
 
-use super::health::Health;
+use super::health::CheckedHealth;
 use super::keyspace::Entry;
 
 /// An announcer's status, shared by its concurrent tasks, such as the health check.
@@ -60,10 +60,10 @@ impl<'a> AnnouncerStatus<'a> {
 
     /// Sets the reported state of a service that a drain or a hook has withdrawn. A failing health
     /// check is mentioned in the details, but does not count as a problem.
-    pub(super) fn set_kept_out(&self, state: &str, health: &Health) {
+    pub(super) fn set_kept_out(&self, state: &str, health: &CheckedHealth) {
         let failure = match health {
-            Health::Failing(reason) => Some(reason.to_string()),
-            Health::Passing | Health::Unknown => None,
+            CheckedHealth::Failing(reason) => Some(reason.to_string()),
+            CheckedHealth::Passing | CheckedHealth::Unknown => None,
         };
 
         self.update(|item| {

@@ -189,7 +189,7 @@ impl<'a> Departure<'a> {
             let group = Group::of_service(site, &name);
             let is_away = report.is_silent || self.fleet.state.has_drain(&host, Cause::Operator);
             if !is_away && let Some(hook) = report.hooks.get(&group) {
-                balancers.push(Balancer {
+                balancers.push(PlacedService {
                     prefix: layout::instances_prefix(site, &name),
                     backends: &hook.progress.order.backends,
                     group,
@@ -206,7 +206,7 @@ impl<'a> Departure<'a> {
             }
         }
         let used = leaving.list_predecessors(&own);
-        let Balancer { group, host, .. } = balancers.iter().find(|balancer| {
+        let PlacedService { group, host, .. } = balancers.iter().find(|balancer| {
             let is_in_cycle =
                 leaving.has_hook(&balancer.prefix) && used.contains(balancer.prefix.as_str());
             balancer.backends.contains(&own) && !is_in_cycle
@@ -225,7 +225,7 @@ impl<'a> Departure<'a> {
 }
 
 /// A service on one host, with the prefixes of its own instances and of those that it lists.
-struct Balancer<'a> {
+struct PlacedService<'a> {
     group: Group,
     host: String,
     prefix: String,

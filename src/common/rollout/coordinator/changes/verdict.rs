@@ -39,7 +39,7 @@ pub(super) struct Judge<'a> {
 
 /// The final outcome of a key change. `exceptions` lists the hooks that have not applied the
 /// change.
-pub(super) struct Verdict {
+pub(super) struct FinalOutcome {
     pub(super) outcome: ChangeOutcome,
     pub(super) exceptions: Vec<HookResult>,
 }
@@ -56,7 +56,7 @@ struct Finding<'a> {
 
 impl<'a> Judge<'a> {
     /// Returns the change's final outcome, or `None` while the change is still in progress.
-    pub(super) fn decide(&self, timers: &mut Timers) -> Option<Verdict> {
+    pub(super) fn decide(&self, timers: &mut Timers) -> Option<FinalOutcome> {
         if self.awaits_report() && timers.elapsed(Timer::LateReport(self.id)) < SILENCE {
             return None;
         }
@@ -88,7 +88,7 @@ impl<'a> Judge<'a> {
 
         let outcome = self.choose_outcome(&results, &findings);
         results.retain(|result| result.stage != HookStage::Applied);
-        Some(Verdict {
+        Some(FinalOutcome {
             outcome,
             exceptions: results,
         })

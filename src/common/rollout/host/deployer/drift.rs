@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Deployer, Task, TrialKind, Update};
-use crate::host::{Outcome, Status};
+use crate::host::{Status, TrialOutcome};
 
 /// The time after a repair within which new drift may be the service's reaction to that repair.
 const RECURRENCE_TIME: Duration = Duration::from_secs(30);
@@ -81,7 +81,7 @@ impl Deployer {
             }
             RepairResult::Down => self.repair.owes_command = true,
             // No change is to blame, so the rollout must not halt.
-            RepairResult::Failed(reason) => self.machine.applied(Outcome::Unable(reason), now),
+            RepairResult::Failed(reason) => self.machine.applied(TrialOutcome::Unable(reason), now),
         }
     }
 

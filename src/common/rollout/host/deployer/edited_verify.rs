@@ -4,13 +4,13 @@
 use std::time::Instant;
 
 use super::{Deployer, HostFacts, Settings};
-use crate::host::evidence::Evidence;
-use crate::host::timer::Timer;
+use crate::host::evidence::HookEvidence;
+use crate::host::timer::RetryTimer;
 
 /// A `verify` command that was edited, and has not passed on this host since the edit.
 #[derive(Debug, Default)]
 pub(super) struct EditedVerify {
-    retry: Timer,
+    retry: RetryTimer,
     /// The reason why the command failed when it was tested against the running service.
     pub(super) failure: Option<String>,
 }
@@ -19,7 +19,7 @@ impl EditedVerify {
     /// Detects at startup whether `verify` needs a test, because it was edited since it last passed.
     pub(super) fn detect(
         settings: &Settings,
-        evidence: &mut Evidence,
+        evidence: &mut HookEvidence,
         facts: &HostFacts,
     ) -> Option<Self> {
         // Two kinds of hook need no test. A hook that is not guarded has no `verify`. A hook that

@@ -44,7 +44,7 @@ pub use self::succession::{Stop, Succession};
 use self::trial::TrialHistory;
 pub use self::trial::{Step, Trial, TrialKind};
 use super::contact::ContactCheck;
-use super::evidence::Evidence;
+use super::evidence::HookEvidence;
 use super::{Action, Machine, Progress, Status, Target};
 
 /// The polling interval while a hook waits for its files to be rendered again after an outage.
@@ -90,7 +90,7 @@ pub enum Task {
 pub struct Deployer {
     machine: Machine,
     settings: Settings,
-    evidence: Evidence,
+    evidence: HookEvidence,
     /// The latest version of the keys, and how its files compare with those on disk.
     rendering: Option<(View, Comparison)>,
     /// Whether the cluster was replaced by one that lacks the hook's keys.
@@ -114,7 +114,7 @@ impl Deployer {
     pub fn new(
         settings: Settings,
         progress: Progress,
-        mut evidence: Evidence,
+        mut evidence: HookEvidence,
         facts: &HostFacts,
     ) -> Self {
         Self {
@@ -140,7 +140,7 @@ impl Deployer {
     }
 
     /// Returns the settings that have passed. The caller persists them whenever they change.
-    pub fn evidence(&self) -> &Evidence {
+    pub fn evidence(&self) -> &HookEvidence {
         &self.evidence
     }
 

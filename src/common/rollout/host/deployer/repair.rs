@@ -8,7 +8,7 @@ use crate::host::Status;
 
 #[derive(Debug)]
 pub(super) struct Repair {
-    phase: Option<Phase>,
+    phase: Option<RepairPhase>,
     /// Whether the files on disk may have changed since the last search for damage.
     pub(super) is_unchecked: bool,
     /// Whether an output file was missing when the hook started, and no command has run since.
@@ -18,7 +18,7 @@ pub(super) struct Repair {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum RepairPhase {
     Comparing(Damage),
     Restoring(Damage),
     /// A hook without rollback keeps no copies, so it renders its lost files again.
@@ -48,7 +48,7 @@ impl Repair {
     }
 
     pub(super) fn awaits_probe(&self) -> bool {
-        self.phase == Some(Phase::Probing)
+        self.phase == Some(RepairPhase::Probing)
     }
 
     pub(super) fn probed(&mut self, probe: Option<ServiceProbe>, is_drained: bool) {
@@ -61,7 +61,7 @@ impl Repair {
         // The command cannot disrupt a service that is already down, so run it without a turn,
         // unless the host is drained.
         self.phase = if is_down && !is_drained {
-            Some(Phase::Starting(TrialKind::Restart))
+            Some(RepairPhase::Starting(TrialKind::Restart))
         } else {
             None
         };
@@ -71,7 +71,7 @@ impl Repair {
 impl Deployer {
     /// Records the result of [`Task::CompareFiles`].
     pub fn compared(&mut self, lacks_good_files: bool) {
-        let Some(Phase::Comparing(damage)) = self.repair.phase.take() else {
+        let Some(RepairPhase::Comparing(damage)) = self.repair.phase.take() else {
             return;
         };
         if !lacks_good_files {
@@ -79,10 +79,14 @@ impl Deployer {
         }
 
         match damage {
-            Damage::LostWhileHeld => self.repair.phase = Some(Phase::Starting(TrialKind::Recreate)),
+            Damage::LostWhileHeld => {
+                self.repair.phase = Some(RepairPhase::Starting(TrialKind::Recreate))
+            }
             Damage::Edited if !self.settings.has_rollout() => self.machine.repair_rollback(),
             // Only restore the files. The command would need a turn, and the rollout grants none.
-            Damage::Edited | Damage::Lost => self.repair.phase = Some(Phase::Restoring(damage)),
+            Damage::Edited | Damage::Lost => {
+                self.repair.phase = Some(RepairPhase::Restoring(damage))
+            }
         }
     }
 
@@ -90,11 +94,11 @@ impl Deployer {
     pub fn restored(&mut self, is_written: bool) {
         let were_lost = matches!(
             self.repair.phase.take(),
-            Some(Phase::Rewriting | Phase::Restoring(Damage::Lost))
+            Some(RepairPhase::Rewriting | RepairPhase::Restoring(Damage::Lost))
         );
         if is_written && were_lost {
             self.repair.owes_command = true;
-            self.repair.phase = Some(Phase::Probing);
+            self.repair.phase = Some(RepairPhase::Probing);
         }
     }
 
@@ -105,11 +109,11 @@ impl Deployer {
         }
 
         Some(match self.repair.phase? {
-            Phase::Comparing(_) => Task::CompareFiles,
-            Phase::Restoring(_) => Task::RestoreFiles,
-            Phase::Rewriting => Task::RewriteFiles,
-            Phase::Probing => Task::ProbeService,
-            Phase::Starting(kind) => {
+            RepairPhase::Comparing(_) => Task::CompareFiles,
+            RepairPhase::Restoring(_) => Task::RestoreFiles,
+            RepairPhase::Rewriting => Task::RewriteFiles,
+            RepairPhase::Probing => Task::ProbeService,
+            RepairPhase::Starting(kind) => {
                 self.repair.phase = None;
                 self.begin_trial(kind)
             }
@@ -117,12 +121,12 @@ impl Deployer {
     }
 
     /// Returns the first phase of the repair that the files may need.
-    fn find_damage(&self, facts: &HostFacts) -> Option<Phase> {
+    fn find_damage(&self, facts: &HostFacts) -> Option<RepairPhase> {
         let rolls_back = self.settings.definition.rolls_back;
         let status = self.machine.status();
         if self.is_held {
             if rolls_back && facts.has_missing_file && !matches!(status, Status::Failed(_)) {
-                return Some(Phase::Comparing(Damage::LostWhileHeld));
+                return Some(RepairPhase::Comparing(Damage::LostWhileHeld));
             }
             return None;
         }
@@ -132,9 +136,9 @@ impl Deployer {
         let had_good_files = !facts.has_never_passed && !facts.is_command_pending;
         if is_blocked && had_good_files && facts.has_missing_file {
             if rolls_back {
-                return Some(Phase::Comparing(Damage::Lost));
+                return Some(RepairPhase::Comparing(Damage::Lost));
             }
-            return Some(Phase::Rewriting);
+            return Some(RepairPhase::Rewriting);
         }
 
         let has_failed = matches!(
@@ -142,7 +146,7 @@ impl Deployer {
             Status::RolledBack(_) | Status::Waiting(Obstacle::Halted { .. })
         );
         if has_failed && rolls_back && !facts.has_intact_files {
-            return Some(Phase::Comparing(Damage::Edited));
+            return Some(RepairPhase::Comparing(Damage::Edited));
         }
         None
     }

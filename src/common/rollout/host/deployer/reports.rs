@@ -5,20 +5,20 @@ use oxetcd_fleet::rollout::progress::{HookFailure, HookProgress};
 use oxetcd_fleet::rollout::{CauseKind, Request, RolloutStep};
 
 use super::{Deployer, FaultKind, HostFacts};
-use crate::host::{Outcome, Status};
+use crate::host::{Status, TrialOutcome};
 
 /// Records the `outcome` of the running attempt. Call this as soon as the attempt ends, so that the
 /// outcome is reported even if the hook goes straight on to newer keys.
-pub fn end_attempt(progress: &mut HookProgress, index: u64, outcome: &Outcome) {
+pub fn end_attempt(progress: &mut HookProgress, index: u64, outcome: &TrialOutcome) {
     match outcome {
-        Outcome::Passed => {
+        TrialOutcome::Passed => {
             progress.applied = index;
             progress.failure = None;
         }
-        Outcome::Untouched(_) | Outcome::Failed(_) | Outcome::Superseded => {
+        TrialOutcome::Untouched(_) | TrialOutcome::Failed(_) | TrialOutcome::Superseded => {
             progress.abandoned = Some(index)
         }
-        Outcome::Unable(_) | Outcome::Postponed(_) => {}
+        TrialOutcome::Unable(_) | TrialOutcome::Postponed(_) => {}
     }
 }
 

@@ -37,9 +37,9 @@ impl Host {
             },
             ..Settings::default()
         };
-        let evidence = Evidence {
+        let evidence = HookEvidence {
             verified: Some(passed_verify.to_owned()),
-            ..Evidence::default()
+            ..HookEvidence::default()
         };
 
         let facts = HostFacts::default();
@@ -366,7 +366,7 @@ fn a_retiring_hook_without_rollout_leaves_newer_keys_to_its_successor() {
     let mut deployer = Deployer::new(
         Settings::default(),
         Progress::Settled,
-        Evidence::default(),
+        HookEvidence::default(),
         &facts,
     );
     deployer.saved(Ok::<(), &str>(()), now);
@@ -543,7 +543,7 @@ fn the_message_of_a_template_stays_hidden_after_a_restart() {
             is_reported: true,
         };
         let facts = HostFacts::default();
-        let deployer = Deployer::new(Settings::default(), saved, Evidence::default(), &facts);
+        let deployer = Deployer::new(Settings::default(), saved, HookEvidence::default(), &facts);
 
         let mut progress = HookProgress::default();
         deployer.show_progress(&mut progress, &facts);

@@ -9,7 +9,7 @@ use oxetcd_fleet::rollout::{Request, Response, TurnTerms, UntriedSteps, Verdict,
 
 use super::inputs::Findings;
 use super::{Deployer, Fault, FaultKind, HostFacts, Task, Update};
-use crate::host::Outcome;
+use crate::host::TrialOutcome;
 use crate::host::contact::ContactPath;
 use crate::host::turn::TurnMachine;
 
@@ -282,7 +282,7 @@ impl Deployer {
         result: Result<(), Fault>,
         facts: &HostFacts,
         now: Instant,
-    ) -> Option<Outcome> {
+    ) -> Option<TrialOutcome> {
         if result.is_ok() {
             self.note_success(trial, facts);
         } else if trial.running == Some(Step::Activate)
@@ -294,14 +294,15 @@ impl Deployer {
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => {
                 let outcome = match &result {
-                    Ok(()) => Outcome::Passed,
+                    Ok(()) => TrialOutcome::Passed,
                     Err(fault) => self.judge_fault(fault, facts),
                 };
                 if outcome.is_failure() && self.had_failing_files(trial) {
                     self.machine.forgo_rollback();
                 }
                 self.machine.applied(outcome.clone(), now);
-                if let (Err(fault), Outcome::Failed(_) | Outcome::Untouched(_)) = (result, &outcome)
+                if let (Err(fault), TrialOutcome::Failed(_) | TrialOutcome::Untouched(_)) =
+                    (result, &outcome)
                 {
                     self.machine.set_cause(fault.cause);
                 }
@@ -497,19 +498,19 @@ impl Deployer {
         }
     }
 
-    fn judge_fault(&mut self, fault: &Fault, facts: &HostFacts) -> Outcome {
+    fn judge_fault(&mut self, fault: &Fault, facts: &HostFacts) -> TrialOutcome {
         let reason = fault.reason.clone();
         let outcome = match fault.kind {
             FaultKind::Cancelled => {
                 self.history.cancellations += 1;
                 self.machine.cancel();
-                return Outcome::Superseded;
+                return TrialOutcome::Superseded;
             }
-            FaultKind::Superseded => return Outcome::Superseded,
-            FaultKind::Postponed => return Outcome::Postponed(reason),
-            _ if facts.is_command_pending => Outcome::Failed(reason),
-            FaultKind::Disk => Outcome::Unable(reason),
-            FaultKind::Failure | FaultKind::MissingKeys => Outcome::Untouched(reason),
+            FaultKind::Superseded => return TrialOutcome::Superseded,
+            FaultKind::Postponed => return TrialOutcome::Postponed(reason),
+            _ if facts.is_command_pending => TrialOutcome::Failed(reason),
+            FaultKind::Disk => TrialOutcome::Unable(reason),
+            FaultKind::Failure | FaultKind::MissingKeys => TrialOutcome::Untouched(reason),
         };
 
         self.history.fault = Some(fault.kind);

@@ -22,7 +22,7 @@ use oxetcd_fleet::rollout::{
 };
 
 use super::Status;
-use super::timer::Timer;
+use super::timer::RetryTimer;
 
 /// The maximum wait for another host that should take its turn first. The wait is limited because
 /// that host may be down.
@@ -113,7 +113,7 @@ pub(crate) enum Action {
 
 /// The result of an attempt to apply a change on this host ([`Action::Apply`]).
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum TrialOutcome {
     Passed,
     /// The change failed before any file was replaced. Holds the reason.
     Untouched(String),
@@ -172,14 +172,14 @@ pub struct Machine {
     blocker: Option<ListedBlocker>,
     /// The error message, if the last request to the cluster failed.
     error: Option<String>,
-    saving: Timer,
-    sending: Timer,
-    asking: Timer,
-    applying: Timer,
-    rolling_back: Timer,
+    saving: RetryTimer,
+    sending: RetryTimer,
+    asking: RetryTimer,
+    applying: RetryTimer,
+    rolling_back: RetryTimer,
 }
 
-impl Outcome {
+impl TrialOutcome {
     pub(crate) fn is_failure(&self) -> bool {
         matches!(self, Self::Untouched(_) | Self::Unable(_) | Self::Failed(_))
     }
@@ -253,7 +253,7 @@ impl Machine {
     pub(crate) fn observe(&mut self, target: Target) {
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
-            self.applying = Timer::default();
+            self.applying = RetryTimer::default();
             self.is_retry_ordered = false;
             if !matches!(self.obstacle, Some((Obstacle::Precedence { .. }, _))) {
                 self.obstacle = None;
@@ -271,7 +271,7 @@ impl Machine {
         {
             // Clear the retry delay, so that the host can request a turn for the new target at
             // once.
-            self.asking = Timer::default();
+            self.asking = RetryTimer::default();
         }
 
         self.target = Some(target);
@@ -312,8 +312,8 @@ impl Machine {
 
     /// Handles an operator's request to retry now, by resetting the backoff.
     pub(crate) fn retry(&mut self) {
-        self.applying = Timer::default();
-        self.rolling_back = Timer::default();
+        self.applying = RetryTimer::default();
+        self.rolling_back = RetryTimer::default();
         // Allow another attempt at a change that was rolled back. A hook with `rollout` ignores
         // this flag, because the cluster decides whether that hook retries.
         self.is_retry_ordered = true;
@@ -530,7 +530,7 @@ impl Machine {
         self.save_error = result.err().map(|error| error.to_string());
 
         if self.saved.is_some() {
-            self.saving = Timer::default();
+            self.saving = RetryTimer::default();
         } else {
             self.saving.back_off(now);
             if self.queue_status.is_some() && self.has_fresh_turn() {
@@ -542,19 +542,19 @@ impl Machine {
     }
 
     /// Records the result of [`Action::Apply`].
-    pub(crate) fn applied(&mut self, outcome: Outcome, now: Instant) {
+    pub(crate) fn applied(&mut self, outcome: TrialOutcome, now: Instant) {
         let (Some(before), Progress::Changing(attempt)) = (self.before.take(), &self.progress)
         else {
             return;
         };
 
         let attempt = attempt.clone();
-        self.has_own_fault = matches!(outcome, Outcome::Unable(_));
+        self.has_own_fault = matches!(outcome, TrialOutcome::Unable(_));
         match outcome {
-            Outcome::Passed => {
+            TrialOutcome::Passed => {
                 self.progress = Progress::Settled;
                 self.facts.has_never_passed = false;
-                self.applying = Timer::default();
+                self.applying = RetryTimer::default();
                 self.passed = Some(attempt.view);
                 if let Some(target) = &mut self.target {
                     target.is_current = true;
@@ -562,8 +562,8 @@ impl Machine {
                 }
                 return;
             }
-            Outcome::Superseded => return,
-            Outcome::Postponed(reason) => {
+            TrialOutcome::Superseded => return,
+            TrialOutcome::Postponed(reason) => {
                 // Give up the turn by setting `inability`, which tells the cluster that this host
                 // cannot begin a change. Keep the turn if an earlier, unfinished change still needs
                 // it.
@@ -572,20 +572,20 @@ impl Machine {
                 }
                 self.progress = before;
             }
-            Outcome::Unable(reason)
+            TrialOutcome::Unable(reason)
                 if before.unfinished().is_none() && self.queue_status.is_some() =>
             {
                 self.progress = before;
                 self.inability = Some(reason);
             }
-            Outcome::Untouched(reason) | Outcome::Unable(reason)
+            TrialOutcome::Untouched(reason) | TrialOutcome::Unable(reason)
                 if before.unfinished().is_none() =>
             {
                 self.undo(attempt.view, Phase::Rejected, reason);
             }
-            Outcome::Untouched(reason) | Outcome::Unable(reason) | Outcome::Failed(reason) => {
-                self.fail(attempt, reason)
-            }
+            TrialOutcome::Untouched(reason)
+            | TrialOutcome::Unable(reason)
+            | TrialOutcome::Failed(reason) => self.fail(attempt, reason),
         }
 
         self.applying.back_off(now);
@@ -633,12 +633,12 @@ impl Machine {
             // Keep the retry backoff for a hook that has never succeeded on this host. Its failure
             // does not always halt the rollout, so it could otherwise retry in a tight loop.
             self.applying = if self.may_retry_first_apply() {
-                Timer {
+                RetryTimer {
                     at: Some(now + self.retry_delay()),
                     ..self.applying
                 }
             } else {
-                Timer::default()
+                RetryTimer::default()
             };
         }
     }
@@ -657,7 +657,7 @@ impl Machine {
             reason,
             cause: Some(FailureCause::default()),
         };
-        self.rolling_back = Timer::default();
+        self.rolling_back = RetryTimer::default();
     }
 
     fn undo(&mut self, view: View, phase: Phase, reason: String) {

@@ -8,7 +8,7 @@ use oxetcd_fleet::rollout::{
     Request, Response, RolloutStep, Verdict, View,
 };
 
-use super::{Action, Machine, PRECEDENCE_MAX, Progress, REPORT_INTERVAL, Target, Timer};
+use super::{Action, Machine, PRECEDENCE_MAX, Progress, REPORT_INTERVAL, RetryTimer, Target};
 
 /// The interval at which a host polls for its turn, when it cannot rely on being notified. Frequent
 /// polling is cheap, because a refused request writes nothing to the Raft log.
@@ -89,7 +89,7 @@ impl Machine {
 
     /// Schedules the current report or turn request to be sent again immediately.
     pub(crate) fn repeat(&mut self, now: Instant) {
-        self.asking = Timer::default();
+        self.asking = RetryTimer::default();
         if let Some((_, at)) = &mut self.reported {
             *at = now;
         }
@@ -175,7 +175,7 @@ impl Machine {
             _ => None,
         };
 
-        let is_due = repeat_at.is_none_or(|at| Timer::until(at).is_due(now, wake));
+        let is_due = repeat_at.is_none_or(|at| RetryTimer::until(at).is_due(now, wake));
         if is_due { Some(step) } else { None }
     }
 
@@ -287,7 +287,7 @@ impl Machine {
             Err(error) => {
                 self.error = Some(error.to_string());
                 self.obstacle = None;
-                self.sending = Timer::until(now + PAUSE);
+                self.sending = RetryTimer::until(now + PAUSE);
                 return;
             }
         };
@@ -297,7 +297,7 @@ impl Machine {
         if (queue_status.is_some() || verdict != Verdict::Outdated)
             && self.note_queue_status(queue_status)
         {
-            self.asking = Timer::default();
+            self.asking = RetryTimer::default();
         }
 
         match verdict {
@@ -324,9 +324,9 @@ impl Machine {
                 if self.queue_status.is_some() {
                     // Reporting a success or failure can cancel this host's queued request for a
                     // turn. Clear the timer, so that the host can ask again at once.
-                    self.asking = Timer::default();
+                    self.asking = RetryTimer::default();
                 } else if has_passed {
-                    self.asking = Timer::until(now + PAUSE);
+                    self.asking = RetryTimer::until(now + PAUSE);
                 }
                 self.reported = Some((step, now + REPORT_INTERVAL));
             }
@@ -335,7 +335,7 @@ impl Machine {
                 self.wait_for(obstacle, now);
             }
         }
-        self.sending = Timer::default();
+        self.sending = RetryTimer::default();
     }
 
     /// Keeps the files of a failed undo if the cluster's last response says so. Returns whether it does.
@@ -386,7 +386,7 @@ impl Machine {
                 queue_status.is_drained
                     || !matches!(queue_status.place, QueuePlace::Absent | QueuePlace::Ready)
             });
-        self.asking = Timer::until(if !is_watched {
+        self.asking = RetryTimer::until(if !is_watched {
             now + if is_halted { PAUSE } else { POLL_INTERVAL }
         } else if matches!(obstacle, Obstacle::Precedence { .. }) {
             (since + PRECEDENCE_MAX).max(now + POLL_INTERVAL)

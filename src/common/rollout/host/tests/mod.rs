@@ -43,7 +43,7 @@ fn without_a_rollout_a_rolled_back_state_waits_for_other_keys_or_the_operator() 
     let (mut disk, now) = (Progress::default(), Instant::now());
     let mut first = machine(None, disk.clone(), "bad");
     assert_eq!(act(&mut first, &mut disk, now), Action::Apply);
-    first.applied(Outcome::Failed("exit 1".to_owned()), now);
+    first.applied(TrialOutcome::Failed("exit 1".to_owned()), now);
     assert_eq!(act(&mut first, &mut disk, now), Action::RollBack);
     first.rolled_back(Ok::<_, String>(()), now);
     assert_eq!(act(&mut first, &mut disk, now), Action::Wait(None));
@@ -113,7 +113,7 @@ fn a_host_returns_its_turn_also_if_the_keys_have_changed_meanwhile() {
     assert!(matches!(machine.next(now), Action::Send(_)));
     machine.responded(accepted(), now);
     assert_eq!(act(&mut machine, &mut disk, now), Action::Apply);
-    machine.applied(Outcome::Passed, now);
+    machine.applied(TrialOutcome::Passed, now);
     machine.observe(target("y"));
     let Action::Send(Request { step, .. }) = act(&mut machine, &mut disk, now) else {
         panic!("no request");

@@ -82,7 +82,7 @@ pub enum Arrival {
 
 #[derive(Clone, Debug, Default)]
 pub struct ServiceStatus {
-    pub announcement: Announcement,
+    pub announcement: AnnouncementState,
     /// Whether the service's announcement is not yet stable. This is true in two cases:
     ///
     /// - The announcer has written or removed its key, and is still waiting for `stop-delay` to
@@ -107,7 +107,7 @@ pub struct ServiceStatus {
 /// The order of the variants matters: if a key has several announcers, the maximum of their states
 /// is used for the service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Announcement {
+pub enum AnnouncementState {
     #[default]
     NotRunning,
     Stopping,
@@ -170,7 +170,7 @@ impl Observation {
     /// Returns the outage that keeps the announcers from working, if there is one.
     pub(super) fn find_outage(&self) -> Option<Delay> {
         let is_disconnected =
-            |status: &ServiceStatus| status.announcement == Announcement::Disconnected;
+            |status: &ServiceStatus| status.announcement == AnnouncementState::Disconnected;
 
         if self.is_daemon_down {
             Some(Delay::Daemon)

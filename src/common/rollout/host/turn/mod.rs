@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use oxetcd_fleet::rollout::{ListedBlocker, Response, TurnStage, Verdict, to_service_keys};
 
 pub use self::inputs::{
-    AffectedService, Announcement, Arrival, AwaitedFollower, Delay, Observation, ServiceStatus,
-    StopRequest, TurnPlan, UnitProgress,
+    AffectedService, AnnouncementState, Arrival, AwaitedFollower, Delay, Observation,
+    ServiceStatus, StopRequest, TurnPlan, UnitProgress,
 };
 use self::service::{ReturnProgress, TrackedService};
 use crate::coordinator::rules::Rule;
@@ -146,7 +146,7 @@ pub enum TurnPhase {
 /// The progress of the task in a turn's current phase. A task is one of three things: the hook's
 /// command, `verify`, or a request that checks whether this host still holds its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Task {
+enum PhaseTask {
     /// The task may start at this time.
     Due(Instant),
     /// The task is running. Holds the value that `PhaseClock::spent` had when the task started.
@@ -174,7 +174,7 @@ pub struct TurnMachine {
     plan: TurnPlan,
     services: Vec<TrackedService>,
     phase: TurnPhase,
-    task: Task,
+    task: PhaseTask,
     clock: PhaseClock,
     /// The `now` argument of the last call to [`TurnMachine::next`].
     now: Instant,
@@ -213,7 +213,7 @@ impl TurnMachine {
                 TurnPhase::Withdrawing
             },
             plan,
-            task: Task::Due(now),
+            task: PhaseTask::Due(now),
             clock: PhaseClock::default(),
             now,
             confirmed_at: now,
@@ -236,13 +236,13 @@ impl TurnMachine {
     pub fn has_run_command(&self) -> bool {
         match self.phase {
             TurnPhase::Withdrawing | TurnPhase::Replacing => false,
-            TurnPhase::Command => self.task == Task::Succeeded,
+            TurnPhase::Command => self.task == PhaseTask::Succeeded,
             TurnPhase::Verifying | TurnPhase::Returning => true,
         }
     }
 
     pub fn has_failed_command(&self) -> bool {
-        self.phase == TurnPhase::Command && self.task == Task::Failed
+        self.phase == TurnPhase::Command && self.task == PhaseTask::Failed
     }
 
     /// Returns what is delaying the turn, if anything. Either the daemon or cluster is down, or
@@ -304,9 +304,9 @@ impl TurnMachine {
     /// Records the result of the command or of `verify`.
     pub fn finished(&mut self, is_success: bool) {
         self.task = if is_success {
-            Task::Succeeded
+            PhaseTask::Succeeded
         } else {
-            Task::Failed
+            PhaseTask::Failed
         };
     }
 
@@ -322,7 +322,7 @@ impl TurnMachine {
             return;
         }
 
-        self.task = Task::Due(now + REPEAT_PAUSE);
+        self.task = PhaseTask::Due(now + REPEAT_PAUSE);
         self.has_lock = false;
         let Some(response) = response else {
             return;
@@ -332,7 +332,7 @@ impl TurnMachine {
             (Verdict::Outdated, _) => {}
             (Verdict::Wait(_), Some(blocker)) if blocker.kind == ListedBlocker::NEW_LEADER => {}
             (Verdict::Wait(_), Some(blocker)) if blocker.kind == ListedBlocker::BEFORE_START => {
-                self.task = Task::Due(now + LOCK_PAUSE);
+                self.task = PhaseTask::Due(now + LOCK_PAUSE);
             }
             (Verdict::Wait(_), Some(blocker)) => self.refusal = Some(blocker.reason.clone()),
             (Verdict::Wait(obstacle), None) => self.refusal = Some(obstacle.to_string()),
@@ -416,8 +416,8 @@ impl TurnMachine {
         observed.services.values().find_map(|status| {
             let follower = status.follower.as_ref()?;
             let is_awaited = self.phase == TurnPhase::Withdrawing
-                || status.announcement == Announcement::Stopping
-                || status.announcement == Announcement::Announced && !follower.is_failing;
+                || status.announcement == AnnouncementState::Stopping
+                || status.announcement == AnnouncementState::Announced && !follower.is_failing;
             is_awaited.then(|| Delay::Follower(follower.name.clone()))
         })
     }
@@ -458,7 +458,7 @@ impl TurnMachine {
     fn enter(&mut self, phase: TurnPhase) {
         self.phase = phase;
         self.clock = PhaseClock::default();
-        self.task = Task::Due(self.now);
+        self.task = PhaseTask::Due(self.now);
     }
 
     fn continue_with(&mut self, phase: TurnPhase, observed: &Observation) -> TurnAction {
@@ -469,11 +469,11 @@ impl TurnMachine {
     /// Starts the current phase's task, such as `verify`, by returning `action` for the caller to
     /// perform. Returns `Wait` instead if the task is not due.
     fn start(&mut self, action: TurnAction) -> TurnAction {
-        if !matches!(self.task, Task::Due(due) if due <= self.now) {
+        if !matches!(self.task, PhaseTask::Due(due) if due <= self.now) {
             return TurnAction::Wait;
         }
 
-        self.task = Task::Running(self.clock.spent);
+        self.task = PhaseTask::Running(self.clock.spent);
         action
     }
 
@@ -558,22 +558,22 @@ impl TurnMachine {
 
     fn await_command(&mut self, observed: &Observation) -> TurnAction {
         match self.task {
-            Task::Due(_) => self.start(TurnAction::RunCommand),
-            Task::Running(_) if self.clock.spent >= self.plan.command_timeout => {
+            PhaseTask::Due(_) => self.start(TurnAction::RunCommand),
+            PhaseTask::Running(_) if self.clock.spent >= self.plan.command_timeout => {
                 TurnAction::Terminate
             }
-            Task::Running(_) => TurnAction::Wait,
-            Task::Succeeded if self.plan.reports_start => {
+            PhaseTask::Running(_) => TurnAction::Wait,
+            PhaseTask::Succeeded if self.plan.reports_start => {
                 self.enter(TurnPhase::Verifying);
                 TurnAction::Report(TurnStage::Started)
             }
-            Task::Succeeded => self.continue_with(TurnPhase::Verifying, observed),
-            Task::Failed => TurnAction::End(TurnEnd::CommandFailed),
+            PhaseTask::Succeeded => self.continue_with(TurnPhase::Verifying, observed),
+            PhaseTask::Failed => TurnAction::End(TurnEnd::CommandFailed),
         }
     }
 
     fn await_verify(&mut self, observed: &Observation) -> TurnAction {
-        if self.task == Task::Succeeded || !self.plan.has_verify {
+        if self.task == PhaseTask::Succeeded || !self.plan.has_verify {
             return self.begin_return(observed);
         }
 
@@ -588,19 +588,21 @@ impl TurnMachine {
 
         let is_late = self.clock.spent >= self.verify_limit();
         match self.task {
-            Task::Running(_) if is_late => TurnAction::Terminate,
+            PhaseTask::Running(_) if is_late => TurnAction::Terminate,
             _ if is_late => TurnAction::End(TurnEnd::VerifyFailed),
-            Task::Failed => {
+            PhaseTask::Failed => {
                 // Let the pause grow, so that it adds only a fraction to the service's start.
                 let pause = if self.is_withholding() {
                     (self.clock.spent / 20).clamp(WITHHELD_PAUSE_MIN, WITHHELD_PAUSE_MAX)
                 } else {
                     REPEAT_PAUSE
                 };
-                self.task = Task::Due(self.now + pause);
+                self.task = PhaseTask::Due(self.now + pause);
                 TurnAction::Wait
             }
-            Task::Due(_) | Task::Running(_) | Task::Succeeded => self.start(TurnAction::Verify),
+            PhaseTask::Due(_) | PhaseTask::Running(_) | PhaseTask::Succeeded => {
+                self.start(TurnAction::Verify)
+            }
         }
     }
 
@@ -616,12 +618,12 @@ impl TurnMachine {
             return TurnAction::End(TurnEnd::Passed);
         }
 
-        self.task = Task::Due(self.now + REPEAT_PAUSE);
+        self.task = PhaseTask::Due(self.now + REPEAT_PAUSE);
         TurnAction::Wait
     }
 
     fn await_return(&mut self, observed: &Observation) -> TurnAction {
-        if self.task == Task::Failed {
+        if self.task == PhaseTask::Failed {
             // `verify` passed earlier, but has now failed. If the cluster or the daemon was
             // recently unreachable, restart verification instead of failing the turn. `verify`
             // might have failed only because the service could not be announced.
@@ -647,19 +649,23 @@ impl TurnMachine {
         }
 
         match (self.task, success) {
-            (Task::Running(start), _) if self.clock.spent >= start + self.plan.verify_timeout => {
+            (PhaseTask::Running(start), _)
+                if self.clock.spent >= start + self.plan.verify_timeout =>
+            {
                 TurnAction::Terminate
             }
-            (Task::Running(_), _) => TurnAction::Wait,
-            (Task::Succeeded, Some(success)) if self.is_last_verify => TurnAction::End(success),
-            (Task::Succeeded, None) => {
-                self.task = Task::Due(self.now + REPEAT_PAUSE);
+            (PhaseTask::Running(_), _) => TurnAction::Wait,
+            (PhaseTask::Succeeded, Some(success)) if self.is_last_verify => {
+                TurnAction::End(success)
+            }
+            (PhaseTask::Succeeded, None) => {
+                self.task = PhaseTask::Due(self.now + REPEAT_PAUSE);
                 TurnAction::Wait
             }
             (_, success) => {
                 self.is_last_verify = success.is_some();
                 if self.is_last_verify {
-                    self.task = Task::Due(self.now);
+                    self.task = PhaseTask::Due(self.now);
                 }
                 self.start(TurnAction::Verify)
             }

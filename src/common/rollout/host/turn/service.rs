@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::TurnPhase;
-use super::inputs::{AffectedService, Announcement, ServiceStatus, StopRequest, UnitProgress};
+use super::inputs::{AffectedService, AnnouncementState, ServiceStatus, StopRequest, UnitProgress};
 use crate::coordinator::rules::Rule;
 
 /// How long a turn waits for a stopped announcer to restart. It exceeds the `RestartSec` of
@@ -58,7 +58,7 @@ impl TrackedService {
         Self {
             planned,
             status: ServiceStatus {
-                announcement: Announcement::Announced,
+                announcement: AnnouncementState::Announced,
                 ..ServiceStatus::default()
             },
             runs: BTreeSet::new(),
@@ -91,7 +91,7 @@ impl TrackedService {
         if is_running(&self.status) {
             self.running_for += elapsed;
         }
-        if self.status.announcement == Announcement::NotRunning
+        if self.status.announcement == AnnouncementState::NotRunning
             && self.status.unit != UnitProgress::Starting
         {
             self.stopped_for += elapsed;
@@ -117,7 +117,7 @@ impl TrackedService {
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
-                self.status.announcement == Announcement::NotRunning && !is_stop_requested
+                self.status.announcement == AnnouncementState::NotRunning && !is_stop_requested
             }
             // A restart was requested, yet the unit is stopped. It must have started and exited
             // again, so count the service as dead. The unit shows as `Stopped` instead of `Died`
@@ -152,12 +152,12 @@ impl TrackedService {
     pub(super) fn may_be_announced(&self) -> bool {
         matches!(
             self.status.announcement,
-            Announcement::Announced | Announcement::Disconnected
+            AnnouncementState::Announced | AnnouncementState::Disconnected
         )
     }
 
     pub(super) fn lacks_announcer(&self) -> bool {
-        self.status.announcement == Announcement::NotRunning
+        self.status.announcement == AnnouncementState::NotRunning
             && self.status.unit != UnitProgress::Starting
             && self.rate_return() == ReturnProgress::Settling
     }
@@ -168,24 +168,24 @@ impl TrackedService {
         match &self.status.announcement {
             _ if self.status.is_taken_over => ReturnProgress::Complete,
             _ if self.dead_for.is_some() => missing("down, because its service has died"),
-            Announcement::Announced if self.status.is_settling => ReturnProgress::Settling,
-            Announcement::Announced | Announcement::Drained => ReturnProgress::Complete,
-            Announcement::Absent(status) => missing(status),
-            Announcement::Disconnected => missing("waiting for the cluster"),
-            Announcement::Stopping
+            AnnouncementState::Announced if self.status.is_settling => ReturnProgress::Settling,
+            AnnouncementState::Announced | AnnouncementState::Drained => ReturnProgress::Complete,
+            AnnouncementState::Absent(status) => missing(status),
+            AnnouncementState::Disconnected => missing("waiting for the cluster"),
+            AnnouncementState::Stopping
                 if self.has_started && self.status.stop != Some(StopRequest::Stop) =>
             {
                 missing("stopping again")
             }
-            Announcement::Stopping => ReturnProgress::Settling,
-            Announcement::NotRunning if self.status.unit == UnitProgress::Starting => {
+            AnnouncementState::Stopping => ReturnProgress::Settling,
+            AnnouncementState::NotRunning if self.status.unit == UnitProgress::Starting => {
                 missing("waiting for the start of its unit")
             }
-            Announcement::NotRunning if self.stopped_for < RESTART_GRACE => {
+            AnnouncementState::NotRunning if self.stopped_for < RESTART_GRACE => {
                 ReturnProgress::Settling
             }
-            Announcement::NotRunning if self.may_stay_stopped() => ReturnProgress::Complete,
-            Announcement::NotRunning => missing("not running"),
+            AnnouncementState::NotRunning if self.may_stay_stopped() => ReturnProgress::Complete,
+            AnnouncementState::NotRunning => missing("not running"),
         }
     }
 
@@ -211,6 +211,6 @@ impl TrackedService {
 fn is_running(status: &ServiceStatus) -> bool {
     !matches!(
         status.announcement,
-        Announcement::NotRunning | Announcement::Stopping
+        AnnouncementState::NotRunning | AnnouncementState::Stopping
     )
 }

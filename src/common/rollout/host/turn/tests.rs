@@ -36,8 +36,8 @@ fn named() -> TurnPlan {
     }
 }
 
-fn absent() -> Announcement {
-    Announcement::Absent("failing".into())
+fn absent() -> AnnouncementState {
+    AnnouncementState::Absent("failing".into())
 }
 
 impl Host {
@@ -51,7 +51,7 @@ impl Host {
             verify: Some(true),
             has_peer: true,
         };
-        host.service().announcement = Announcement::Announced;
+        host.service().announcement = AnnouncementState::Announced;
         host.service().run = Some("old".into());
         host
     }
@@ -60,7 +60,7 @@ impl Host {
         self.observed.services.entry(KEY.into()).or_default()
     }
 
-    fn await_follower(&mut self, announcement: Announcement, is_failing: bool) {
+    fn await_follower(&mut self, announcement: AnnouncementState, is_failing: bool) {
         let service = self.service();
         service.announcement = announcement;
         service.is_settling = true;
@@ -131,7 +131,7 @@ fn the_rollback_of_a_host_that_is_cut_off_needs_no_cluster() {
         ..named()
     });
     host.observed.is_cluster_down = true;
-    host.service().announcement = Announcement::Disconnected;
+    host.service().announcement = AnnouncementState::Disconnected;
 
     assert_eq!(host.run(10), Some(TurnEnd::Passed));
 }
@@ -154,7 +154,7 @@ fn a_named_service_is_out_from_before_the_command_until_verify_passes() {
     assert!(!host.turn.is_withholding());
 
     // The hold has waited for traffic.
-    host.service().announcement = Announcement::Announced;
+    host.service().announcement = AnnouncementState::Announced;
     assert_eq!(host.run(8), None);
     assert_eq!(host.run(2), Some(TurnEnd::Passed));
 }
@@ -211,7 +211,7 @@ fn an_announcer_that_keeps_its_key_postpones_the_change() {
 fn the_timeout_of_the_command_leaves_out_the_wait_for_a_follower() {
     let mut host = Host::new(plain());
     host.command = None;
-    host.await_follower(Announcement::Stopping, false);
+    host.await_follower(AnnouncementState::Stopping, false);
     assert_eq!(host.run(100), None);
 
     host.settle();
@@ -330,7 +330,7 @@ fn a_hook_without_services_rolls_back_a_change_that_keeps_its_host_cut_off() {
     let mut host = Host::new(plain());
     host.assert_phase_after(1, TurnPhase::Returning);
     host.observed.is_cluster_down = true;
-    host.service().announcement = Announcement::Disconnected;
+    host.service().announcement = AnnouncementState::Disconnected;
 
     host.assert_phase_after(600, TurnPhase::Returning);
     assert!(matches!(host.run(40), Some(TurnEnd::NotBack(_))));
@@ -373,10 +373,10 @@ fn a_first_run_waits_for_its_announcement() {
 fn one_verify_is_enough_only_for_a_service_that_stays_announced() {
     let passed = TurnAction::End(TurnEnd::Passed);
     for (verifies_once, withholds, announcement, expected) in [
-        (true, false, Announcement::Announced, passed),
+        (true, false, AnnouncementState::Announced, passed),
         (true, false, absent(), TurnAction::Wait),
-        (true, true, Announcement::Announced, TurnAction::Wait),
-        (false, false, Announcement::Announced, TurnAction::Wait),
+        (true, true, AnnouncementState::Announced, TurnAction::Wait),
+        (false, false, AnnouncementState::Announced, TurnAction::Wait),
     ] {
         let mut host = Host::new(TurnPlan {
             is_resumed: true,
@@ -464,9 +464,9 @@ fn a_rollback_ends_although_its_announcer_exits_after_each_start() {
     host.service().unit = UnitProgress::Running;
 
     let end = (0..30).find_map(|_| {
-        host.service().announcement = Announcement::Disconnected;
+        host.service().announcement = AnnouncementState::Disconnected;
         assert_eq!(host.run(1), None);
-        host.service().announcement = Announcement::NotRunning;
+        host.service().announcement = AnnouncementState::NotRunning;
         host.run(5)
     });
     assert!(matches!(end, Some(TurnEnd::PassedWithout(_))), "{end:?}");

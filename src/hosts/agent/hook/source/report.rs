@@ -8,7 +8,7 @@ use oxetcd_hookfile::schema::opt_in::OptIn;
 use super::KeyHooks;
 use super::loader::{Loader, NOT_APPLIED};
 use crate::hook::notify::Notify;
-use crate::hook::reconcile::storage::refusal::Refusal;
+use crate::hook::reconcile::storage::refusal::StoredRefusal;
 use crate::hook::removal::Remains;
 use crate::hook::{hold, status};
 
@@ -51,7 +51,8 @@ impl KeyHooks {
                 _ => self.prefixes.snapshot.as_ref().map(|_| source.index),
             };
             if before.site.is_none() && source.site.is_some() {
-                status.refused_diff = Refusal::load(&self.site.file).map(|refusal| refusal.diff);
+                status.refused_diff =
+                    StoredRefusal::load(&self.site.file).map(|refusal| refusal.diff);
             }
             status.hooks_from = Some(source);
             status.notices.leftovers.clone_from(&remains.paths);

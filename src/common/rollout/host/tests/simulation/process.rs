@@ -65,19 +65,19 @@ impl World {
             }
             Finished::Send(response) => machine.responded(response, now),
             Finished::Apply(value) if value % 10 == FAILS_CHECK => {
-                machine.applied(Outcome::Untouched("check".to_owned()), now);
+                machine.applied(TrialOutcome::Untouched("check".to_owned()), now);
             }
             Finished::Apply(value) if value % 10 == BREAKS || is_unlucky => {
                 if self.records.version() == 6 && self.proven.contains(&value) {
                     (host.is_faulty, host.has_lasting_fault) = (true, true);
                 }
-                machine.applied(Outcome::Failed("verify".to_owned()), now);
+                machine.applied(TrialOutcome::Failed("verify".to_owned()), now);
             }
             Finished::Apply(value) => {
                 (host.good, host.is_down) = (Some(value), false);
                 (host.is_faulty, host.has_lasting_fault) = (false, false);
                 self.proven.insert(value);
-                machine.applied(Outcome::Passed, now);
+                machine.applied(TrialOutcome::Passed, now);
             }
             Finished::RollBack => {
                 host.is_down = is_unlucky;

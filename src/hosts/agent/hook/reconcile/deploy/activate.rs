@@ -16,7 +16,7 @@ use oxetcd_rollout::host::turn::{
 };
 
 use super::contact::ContactWatch;
-use super::observer::Observer;
+use super::observer::ServiceObserver;
 use super::process::TurnProcess;
 use super::runner::CommandRunner;
 use super::verify::verify;
@@ -76,7 +76,7 @@ pub(crate) struct TrialTerms {
 pub(crate) struct Activation {
     pub(crate) turn: TurnMachine,
     pub(crate) terms: TrialTerms,
-    observer: Observer,
+    observer: ServiceObserver,
     pub(crate) contact: ContactWatch,
     health: HealthTracker,
     /// Whether the hold has begun. It begins again after a failure during a cluster outage.
@@ -270,7 +270,7 @@ impl Applier {
         terms: &TrialTerms,
         is_resumed: bool,
     ) -> Result<Box<Activation>, ApplyError> {
-        let observer = Observer::start(&self.client, &self.record.services);
+        let observer = ServiceObserver::start(&self.client, &self.record.services);
         let plan = self.plan_turn(terms, is_resumed, &observer.read_announcers().await);
         let mut activation = Box::new(Activation {
             turn: TurnMachine::new(plan, Instant::now()),

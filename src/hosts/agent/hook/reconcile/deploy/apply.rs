@@ -57,7 +57,7 @@ pub(crate) struct Applier {
 
 /// A change whose new files are ready to be installed. They have been written beside the old files,
 /// and have passed their templates' `check` commands.
-pub(crate) struct Change {
+pub(crate) struct StagedChange {
     pub(crate) index: u64,
     /// The digest of the watched keys. Empty for a hook with templates.
     tree: String,
@@ -102,7 +102,7 @@ pub(crate) struct Change {
     pub(crate) captured: Option<FileSet>,
 }
 
-impl Change {
+impl StagedChange {
     /// Waits until the file replacements are synced to disk.
     pub(crate) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
         if let Some(work) = self.deferred.take() {
@@ -195,7 +195,10 @@ impl Applier {
 
     /// Writes the newly rendered files beside the files that they will replace. Validates each new
     /// file with its template's `check` command.
-    pub(crate) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+    pub(crate) async fn write_and_check(
+        &self,
+        prepared: Prepared,
+    ) -> Result<StagedChange, ApplyError> {
         let Prepared {
             index,
             tree,
@@ -249,7 +252,7 @@ impl Applier {
                 format!("wrote {path} for index {index}")
             }
         });
-        Ok(Change {
+        Ok(StagedChange {
             lines: lines.collect(),
             alters_service: has_key_changes || self.alters_service(&changed, &new),
             inputs,
@@ -314,7 +317,7 @@ impl Applier {
 
     /// Replaces the old files with the new files. If the hook has a `check`, runs it with the new
     /// files in place, and restores the old files if it fails.
-    pub(crate) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
+    pub(crate) async fn replace(&mut self, change: &mut StagedChange) -> Result<(), ApplyError> {
         Box::pin(self.check_together(change)).await?;
         for warning in change.new.iter().flat_map(|file| &file.link_warning) {
             self.log(&format!("warning: {warning}"));
@@ -361,7 +364,10 @@ impl Applier {
 
     /// Backs up the old files, and records that the hook's command has yet to run. Returns the new
     /// files, ready to be moved into place.
-    async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
+    async fn begin_replacing(
+        &mut self,
+        change: &mut StagedChange,
+    ) -> Result<Vec<NewFile>, ApplyError> {
         let mut new = std::mem::take(&mut change.new);
         self.record.select_backups(&self.plan, &mut new);
         let unsynced = new
@@ -407,7 +413,7 @@ impl Applier {
     }
 
     /// Waits until the change's files are durable, and then records the change as applied.
-    pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
+    pub(crate) async fn finish(&mut self, mut change: StagedChange) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
 
         if self.plan.is_service() || !self.record.site.is_empty() {
@@ -499,7 +505,7 @@ impl Applier {
     }
 
     /// Logs a line for each file that `change` has replaced.
-    pub(crate) fn log_written(&self, change: &Change) {
+    pub(crate) fn log_written(&self, change: &StagedChange) {
         for line in &change.lines {
             self.log(line);
         }

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
 
-use super::{Applier, ApplyError, Change, in_thread};
+use super::{Applier, ApplyError, StagedChange, in_thread};
 use crate::hook::command::{CommandSpec, Outcome};
 use crate::hook::event::state::Lock;
 use crate::hook::reconcile::output::{NewFile, write_new};
@@ -51,7 +51,10 @@ impl Applier {
     }
 
     /// Writes the new files beside the old ones, and runs their checks.
-    pub(crate) async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+    pub(crate) async fn check_version(
+        &self,
+        prepared: Prepared,
+    ) -> Result<StagedChange, ApplyError> {
         if !self.plan.is_untried(&self.record) {
             return self.write_and_check(prepared).await;
         }
@@ -85,7 +88,7 @@ impl Applier {
     ///
     /// The old files are restored if the check fails. They are also restored if `change` is dropped
     /// without a call to [`Applier::replace`].
-    pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
+    pub(crate) async fn check_together(&self, change: &mut StagedChange) -> Result<(), ApplyError> {
         match &change.installed {
             Some(installed) if installed.is_intact() => return Ok(()),
             // Postpone the change, because a new file was modified after its check. For example,

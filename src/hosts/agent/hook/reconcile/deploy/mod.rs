@@ -35,7 +35,7 @@ mod units;
 mod verify;
 pub(crate) mod withheld;
 
-pub(crate) use apply::{Applier, Change};
+pub(crate) use apply::{Applier, StagedChange};
 pub(crate) use error::{ApplyError, in_thread, request_or_postpone};
 
 #[cfg(test)]

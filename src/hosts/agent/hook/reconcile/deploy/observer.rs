@@ -16,8 +16,8 @@ use oxetcd_client::{Client, Fault};
 use oxetcd_fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN};
 use oxetcd_fleet::rollout::state::FollowerName;
 use oxetcd_rollout::host::turn::{
-    Announcement, Arrival, AwaitedFollower, Observation, ServiceStatus, StopRequest, TurnPhase,
-    UnitProgress,
+    AnnouncementState, Arrival, AwaitedFollower, Observation, ServiceStatus, StopRequest,
+    TurnPhase, UnitProgress,
 };
 
 use super::arrivals::ArrivalWatch;
@@ -34,7 +34,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A monitor that a hook runs during its turn. It tracks the state of the services that the hook
 /// affects, and whether the cluster is reachable. It sends no requests if the hook affects no
 /// services.
-pub(crate) struct Observer {
+pub(crate) struct ServiceObserver {
     client: Arc<Client>,
     services: Vec<LocalService>,
     /// The earlier states of each service's systemd unit, by service name, used to detect a restart
@@ -62,7 +62,7 @@ struct UnitHistory {
     progress: UnitProgress,
 }
 
-impl Observer {
+impl ServiceObserver {
     pub(crate) fn start(client: &Arc<Client>, services: &[LocalService]) -> Self {
         let cluster = watch::Sender::new(ClusterState::default());
         let mut probing = JoinSet::new();
@@ -195,7 +195,7 @@ impl Observer {
             let mut status = match &report {
                 Ok(report) => find_status(service, &report.items.services),
                 Err(error) => ServiceStatus {
-                    announcement: Announcement::Absent(format!("unknown ({error})")),
+                    announcement: AnnouncementState::Absent(format!("unknown ({error})")),
                     ..ServiceStatus::default()
                 },
             };
@@ -217,7 +217,9 @@ impl UnitHistory {
             if let Some(state) = watch.query(&before.name).await {
                 self.progress = self.rate(before.started_at, &state);
             }
-        } else if status.announcement == Announcement::NotRunning && has_queued_announcer().await {
+        } else if status.announcement == AnnouncementState::NotRunning
+            && has_queued_announcer().await
+        {
             self.progress = UnitProgress::Starting;
         } else {
             self.progress = UnitProgress::Unknown;
@@ -277,17 +279,17 @@ fn find_status(service: &LocalService, announcers: &[Item]) -> ServiceStatus {
 fn to_status(item: &Item) -> ServiceStatus {
     let facts = item.announcer.clone().unwrap_or_default();
     let announcement = match item.state.as_str() {
-        NOT_RUNNING => Announcement::NotRunning,
-        STOPPING => Announcement::Stopping,
-        ANNOUNCED => Announcement::Announced,
-        CUT_OFF | UNKNOWN => Announcement::Disconnected,
-        _ if is_only_drained(item) => Announcement::Drained,
-        _ => Announcement::Absent(item.describe()),
+        NOT_RUNNING => AnnouncementState::NotRunning,
+        STOPPING => AnnouncementState::Stopping,
+        ANNOUNCED => AnnouncementState::Announced,
+        CUT_OFF | UNKNOWN => AnnouncementState::Disconnected,
+        _ if is_only_drained(item) => AnnouncementState::Drained,
+        _ => AnnouncementState::Absent(item.describe()),
     };
 
     // Treat an announced service as not ready if its last health check failed. This state is
     // temporary: either a later check passes, or the announcer withdraws the service.
-    let is_suspect = announcement == Announcement::Announced && facts.has_failed_check;
+    let is_suspect = announcement == AnnouncementState::Announced && facts.has_failed_check;
     let mut status = ServiceStatus {
         announcement,
         is_settling: item.is_settling || is_suspect,

@@ -16,7 +16,7 @@ use crate::systemd::{BusError, UnitState};
 
 /// The reason why a unit stays active.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum StopObstacle {
     #[error("{0} depends on it")]
     Dependent(String),
     #[error("a service still has files in {0}")]
@@ -107,7 +107,7 @@ impl Applier {
         self.stop_unit(unit).await
     }
 
-    async fn stop_if_unused(&self, unit: &str) -> Result<(), Obstacle> {
+    async fn stop_if_unused(&self, unit: &str) -> Result<(), StopObstacle> {
         let state = UnitState::read_patiently(unit).await?;
 
         // Another file may define the unit now, such as /etc/fstab.
@@ -116,7 +116,7 @@ impl Applier {
         }
         check_dependents(&state, |_| false).await?;
         if !state.mount_point.is_empty() && self.has_files_below(Path::new(&state.mount_point)) {
-            return Err(Obstacle::Files(state.mount_point));
+            return Err(StopObstacle::Files(state.mount_point));
         }
 
         self.runner.control("stop", unit).await?;
@@ -136,7 +136,7 @@ impl Applier {
 async fn check_dependents(
     unit: &UnitState,
     may_stop: impl Fn(&String) -> bool,
-) -> Result<(), Obstacle> {
+) -> Result<(), StopObstacle> {
     let mut dependents = &unit.dependents | &unit.parts;
     if !unit.mount_point.is_empty() {
         // Once a mount has no unit file, `RequiresMountsFor=` only orders its users after it.
@@ -146,7 +146,7 @@ async fn check_dependents(
 
     for dependent in dependents {
         if !may_stop(&dependent) && !UnitState::read(&dependent).await?.has_ended() {
-            return Err(Obstacle::Dependent(dependent));
+            return Err(StopObstacle::Dependent(dependent));
         }
     }
     Ok(())

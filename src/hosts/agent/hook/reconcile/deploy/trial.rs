@@ -8,7 +8,7 @@ use oxetcd_rollout::host::deployer::{Comparison, HostFacts, Update};
 
 use super::good_files::GoodFiles;
 use super::stage::save_old_files;
-use super::{Applier, ApplyError, Change, in_thread};
+use super::{Applier, ApplyError, StagedChange, in_thread};
 use crate::hook::environment::hook_variables;
 use crate::hook::reconcile::output::{NewFile, is_in_place, open_file};
 use crate::hook::reconcile::owned::OwnedPaths;
@@ -130,7 +130,7 @@ impl Applier {
     /// `proven` is the digest of the key values that last succeeded on all hosts.
     pub(crate) async fn keep_good_files(
         &mut self,
-        change: &Change,
+        change: &StagedChange,
         proven: Option<&str>,
     ) -> Result<(), ApplyError> {
         let mut good = self.load_good_files().await?;
@@ -152,7 +152,7 @@ impl Applier {
         &mut self,
         prepared: Prepared,
         update: Update,
-    ) -> Result<Change, ApplyError> {
+    ) -> Result<StagedChange, ApplyError> {
         if update == Update::Checks {
             let change = self.check_version(prepared).await?;
             if change.needs_command() {
@@ -172,7 +172,7 @@ impl Applier {
         Ok(change)
     }
 
-    pub(crate) async fn pass(&mut self, mut change: Change) -> Result<(), ApplyError> {
+    pub(crate) async fn pass(&mut self, mut change: StagedChange) -> Result<(), ApplyError> {
         let files = change.captured.take();
         self.good = GoodFiles {
             unsaved: files.filter(|files| files.is_recorded_in(&self.record)),
@@ -219,7 +219,7 @@ impl Applier {
 
     /// Reads the current output files into `change`, to keep them for a later rollback. Does nothing if
     /// rollback is disabled.
-    pub(crate) async fn capture(&self, change: &mut Change) -> Result<(), ApplyError> {
+    pub(crate) async fn capture(&self, change: &mut StagedChange) -> Result<(), ApplyError> {
         if !self.plan.rolls_back {
             return Ok(());
         }

@@ -13,7 +13,7 @@ use crate::hook::reconcile::deploy::ApplyError;
 use crate::hook::reconcile::keys::feed::FeedState;
 use crate::hook::reconcile::site::balancer::Balancer;
 use crate::hook::reconcile::site::overwrite::find_refusal;
-use crate::hook::reconcile::storage::refusal::Refusal;
+use crate::hook::reconcile::storage::refusal::StoredRefusal;
 
 impl Executor {
     /// Follows a balancer's backends between two tasks.
@@ -128,7 +128,7 @@ impl Executor {
             .await?;
 
         if let Some(ApplyError::Foreign { path, diff, .. }) = &refusal {
-            let saved = Refusal::save(&self.applier.plan.state, path, diff);
+            let saved = StoredRefusal::save(&self.applier.plan.state, path, diff);
             self.publish_refusal(Some(diff.clone()), saved);
         }
         refusal.map_or(Ok(()), Err)
@@ -138,10 +138,10 @@ impl Executor {
     pub(super) fn forget_refusal(&self) {
         let plan = &self.applier.plan;
         if plan.is_service()
-            && let Some(refusal) = Refusal::load(&plan.state)
+            && let Some(refusal) = StoredRefusal::load(&plan.state)
             && plan.find_item(&refusal.path).is_some()
         {
-            self.publish_refusal(None, Refusal::remove(&plan.state));
+            self.publish_refusal(None, StoredRefusal::remove(&plan.state));
         }
     }
 

@@ -15,7 +15,7 @@ use crate::hook::reconcile::deploy::activate::{Activation, TrialTerms};
 use crate::hook::reconcile::deploy::contact::{
     ContactWatch, confirm_early, note_baseline, note_losses,
 };
-use crate::hook::reconcile::deploy::{Applier, ApplyError, Change};
+use crate::hook::reconcile::deploy::{Applier, ApplyError, StagedChange};
 use crate::hook::reconcile::retirement::units::{is_any_down, list_site_units};
 use crate::hook::reconcile::setup::owed_starts::OwedStarts;
 use crate::hook::reconcile::setup::start_owed_units;
@@ -29,7 +29,7 @@ use crate::hook::step_log::TrialStyle;
 #[derive(Default)]
 struct Work {
     activation: Option<Box<Activation>>,
-    staged: Option<Change>,
+    staged: Option<StagedChange>,
     /// The digest of the staged files and the settings.
     digest: String,
     /// Whether the checks that need the new files in place wait for the withdrawal.
@@ -39,7 +39,7 @@ struct Work {
 }
 
 impl Work {
-    fn staged(&mut self) -> &mut Change {
+    fn staged(&mut self) -> &mut StagedChange {
         self.staged.as_mut().expect("the files are staged first")
     }
 

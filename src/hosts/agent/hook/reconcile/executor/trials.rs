@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use oxetcd_rollout::host::Outcome;
+use oxetcd_rollout::host::TrialOutcome;
 use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
 
 use super::packages::explain_held_daemons;
@@ -177,7 +177,7 @@ impl Executor {
         }
     }
 
-    fn finish(&mut self, trial: &Trial, result: Result<(), Fault>) -> Option<Outcome> {
+    fn finish(&mut self, trial: &Trial, result: Result<(), Fault>) -> Option<TrialOutcome> {
         self.update(|status| status.running_since = None);
         let facts = self.applier.to_recorded_facts();
         let outcome = self.deployer.finish(trial, result, &facts, Instant::now());

@@ -96,7 +96,7 @@ pub(crate) struct Follower {
     replica: Replica,
     /// The cluster member that serves each watch; `None` while the watch is not established.
     members: Vec<Option<Address>>,
-    phase: Phase,
+    phase: SyncPhase,
     /// The store index from which the keys have been watched without interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
@@ -122,7 +122,7 @@ pub(crate) struct Follower {
 
 /// The state of synchronization between the local copy of the keys and the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
+enum SyncPhase {
     /// All keys must be reread, because watch events alone cannot bring the local copy up to date.
     NeedsListing,
     /// The events that were missed during an interruption are still arriving. Hooks get no
@@ -148,7 +148,7 @@ impl Follower {
             state,
             queue,
             members: Vec::new(),
-            phase: Phase::NeedsListing,
+            phase: SyncPhase::NeedsListing,
             start: 0,
             waiting: Vec::new(),
             probe_at: Instant::now(),
@@ -167,7 +167,7 @@ impl Follower {
                 followed = self.follow() => followed,
                 Ok(()) = reloads.changed() => Ok(()),
             };
-            if self.phase != Phase::NeedsListing {
+            if self.phase != SyncPhase::NeedsListing {
                 retries.reset();
             }
 
@@ -202,10 +202,10 @@ impl Follower {
         let mut watches: Vec<Watch> = self.subjects.iter().map(start).collect();
         let has_interval = self.subjects[0].api == Api::V2 && self.relisting != Relisting::Never;
         self.members = vec![None; watches.len()];
-        self.interrupt(Phase::NeedsListing);
+        self.interrupt(SyncPhase::NeedsListing);
 
         loop {
-            let is_live = self.phase == Phase::Live;
+            let is_live = self.phase == SyncPhase::Live;
             let has_barrier = self.replica.barrier.is_some();
             tokio::select! {
                 (update, at) = next_update(&mut watches) => {
@@ -239,9 +239,9 @@ impl Follower {
                 self.members[at] = Some(member);
                 let is_whole = !self.replica.parts[at].tree.coverage.is_partial();
                 if watches[at].is_continuous() && is_whole && self.has_all_events() {
-                    self.interrupt(Phase::CatchingUp);
+                    self.interrupt(SyncPhase::CatchingUp);
                 } else {
-                    self.interrupt(Phase::NeedsListing);
+                    self.interrupt(SyncPhase::NeedsListing);
                 }
 
                 if !self.members.contains(&None) {
@@ -254,7 +254,7 @@ impl Follower {
             }
             Update::Progress(index) => {
                 self.replica.advance(at, index);
-                if self.phase == Phase::Live {
+                if self.phase == SyncPhase::Live {
                     let reached = self.replica.reached();
                     self.state
                         .send_modify(|state| state.index = state.index.max(reached));
@@ -262,7 +262,7 @@ impl Follower {
             }
             Update::Lost(cause) => {
                 self.members[at] = None;
-                self.interrupt(Phase::CatchingUp);
+                self.interrupt(SyncPhase::CatchingUp);
                 self.client.reload_credentials();
 
                 let outage = format!("watch interrupted ({cause}); trying all members");
@@ -281,9 +281,9 @@ impl Follower {
 
     /// Stops serving key snapshots to hooks until the local copy is up to date again. `phase` says
     /// how to bring it up to date.
-    fn interrupt(&mut self, phase: Phase) {
+    fn interrupt(&mut self, phase: SyncPhase) {
         // Do not cancel a pending reread of all keys.
-        if self.phase != Phase::NeedsListing {
+        if self.phase != SyncPhase::NeedsListing {
             self.phase = phase;
         }
         for (at, changes) in self.replica.lift_barrier() {
@@ -300,7 +300,7 @@ impl Follower {
         index: u64,
         watches: &mut [Watch],
     ) -> Result<ControlFlow<()>, Box<KeyReadError>> {
-        if self.phase == Phase::CatchingUp {
+        if self.phase == SyncPhase::CatchingUp {
             self.set_barrier(index).await?;
             return Ok(ControlFlow::Continue(()));
         }
@@ -319,8 +319,8 @@ impl Follower {
     }
 
     fn go_live(&mut self) {
-        if self.phase != Phase::Live {
-            self.phase = Phase::Live;
+        if self.phase != SyncPhase::Live {
+            self.phase = SyncPhase::Live;
             self.start = self.replica.index();
         }
         self.publish(true);
@@ -400,7 +400,7 @@ impl Follower {
         changes: &Changes,
     ) -> Result<(), Box<KeyReadError>> {
         let tree = &self.replica.parts[at].tree;
-        let is_new = self.phase != Phase::NeedsListing && changes.last_index() > tree.index;
+        let is_new = self.phase != SyncPhase::NeedsListing && changes.last_index() > tree.index;
         let is_ambiguous =
             matches!(changes, Changes::V2(change) if has_ambiguous_value(&change.event));
         if !is_new || !is_ambiguous || !tree.is_oxetcd {
@@ -408,14 +408,14 @@ impl Follower {
         }
 
         if self.members.contains(&None) {
-            self.interrupt(Phase::NeedsListing);
+            self.interrupt(SyncPhase::NeedsListing);
             return Ok(());
         }
         Box::pin(self.relist(changes.last_index())).await
     }
 
     fn apply(&mut self, at: usize, changes: Changes) {
-        if self.phase == Phase::NeedsListing {
+        if self.phase == SyncPhase::NeedsListing {
             return;
         }
 
@@ -430,7 +430,7 @@ impl Follower {
             // Events are still arriving, so wait longer before asking the member whether the watch
             // has caught up.
             self.probe_at = self.settle_by.min(Instant::now() + PROBE_AFTER);
-            if self.phase == Phase::Live {
+            if self.phase == SyncPhase::Live {
                 self.publish(true);
             }
         }
@@ -504,7 +504,7 @@ impl Follower {
         if self.replica.barrier.is_some() {
             self.settle_by = Instant::now() + SETTLE_MAX;
             self.probe().await
-        } else if self.phase == Phase::Live {
+        } else if self.phase == SyncPhase::Live {
             self.list(at_least).await
         } else {
             self.relist(at_least).await
@@ -593,7 +593,7 @@ impl Follower {
         // Label the snapshot with the index of the last watch event or full read. After an
         // interruption, use `barrier` instead, so that the snapshot gets the same index as if all
         // keys had been reread.
-        let is_live = self.phase == Phase::Live;
+        let is_live = self.phase == SyncPhase::Live;
         let index = if is_live {
             self.replica.index()
         } else {

@@ -8,7 +8,7 @@ use oxetcd_fleet::rollout::advice::quote;
 use crate::hook::command::Outcome;
 use crate::hook::reconcile::deploy::runner::{CommandRunner, add_own_limits, to_systemctl};
 use crate::hook::reconcile::units::find_units;
-use crate::hook::reconcile::units::plan::{Call, UnitChange, Verb};
+use crate::hook::reconcile::units::plan::{Call, UnitChange, UnitVerb};
 use crate::systemd::{UnitState, run_systemctl};
 
 /// The time for which the unit of a hand-written hook must survive its start or reload.
@@ -45,7 +45,7 @@ pub(crate) async fn activate(
         // systemd also stops and starts the units that follow those of the call.
         let involved = units.iter().filter(|unit| {
             let follows = names.iter().any(|name| unit.follows.contains(name));
-            *verb != Verb::Enable && (follows || names.contains(&unit.name))
+            *verb != UnitVerb::Enable && (follows || names.contains(&unit.name))
         });
         let limit = add_own_limits(timeout, involved);
 
@@ -65,7 +65,7 @@ async fn confirm_survival(calls: &[Call], units: &[UnitState], watched: &[String
     let is_unconfirmed = |unit: &&UnitState| {
         let is_watched = unit.can_reload && watched.contains(&unit.name);
         let mut unit_calls = calls.iter().filter(|call| call.units.contains(&unit.name));
-        unit.is_listed && unit_calls.any(|call| call.verb != Verb::Reload || !is_watched)
+        unit.is_listed && unit_calls.any(|call| call.verb != UnitVerb::Reload || !is_watched)
     };
     let unconfirmed = Vec::from_iter(units.iter().filter(is_unconfirmed));
     if !unconfirmed.is_empty() {

@@ -10,7 +10,7 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file::{MODE_BITS, Owner};
 
 use super::neighbors::Neighbors;
-use super::{Displaced, Fingerprint, OwnedPath, OwnedPaths, PathState, Removals, resolve_all};
+use super::{Displaced, Fingerprint, OwnedPath, OwnedPaths, OwnedState, Removals, resolve_all};
 use crate::hook::reconcile::output::directory::resolve;
 use crate::hook::reconcile::output::{self, NewFile, WriteError};
 use crate::hook::reconcile::plan::StatePlan;
@@ -161,7 +161,7 @@ impl OwnedPaths {
         is_installed: bool,
     ) -> Result<(), WriteError> {
         let mut paths = Self::peek(&plan.state).paths;
-        paths.retain(|_, path| path.state == PathState::Named && path.incoming.is_some());
+        paths.retain(|_, path| path.state == OwnedState::Named && path.incoming.is_some());
         if paths.is_empty() {
             return Ok(());
         }
@@ -204,8 +204,9 @@ impl OwnedPaths {
     ) -> Vec<Restoration> {
         let mut undone = Vec::from_iter(&self.paths);
         undone.retain(|(_, path)| {
-            let has_left_earlier = removals.may_have_later_changes && path.state == PathState::Left;
-            let must_stay = has_left_earlier || path.state == PathState::Spared;
+            let has_left_earlier =
+                removals.may_have_later_changes && path.state == OwnedState::Left;
+            let must_stay = has_left_earlier || path.state == OwnedState::Spared;
             !must_stay && path.is_displacement_undone(removals)
         });
         if undone.is_empty() {
@@ -249,9 +250,9 @@ impl OwnedPaths {
                 displaced.replacement.clone_from(&restoration.replacement);
                 path.created = None;
                 path.state = if removals.is_deferred {
-                    PathState::Deferred
+                    OwnedState::Deferred
                 } else {
-                    PathState::Removing
+                    OwnedState::Removing
                 };
             }
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_fleet::report::Leftover;
 
 use super::neighbors::Neighbors;
-use super::{OwnedPath, OwnedPaths, PathState};
+use super::{OwnedPath, OwnedPaths, OwnedState};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::rendering::prepare::Prepared;
 use crate::hook::reconcile::storage::backup::locate_displaced;
@@ -47,7 +47,7 @@ pub(crate) fn depends_on_undo(plan: &StatePlan, prepared: &Prepared) -> bool {
     }
     owned
         .paths
-        .retain(|_, path| !matches!(path.state, PathState::Left | PathState::Spared));
+        .retain(|_, path| !matches!(path.state, OwnedState::Left | OwnedState::Spared));
 
     let has_displaced = owned.paths.values().any(|path| path.displaced.is_some());
     has_displaced || !plan.prunes() && !owned.list_dropped(wanted).is_empty()
@@ -56,7 +56,7 @@ pub(crate) fn depends_on_undo(plan: &StatePlan, prepared: &Prepared) -> bool {
 /// Returns the existing paths that the hook no longer names, and that no other hook has taken.
 pub(crate) fn list_left(state: &Path) -> Vec<PathBuf> {
     list_existing(state, |_, path| {
-        matches!(path.state, PathState::Left | PathState::Spared)
+        matches!(path.state, OwnedState::Left | OwnedState::Spared)
     })
 }
 
@@ -174,7 +174,7 @@ fn list_existing(state: &Path, is_listed: impl Fn(&Path, &OwnedPath) -> bool) ->
     // A dropped path is still in use if it contains a named path, or is another name for one.
     let mut needed = BTreeSet::<PathBuf>::new();
     for (dest, path) in &paths {
-        if path.state == PathState::Named && !is_listed(dest, path) {
+        if path.state == OwnedState::Named && !is_listed(dest, path) {
             needed.extend(path.resolved.ancestors().map(Path::to_path_buf));
         }
     }

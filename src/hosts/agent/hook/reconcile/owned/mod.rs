@@ -84,7 +84,7 @@ pub(crate) struct OwnedPaths {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct OwnedPath {
-    state: PathState,
+    state: OwnedState,
     /// The path with the links in its directories resolved.
     resolved: PathBuf,
     /// The store index for which the path was created, or `None` if it existed before.
@@ -110,7 +110,7 @@ struct OwnedPath {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum PathState {
+enum OwnedState {
     Named,
     /// An unfinished change removes the hook's version of the path, so a rollback restores it.
     Removing,
@@ -221,12 +221,12 @@ impl OwnedPaths {
     /// of its copied trees, and the paths that are being removed or turned into directories.
     pub(crate) fn list_managed(&self, plan: &StatePlan) -> BTreeSet<PathBuf> {
         let recorded = self.paths.iter().filter(|(dest, path)| match path.state {
-            PathState::Named => {
+            OwnedState::Named => {
                 let is_implicit = path.is_directory && self.implicit.contains_key(*dest);
                 is_implicit || plan.find_item(dest).is_some()
             }
-            PathState::Removing => find_declaring_hook(&plan.state, &path.resolved).is_none(),
-            PathState::Deferred | PathState::Left | PathState::Spared => false,
+            OwnedState::Removing => find_declaring_hook(&plan.state, &path.resolved).is_none(),
+            OwnedState::Deferred | OwnedState::Left | OwnedState::Spared => false,
         });
         let configured = plan.files.iter().map(|file| &file.dest);
         let replaced = configured
@@ -279,19 +279,19 @@ impl OwnedPaths {
         });
 
         for (dest, path) in &mut self.paths {
-            let is_gone = path.state == PathState::Removing && !path.is_at(dest);
-            if named.contains(dest.as_path()) || is_gone || path.state == PathState::Spared {
+            let is_gone = path.state == OwnedState::Removing && !path.is_at(dest);
+            if named.contains(dest.as_path()) || is_gone || path.state == OwnedState::Spared {
                 continue;
             }
 
             path.state = if removed.contains(dest) {
-                PathState::Removing
+                OwnedState::Removing
             } else if due.contains(dest) {
-                PathState::Deferred
+                OwnedState::Deferred
             } else if has_other_history {
-                PathState::Spared
+                OwnedState::Spared
             } else {
-                PathState::Left
+                OwnedState::Left
             };
         }
 
@@ -330,7 +330,7 @@ impl OwnedPaths {
             let known = earlier.filter(|path| path.resolved == resolved);
             let mut path = known.unwrap_or_else(|| OwnedPath::new(resolved, is_directory, now_ms));
 
-            let is_takeover = path.state != PathState::Named
+            let is_takeover = path.state != OwnedState::Named
                 && !record.files.contains_key(dest)
                 && path.is_at(dest);
             if is_takeover {
@@ -341,7 +341,7 @@ impl OwnedPaths {
             }
 
             path.is_adopted = was_adopted || path.is_at(dest);
-            if path.state != PathState::Named {
+            if path.state != OwnedState::Named {
                 path.named_at_ms = now_ms;
                 path.named_for = Some(index);
                 if path.created.is_none() {
@@ -354,7 +354,7 @@ impl OwnedPaths {
             }
             path.is_adopted &= path.created.is_none();
 
-            path.state = PathState::Named;
+            path.state = OwnedState::Named;
             path.changes_kind |= path.is_directory != is_directory;
             path.is_directory = is_directory;
             self.paths.insert(dest.clone(), path);
@@ -365,7 +365,7 @@ impl OwnedPaths {
     pub(crate) fn mark_created(&mut self, new: &[NewFile], index: u64) {
         for file in new.iter().filter(|file| file.old_digest.is_none()) {
             if let Some(path) = self.paths.get_mut(&file.dest)
-                && path.state == PathState::Named
+                && path.state == OwnedState::Named
                 && !path.is_adopted
             {
                 path.created.get_or_insert(index);
@@ -385,7 +385,7 @@ impl OwnedPaths {
         // Another hook may have had the paths meanwhile, in a move that was then undone.
         let now_ms = read_clock_ms();
         for (dest, path) in &mut self.paths {
-            if path.state == PathState::Named && plan.find_item(dest).is_some() {
+            if path.state == OwnedState::Named && plan.find_item(dest).is_some() {
                 path.named_at_ms = path.named_at_ms.max(now_ms);
             }
         }
@@ -397,7 +397,7 @@ impl OwnedPaths {
         let neighbors = Neighbors::read(&plan.state);
         for (dest, path) in &mut self.paths {
             if let Some(other) = neighbors.find(&path.resolved)
-                && path.state == PathState::Named
+                && path.state == OwnedState::Named
                 && plan.find_item(dest).is_some()
                 && find_declaring_hook(&plan.state, &path.resolved).is_none()
             {
@@ -415,7 +415,7 @@ impl OwnedPaths {
 
         for (dest, path) in &mut self.paths {
             if plan.find_item(dest).is_none() {
-                path.state = PathState::Spared;
+                path.state = OwnedState::Spared;
             }
         }
     }
@@ -439,7 +439,7 @@ impl OwnedPaths {
             !records
                 .into_iter()
                 .flatten()
-                .any(|record| record.state == PathState::Named || record.created.is_some())
+                .any(|record| record.state == OwnedState::Named || record.created.is_some())
         };
         paths.iter().filter(is_foreign).collect()
     }
@@ -447,7 +447,7 @@ impl OwnedPaths {
     /// Unmarks the paths whose creation was reverted, because a later file there is foreign.
     pub(crate) fn forget_reverted(&mut self, record: &RenderRecord) {
         for (dest, path) in &mut self.paths {
-            if !was_written(record, dest) && path.state != PathState::Removing && !path.is_at(dest)
+            if !was_written(record, dest) && path.state != OwnedState::Removing && !path.is_at(dest)
             {
                 path.created = None;
             }
@@ -460,12 +460,12 @@ impl OwnedPaths {
             path.changes_kind = false;
             path.incoming = None;
             let exists = path.is_at(dest);
-            let awaits_repair = path.state == PathState::Named && was_written(record, dest);
-            if !exists && !awaits_repair || path.state == PathState::Removing {
+            let awaits_repair = path.state == OwnedState::Named && was_written(record, dest);
+            if !exists && !awaits_repair || path.state == OwnedState::Removing {
                 path.created = None;
             }
 
-            if path.state == PathState::Removing {
+            if path.state == OwnedState::Removing {
                 // Remember the path while its hidden copy remains, because nothing else would find that.
                 if resolve(dest) == path.resolved
                     && dest.parent().is_some_and(Path::is_dir)
@@ -473,11 +473,11 @@ impl OwnedPaths {
                 {
                     return true;
                 }
-                path.state = PathState::Left;
+                path.state = OwnedState::Left;
             }
 
-            let awaits_restoration = path.state == PathState::Deferred && path.displaced.is_some();
-            if path.state == PathState::Named || awaits_restoration {
+            let awaits_restoration = path.state == OwnedState::Deferred && path.displaced.is_some();
+            if path.state == OwnedState::Named || awaits_restoration {
                 return true;
             }
 
@@ -493,7 +493,7 @@ impl OwnedPaths {
 impl OwnedPath {
     fn new(resolved: PathBuf, is_directory: bool, now_ms: u64) -> Self {
         Self {
-            state: PathState::Left,
+            state: OwnedState::Left,
             resolved,
             created: None,
             is_adopted: false,
@@ -507,7 +507,7 @@ impl OwnedPath {
     }
 
     fn is_named_and_adopted(&self) -> bool {
-        self.state == PathState::Named && self.is_adopted
+        self.state == OwnedState::Named && self.is_adopted
     }
 
     /// Returns whether `dest` exists, and no link has redirected it since it was recorded.
@@ -518,7 +518,7 @@ impl OwnedPath {
     /// Returns whether `dest` existed before the hook named it, and no change to it has been
     /// committed since, as after a failed `check`.
     fn is_untouched(&self, dest: &Path, record: &RenderRecord) -> bool {
-        let is_takeover_pending = self.state == PathState::Named && self.incoming.is_some();
+        let is_takeover_pending = self.state == OwnedState::Named && self.incoming.is_some();
         // Consult the state file too, because a file on a tmpfs is replaced without a copy.
         let may_be_written = self.created.is_some()
             || self.displaced.is_some()

@@ -13,7 +13,7 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::atomic_file::{MODE_BITS, Owner};
 
 use super::neighbors::Neighbors;
-use super::{OwnedPath, OwnedPaths, PathState, Removals, read_clock_ms};
+use super::{OwnedPath, OwnedPaths, OwnedState, Removals, read_clock_ms};
 use crate::hook::reconcile::output::directory::{self, resolve};
 use crate::hook::reconcile::output::{WriteError, create_directory_of};
 use crate::hook::reconcile::plan::StatePlan;
@@ -106,10 +106,10 @@ impl OwnedPaths {
                 return false;
             };
             if path.is_directory {
-                return path.changes_kind && path.state == PathState::Named;
+                return path.changes_kind && path.state == OwnedState::Named;
             }
 
-            !matches!(path.state, PathState::Left | PathState::Spared)
+            !matches!(path.state, OwnedState::Left | OwnedState::Spared)
                 && path.is_at(above)
                 && !directory::exists(above)
                 && !Neighbors::read(state).have_taken(path)

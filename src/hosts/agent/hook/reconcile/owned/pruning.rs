@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use oxetcd_hookfile::wanted::{Content, Rendered};
 
 use super::neighbors::Neighbors;
-use super::{OwnedPath, OwnedPaths, PathState, Removals, resolve_all};
+use super::{OwnedPath, OwnedPaths, OwnedState, Removals, resolve_all};
 use crate::hook::reconcile::output::directory;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
@@ -72,7 +72,7 @@ impl OwnedPaths {
     pub(super) fn list_dropped(&self, wanted: &[Rendered]) -> Vec<(&PathBuf, &OwnedPath)> {
         let named: BTreeSet<&Path> = wanted.iter().map(|path| path.dest.as_path()).collect();
         let dropped = self.paths.iter().filter(|(dest, path)| {
-            let is_own = path.created.is_some() && path.state != PathState::Spared;
+            let is_own = path.created.is_some() && path.state != OwnedState::Spared;
             is_own && !named.contains(dest.as_path()) && path.is_at(dest)
         });
         dropped.collect()

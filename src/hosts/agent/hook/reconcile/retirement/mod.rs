@@ -26,7 +26,7 @@ use self::reload::Reload;
 use self::units::are_stopped;
 use super::deploy::process::TurnProcess;
 use super::deploy::runner::to_unit_call;
-use super::deploy::{Applier, ApplyError, Change};
+use super::deploy::{Applier, ApplyError, StagedChange};
 use super::output::Signature;
 use super::owned;
 use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
@@ -264,7 +264,7 @@ impl Retirement {
     }
 
     /// Prunes and restores as `plan` says.
-    async fn replace_files(&mut self, plan: StatePlan) -> Result<Change, ApplyError> {
+    async fn replace_files(&mut self, plan: StatePlan) -> Result<StagedChange, ApplyError> {
         self.applier.plan = Arc::new(plan);
 
         let mut change = Box::pin(self.applier.write_and_check(self.target.clone())).await?;

@@ -23,7 +23,7 @@ pub(super) struct OriginalValues {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Selection {
+pub(super) struct SysctlSelection {
     /// The lines of a `sysctl.d` file that reset the parameters which the service no longer sets.
     pub(super) restored: String,
     /// The paths below which the host's files must be applied.
@@ -45,9 +45,9 @@ impl OriginalValues {
 
     /// Returns what must be set for the files with `text`, and records the values below `kernel`
     /// that this replaces.
-    pub(super) fn select(&mut self, text: &str, kernel: &Path) -> Selection {
+    pub(super) fn select(&mut self, text: &str, kernel: &Path) -> SysctlSelection {
         let wanted = list_parameters(text);
-        let mut selection = Selection::default();
+        let mut selection = SysctlSelection::default();
 
         for (path, value) in &self.values {
             if !wanted.contains(path) {
@@ -145,7 +145,7 @@ mod tests {
             "-vm/swappiness = 60\n"
         );
         originals.forget_restored("");
-        assert_eq!(originals.select("", kernel), Selection::default());
+        assert_eq!(originals.select("", kernel), SysctlSelection::default());
         Ok(())
     }
 }

@@ -16,7 +16,7 @@ use oxetcd_template::watched::subject::Subject;
 
 use super::inputs::BalancerInputs;
 use super::instances::{self, Instances};
-use super::rebuild::AwaitedInstances;
+use super::rebuild::LateInstances;
 use crate::hook::notify::Notify;
 use crate::hook::reconcile::keys::feed::{Feed, Feeds, Relisting};
 use crate::hook::reconcile::plan::StatePlan;
@@ -36,7 +36,7 @@ pub(crate) struct Balancer {
     pub(super) installed: Installed,
     /// The last cluster in which the hook has found its own keys.
     pub(super) cluster: Option<String>,
-    awaited: Option<AwaitedInstances>,
+    awaited: Option<LateInstances>,
     instances: watch::Receiver<Option<Instances>>,
     /// The time at which to follow even if the instances have not changed.
     due_at: Option<Instant>,
@@ -186,7 +186,7 @@ impl Balancer {
         {
             let now = Instant::now();
             let awaited = self.awaited.get_or_insert_with(|| {
-                AwaitedInstances::new(record.backends.clone(), &instances.lists, now)
+                LateInstances::new(record.backends.clone(), &instances.lists, now)
             });
             if let Some(due_at) = awaited.correct(&mut instances.lists, now) {
                 self.due_at = Some(due_at);

@@ -5,7 +5,7 @@ use tokio::time::timeout;
 use oxetcd_client::Client;
 use oxetcd_hookfile::schema::file::Hook;
 
-use crate::hook::reconcile::deploy::Change;
+use crate::hook::reconcile::deploy::StagedChange;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
@@ -14,7 +14,12 @@ use crate::hook::reconcile::undo::fetch_last_of_hook;
 
 impl RenderRecord {
     /// Updates the record for `change`. Call this before the rest of the record changes.
-    pub(crate) fn pass_in_site(&mut self, plan: &StatePlan, client: &Client, change: &Change) {
+    pub(crate) fn pass_in_site(
+        &mut self,
+        plan: &StatePlan,
+        client: &Client,
+        change: &StagedChange,
+    ) {
         if self.is_command_pending {
             plan.forget_owed_restart();
         }
@@ -61,7 +66,7 @@ impl RenderRecord {
 
     /// Returns whether a pending change has written or run anything. An edit can call for the command of a
     /// service that has none, as when it drops the last start command.
-    fn has_effect(&self, hook: &Hook, change: &Change) -> bool {
+    fn has_effect(&self, hook: &Hook, change: &StagedChange) -> bool {
         let is_idle = hook.words.is_empty()
             && self.working.is_empty()
             && self.site.changed_paths.is_empty()

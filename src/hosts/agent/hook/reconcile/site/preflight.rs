@@ -11,14 +11,14 @@ use oxetcd_client::Client;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_system::host::systemd::{find_unit_fault, has_unmet_need};
 
-use crate::hook::reconcile::deploy::{ApplyError, Change, in_thread};
+use crate::hook::reconcile::deploy::{ApplyError, StagedChange, in_thread};
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::undo::fetch_last_of_hook;
 
 /// The time after which a lookup is abandoned, and the unit counts as valid.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Change {
+impl StagedChange {
     /// Checks the units of a site's service with the new `files` in place. Restores the old files if one cannot start.
     pub(crate) async fn check_units(
         &mut self,
@@ -66,7 +66,7 @@ async fn may_be_undo(plan: &StatePlan, client: &Client) -> bool {
 }
 
 /// Lists the changed files of `unit` that name something which the host lacks so far.
-async fn list_suspects(unit: &str, change: &Change, files: &[Rendered]) -> Vec<PathBuf> {
+async fn list_suspects(unit: &str, change: &StagedChange, files: &[Rendered]) -> Vec<PathBuf> {
     let drop_ins = format!("{unit}.d");
     let mut suspects = Vec::new();
 

@@ -16,7 +16,7 @@ const GRACE: Duration = Duration::from_secs(30);
 const EXPIRY: Duration = Duration::from_secs(12);
 
 /// The instances in which the former cluster and the new one differ.
-pub(super) struct AwaitedInstances {
+pub(super) struct LateInstances {
     /// The instances of the former cluster that the new one has never had.
     lists: BackendLists,
     /// The announcements that only the new cluster had at first, and that may come from a backup.
@@ -24,7 +24,7 @@ pub(super) struct AwaitedInstances {
     since: Instant,
 }
 
-impl AwaitedInstances {
+impl LateInstances {
     pub(super) fn new(lists: BackendLists, announced: &BackendLists, now: Instant) -> Self {
         let mut doubted = announced.clone();
         for (service, list) in &mut doubted {
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn an_instance_is_kept_until_it_has_returned_or_the_time_is_over() {
         let start = Instant::now();
-        let mut awaited = AwaitedInstances::new(to_lists("abc"), &to_lists("a"), start);
+        let mut awaited = LateInstances::new(to_lists("abc"), &to_lists("a"), start);
 
         for (seconds, announced, listed) in [
             (0, "a", "abc"),
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn an_instance_from_a_backup_is_listed_once_it_is_known_to_run_or_is_the_last() {
         let start = Instant::now();
-        let mut awaited = AwaitedInstances::new(to_lists("a"), &to_lists("bc"), start);
+        let mut awaited = LateInstances::new(to_lists("a"), &to_lists("bc"), start);
 
         for (seconds, announced, listed) in [
             (0, "bc", "a"),

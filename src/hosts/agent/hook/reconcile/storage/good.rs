@@ -38,7 +38,7 @@ const FORMAT: u32 = 2;
 pub(crate) struct FileSet {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
-    files: BTreeMap<PathBuf, Entry>,
+    files: BTreeMap<PathBuf, SavedPath>,
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     lineage: Lineage,
 }
@@ -46,7 +46,7 @@ pub(crate) struct FileSet {
 /// The saved state of one output path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Entry {
+enum SavedPath {
     Absent,
     Link(PathBuf),
     Directory {
@@ -116,7 +116,7 @@ impl FileSet {
             .iter()
             .all(|(dest, entry)| match record.files.get(dest) {
                 Some(digest) => entry.has(digest),
-                None => *entry == Entry::Absent && !record.files.is_empty(),
+                None => *entry == SavedPath::Absent && !record.files.is_empty(),
             })
     }
 
@@ -150,9 +150,9 @@ impl FileSet {
     ) -> Result<(), WriteError> {
         let read = |dest: &Path| {
             if directory::is_unreachable(dest, |above| dests.contains(above)) {
-                return Ok(Entry::Absent);
+                return Ok(SavedPath::Absent);
             }
-            Entry::read(dest)
+            SavedPath::read(dest)
         };
 
         for dest in dests {
@@ -173,12 +173,12 @@ impl FileSet {
             let working = record.working.get(dest);
             if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
                 let backup = backup::locate(plan, dest);
-                entry = backup.map_or(Ok(entry), |path| Entry::read(&path))?;
+                entry = backup.map_or(Ok(entry), |path| SavedPath::read(&path))?;
             }
             self.files.insert(dest.clone(), entry);
         }
 
-        let has_directories = self.files.values().any(Entry::is_directory);
+        let has_directories = self.files.values().any(SavedPath::is_directory);
         self.format = if has_directories { FORMAT } else { 1 };
         Ok(())
     }
@@ -188,7 +188,7 @@ impl FileSet {
     /// Call this if another program had edited the file before it was copied, so that a rollback
     /// does not restore that edit.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
-        if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
+        if let Some(SavedPath::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(file.content.as_bytes());
         }
     }
@@ -225,12 +225,13 @@ impl FileSet {
                 // that write.
                 let written = record.find_written(dest);
                 let was_written = written.is_some_and(|digest| good.has(digest));
-                let is_edited = matches!(good, Entry::File { .. })
-                    && match Entry::read(dest) {
-                        Ok(found @ Entry::File { .. }) => !found.has_content_of(good),
-                        Ok(Entry::Absent | Entry::Link(_) | Entry::Directory { .. }) | Err(_) => {
-                            false
-                        }
+                let is_edited = matches!(good, SavedPath::File { .. })
+                    && match SavedPath::read(dest) {
+                        Ok(found @ SavedPath::File { .. }) => !found.has_content_of(good),
+                        Ok(
+                            SavedPath::Absent | SavedPath::Link(_) | SavedPath::Directory { .. },
+                        )
+                        | Err(_) => false,
                     };
                 !(was_written && is_edited)
             });
@@ -254,7 +255,7 @@ impl FileSet {
         let mut earlier_names = BTreeSet::new();
 
         for (dest, entry) in &self.files {
-            if *entry != Entry::Absent {
+            if *entry != SavedPath::Absent {
                 earlier_names.insert(dest.file_name());
             } else if owned.has_created(dest) {
                 added.push(dest);
@@ -317,7 +318,7 @@ impl FileSet {
         self.lineage = lineage;
 
         for (dest, entry) in &mut self.files {
-            if let Entry::File { base64, .. } = entry {
+            if let SavedPath::File { base64, .. } = entry {
                 *base64 = contents.remove(dest)?;
             }
         }
@@ -326,8 +327,8 @@ impl FileSet {
 
     fn to_contents(&self) -> Contents {
         let contents = self.files.iter().filter_map(|(dest, entry)| match entry {
-            Entry::File { base64, .. } => Some((dest.clone(), base64.clone())),
-            Entry::Absent | Entry::Link(_) | Entry::Directory { .. } => None,
+            SavedPath::File { base64, .. } => Some((dest.clone(), base64.clone())),
+            SavedPath::Absent | SavedPath::Link(_) | SavedPath::Directory { .. } => None,
         });
         contents.collect()
     }
@@ -336,10 +337,10 @@ impl FileSet {
     pub(crate) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
         let saved = saved_file::peek::<Self>(&plan.good_path());
         let Some(
-            Entry::File {
+            SavedPath::File {
                 mode, user, group, ..
             }
-            | Entry::Directory { mode, user, group },
+            | SavedPath::Directory { mode, user, group },
         ) = saved.unwrap_or_default().files.remove(&file.dest)
         else {
             return false;
@@ -352,7 +353,7 @@ impl FileSet {
 
     /// Returns whether none of the files existed when this set was recorded.
     pub(crate) fn is_empty(&self) -> bool {
-        self.files.values().all(|entry| *entry == Entry::Absent)
+        self.files.values().all(|entry| *entry == SavedPath::Absent)
     }
 
     /// Returns whether every file in this set matches its entry in `digests`.
@@ -366,7 +367,7 @@ impl FileSet {
         self.files.iter().all(|(dest, entry)| {
             let found = other.files.get(dest);
             // A rollback leaves a new directory in which the service has stored files.
-            let is_left = |found: &Entry| *entry == Entry::Absent && found.is_directory();
+            let is_left = |found: &SavedPath| *entry == SavedPath::Absent && found.is_directory();
             found.is_some_and(|found| found.has_content_of(entry) || is_left(found))
         })
     }
@@ -375,7 +376,7 @@ impl FileSet {
     /// path, because restoring this set removes them.
     pub(crate) fn save_displaced(&self, plan: &StatePlan, record: &RenderRecord) {
         for (dest, entry) in &self.files {
-            if matches!(entry, Entry::File { .. })
+            if matches!(entry, SavedPath::File { .. })
                 || directory::is_unreachable(dest, |above| self.files.contains_key(above))
             {
                 continue;
@@ -411,8 +412,8 @@ impl FileSet {
         }
         for (dest, entry) in &self.files {
             // A path is unreachable only if restoring its directory has just failed.
-            let is_skipped = *entry == Entry::Absent || is_unreachable(dest);
-            if !is_skipped && !Entry::read(dest).is_ok_and(|found| found == *entry) {
+            let is_skipped = *entry == SavedPath::Absent || is_unreachable(dest);
+            if !is_skipped && !SavedPath::read(dest).is_ok_and(|found| found == *entry) {
                 result = result.and(
                     entry
                         .write(dest)
@@ -424,7 +425,7 @@ impl FileSet {
     }
 }
 
-impl Entry {
+impl SavedPath {
     fn is_directory(&self) -> bool {
         matches!(self, Self::Directory { .. })
     }
@@ -611,7 +612,7 @@ mod tests {
         let read = serde_json::from_slice::<FileSet>(fixture.as_bytes()).expect("format 2");
         assert_eq!(
             read.files[Path::new("/srv/www")],
-            Entry::Directory {
+            SavedPath::Directory {
                 mode: 0o750,
                 user: 33,
                 group: 33
@@ -629,8 +630,8 @@ mod tests {
         let set = serde_json::from_slice::<FileSet>(fixture.as_bytes()).expect("format 1");
         let entries: Vec<_> = set.files.values().collect();
         assert!(entries[0].has(&digest([b"PORT=80\n".as_slice()])));
-        let link = Entry::Link(PathBuf::from("../run/app.env"));
-        assert_eq!(entries[1..], [&link, &Entry::Absent]);
+        let link = SavedPath::Link(PathBuf::from("../run/app.env"));
+        assert_eq!(entries[1..], [&link, &SavedPath::Absent]);
         let written = serde_json::to_string(&set).expect("JSON");
         assert_eq!(written, fixture.trim_end());
         assert!(

@@ -14,7 +14,7 @@ use oxetcd_fleet::rollout::Phase;
 use oxetcd_hookfile::schema::directory::check_private_file;
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_rollout::host::Progress;
-use oxetcd_rollout::host::evidence::Evidence;
+use oxetcd_rollout::host::evidence::HookEvidence;
 use oxetcd_rollout::host::preparation::Preparation;
 use oxetcd_system::host::atomic_file;
 
@@ -27,7 +27,7 @@ use crate::services::LocalService;
 /// The newest version of the state file's format.
 const FORMAT: u32 = 2;
 
-/// The value that `Evidence::verified` stores in place of a digest if the hook has no `verify`
+/// The value that `HookEvidence::verified` stores in place of a digest if the hook has no `verify`
 /// command.
 pub(crate) const NO_VERIFY: &str = "none";
 
@@ -80,7 +80,7 @@ pub(crate) struct RenderRecord {
     pub(crate) drift: BTreeMap<PathBuf, ForeignChange>,
     /// The settings that have passed on this host. Older releases ignore the fields that they lack.
     #[serde(flatten)]
-    pub(crate) evidence: Evidence,
+    pub(crate) evidence: HookEvidence,
     #[serde(skip_serializing_if = "Preparation::is_empty")]
     pub(crate) preparation: Preparation,
     /// The hook definition that last succeeded, if the hook is defined in a key. Releases older
@@ -330,9 +330,9 @@ impl RecordFile {
                 key: String::from(key),
                 is_command_pending: record.is_command_pending,
                 working: record.working,
-                evidence: Evidence {
+                evidence: HookEvidence {
                     limits: record.evidence.limits,
-                    ..Evidence::default()
+                    ..HookEvidence::default()
                 },
                 progress: if record.is_command_pending {
                     record.progress

@@ -17,7 +17,7 @@ const FILE_NAME: &str = "hooks-from.refusal";
 
 /// The stored refusal. Its functions take any file of the state directory as `sibling`.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Refusal {
+pub(crate) struct StoredRefusal {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The first of the refused paths.
@@ -25,7 +25,7 @@ pub(crate) struct Refusal {
     pub(crate) diff: String,
 }
 
-impl Refusal {
+impl StoredRefusal {
     pub(crate) fn load(sibling: &Path) -> Option<Self> {
         saved_file::peek(&sibling.with_file_name(FILE_NAME))
     }
@@ -50,10 +50,12 @@ mod tests {
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_not() {
-        let refusal = serde_json::from_slice::<Refusal>(br#"{"format":1,"path":"/a","diff":"-b"}"#);
+        let refusal =
+            serde_json::from_slice::<StoredRefusal>(br#"{"format":1,"path":"/a","diff":"-b"}"#);
         assert_eq!(refusal.expect("a refusal").diff, "-b");
         assert!(
-            serde_json::from_slice::<Refusal>(br#"{"format":2,"path":"/a","diff":"-b"}"#).is_err()
+            serde_json::from_slice::<StoredRefusal>(br#"{"format":2,"path":"/a","diff":"-b"}"#)
+                .is_err()
         );
     }
 }

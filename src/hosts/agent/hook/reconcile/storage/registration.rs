@@ -35,7 +35,7 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Note {
+struct RegistrationNote {
     #[serde(deserialize_with = "saved_file::check_format::<_, FORMAT>")]
     format: u32,
     /// The directory that contains the hook file. `is_obsolete` rereads that file to check whether
@@ -65,14 +65,14 @@ impl Registration {
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
         let lock = wait_for_lock(&path).await?;
 
-        let note = Note {
+        let note = RegistrationNote {
             format: FORMAT,
             directory: std::path::absolute(directory).map_err(StateError::Write)?,
             group,
         };
         // Write the registration file only if its content differs, so that a hook can restart on a
         // full disk.
-        if saved_file::peek::<Note>(&path).as_ref() != Some(&note) {
+        if saved_file::peek::<RegistrationNote>(&path).as_ref() != Some(&note) {
             saved_file::write(&path, &note).map_err(StateError::Write)?;
         }
 
@@ -96,7 +96,7 @@ async fn wait_for_lock(path: &Path) -> Result<Lock, StateError> {
     }
 }
 
-impl Note {
+impl RegistrationNote {
     /// Returns whether this registration is obsolete: the hook was removed, no longer sets
     /// `rollout`, or watches another key. Returns false if the hook file is invalid.
     fn is_obsolete(&self, state: &Path) -> bool {
@@ -178,8 +178,8 @@ pub(crate) async fn leave_obsolete(
         if !is_note {
             continue;
         }
-        let Some(Note { group, .. }) =
-            saved_file::peek::<Note>(&path).filter(|note| note.is_obsolete(state))
+        let Some(RegistrationNote { group, .. }) =
+            saved_file::peek::<RegistrationNote>(&path).filter(|note| note.is_obsolete(state))
         else {
             continue;
         };
@@ -223,7 +223,7 @@ mod tests {
             env!("CARGO_MANIFEST_DIR"),
             "/../../../tests/data/hook-state/app.rollout"
         );
-        let note = saved_file::peek::<Note>(Path::new(path)).expect("a note");
+        let note = saved_file::peek::<RegistrationNote>(Path::new(path)).expect("a note");
         assert_eq!(note.directory, Path::new("/etc/etcd/hooks.d"));
         assert_eq!(
             (&*note.group.label(), &*note.group.hook),

@@ -16,7 +16,7 @@ use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_hookfile::schema::file::Hook;
 
 pub(super) use self::plan::UnitTurn;
-use self::plan::{UnitChange, Verb};
+use self::plan::{UnitChange, UnitVerb};
 use crate::systemd::UnitState;
 
 /// Returns whether the first turn of `hook` may restart or reload a unit that is running.
@@ -49,7 +49,7 @@ pub(super) async fn list_reloadable(hook: &Hook) -> Vec<String> {
     };
     let mut units = find_units(&change).await.unwrap_or_default();
     let mut calls = change.plan(&units);
-    calls.retain(|call| call.verb == Verb::Reload);
+    calls.retain(|call| call.verb == UnitVerb::Reload);
 
     units.retain(|unit| {
         let is_planned = calls.iter().any(|call| call.units.contains(&unit.name));

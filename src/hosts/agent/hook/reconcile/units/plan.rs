@@ -28,7 +28,7 @@ pub(crate) struct UnitTurn {
 impl UnitTurn {
     /// Returns the command line that the turn amounts to, if it reloads the units.
     pub(crate) fn describe_reload(&self) -> Option<Vec<String>> {
-        let command = ["systemctl", Verb::Reload.name()].map(String::from);
+        let command = ["systemctl", UnitVerb::Reload.name()].map(String::from);
         let words = command.into_iter().chain(self.change.listed.clone());
         self.change.reloads.then(|| words.collect())
     }
@@ -57,7 +57,7 @@ pub(crate) struct UnitChange {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub(crate) enum UnitVerb {
     Enable,
     Stop,
     /// Starts a unit, or waits for the restart that systemd has passed on to it.
@@ -69,11 +69,11 @@ pub(crate) enum Verb {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Call {
-    pub(crate) verb: Verb,
+    pub(crate) verb: UnitVerb,
     pub(crate) units: Vec<String>,
 }
 
-impl Verb {
+impl UnitVerb {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Enable => "enable",
@@ -130,8 +130,11 @@ impl UnitChange {
         let enabled = units.iter().filter(|unit| self.needs_enabling(unit));
         let stopped = self.list_stops(&units);
         let mut calls = vec![
-            to_call(Verb::Enable, enabled),
-            to_call(Verb::Stop, dropped.iter().chain(stopped.iter().copied())),
+            to_call(UnitVerb::Enable, enabled),
+            to_call(
+                UnitVerb::Stop,
+                dropped.iter().chain(stopped.iter().copied()),
+            ),
         ];
         calls.retain(|call| !call.units.is_empty());
 
@@ -141,12 +144,12 @@ impl UnitChange {
             let has_followed =
                 unit.is_running() && unit.follows.iter().any(|name| interrupted.contains(name));
             let verb = if interrupted.contains(&unit.name) || has_followed {
-                (unit.is_listed || may_start_unasked(unit)).then_some(Verb::Start)
+                (unit.is_listed || may_start_unasked(unit)).then_some(UnitVerb::Start)
             } else {
                 self.choose_verb(unit, &units)
             };
 
-            if unit.is_running() && matches!(verb, Some(Verb::Start | Verb::Restart)) {
+            if unit.is_running() && matches!(verb, Some(UnitVerb::Start | UnitVerb::Restart)) {
                 interrupted.insert(&unit.name);
             }
             calls.extend(verb.map(|verb| to_call(verb, [unit])));
@@ -161,9 +164,9 @@ impl UnitChange {
             let mut calls = calls.iter().filter(|call| call.units.contains(&unit.name));
             unit.activity == Activity::Active
                 && calls.any(|call| match call.verb {
-                    Verb::Stop | Verb::Restart => true,
-                    Verb::Reload => unit.is_a("service") && !unit.can_reload,
-                    Verb::Enable | Verb::Start => false,
+                    UnitVerb::Stop | UnitVerb::Restart => true,
+                    UnitVerb::Reload => unit.is_a("service") && !unit.can_reload,
+                    UnitVerb::Enable | UnitVerb::Start => false,
                 })
         };
         units.iter().filter(is_interrupted).collect()
@@ -265,9 +268,9 @@ impl UnitChange {
         !unit.is_running() && self.ran_before.contains(&unit.name)
     }
 
-    fn choose_verb(&self, unit: &UnitState, units: &[UnitState]) -> Option<Verb> {
+    fn choose_verb(&self, unit: &UnitState, units: &[UnitState]) -> Option<UnitVerb> {
         if unit.is_a("socket") {
-            return self.reopens(unit).then_some(Verb::Restart);
+            return self.reopens(unit).then_some(UnitVerb::Restart);
         }
 
         let is_in_use = unit.activity != Activity::Stopped;
@@ -276,9 +279,9 @@ impl UnitChange {
         if unit.is_listed || has_listed_socket && is_in_use {
             let may_reload = self.reloads && !(unit.is_running() && self.changes(unit));
             return Some(if may_reload {
-                Verb::Reload
+                UnitVerb::Reload
             } else {
-                Verb::Restart
+                UnitVerb::Restart
             });
         }
 
@@ -289,7 +292,7 @@ impl UnitChange {
         // A failed part counts against the service's health, and its owner does not start it.
         let is_failed_part = unit.activity == Activity::Failed
             && listed().any(|owner| owner.parts.contains(&unit.name));
-        (has_new_file || is_failed_part || self.has_lost(unit)).then_some(Verb::Restart)
+        (has_new_file || is_failed_part || self.has_lost(unit)).then_some(UnitVerb::Restart)
     }
 }
 
@@ -324,7 +327,7 @@ fn sort(units: &[UnitState]) -> Vec<&UnitState> {
     sorted
 }
 
-fn to_call<'u>(verb: Verb, units: impl IntoIterator<Item = &'u UnitState>) -> Call {
+fn to_call<'u>(verb: UnitVerb, units: impl IntoIterator<Item = &'u UnitState>) -> Call {
     Call {
         verb,
         units: units.into_iter().map(|unit| unit.name.clone()).collect(),

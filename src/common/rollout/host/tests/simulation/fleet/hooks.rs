@@ -64,9 +64,9 @@ impl Fleet {
             Finished::Send(response) => machine.responded(response, now),
             Finished::Apply(value) if value % 10 == 0 => {
                 (hook.good, hook.is_down, hook.is_new) = (value, false, false);
-                machine.applied(Outcome::Passed, now);
+                machine.applied(TrialOutcome::Passed, now);
             }
-            Finished::Apply(_) => machine.applied(Outcome::Failed("verify".to_owned()), now),
+            Finished::Apply(_) => machine.applied(TrialOutcome::Failed("verify".to_owned()), now),
             Finished::RollBack => {
                 (hook.is_down, hook.has_new_keys) = (is_unlucky, true);
                 machine.rolled_back(if is_unlucky { Err("bad luck") } else { Ok(()) }, now);

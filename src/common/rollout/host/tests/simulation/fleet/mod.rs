@@ -8,7 +8,7 @@ use oxetcd_testing::random::Random;
 
 use super::seeds::{Seeds, all_seeds};
 use super::{BREAKS, BTreeMap, BTreeSet, Duration, Finished, Instant, TIMEOUT, Value, name};
-use crate::host::{Action, Machine, Options, Outcome, Progress, Target};
+use crate::host::{Action, Machine, Options, Progress, Target, TrialOutcome};
 use crate::tests::samples::{group, view};
 
 mod cluster;

@@ -14,7 +14,7 @@ use super::keys::DEFINITION_KEY;
 use super::turns::RunningTurn;
 use super::{Millis, SECOND, World};
 use crate::host::deployer::{Comparison, Deployer, HostFacts, ServiceProbe, Settings, Task, Trial};
-use crate::host::evidence::{Definition, Evidence};
+use crate::host::evidence::{Definition, HookEvidence};
 use crate::host::{Options, Progress};
 
 const REQUEST_TIMEOUT: Millis = 2 * SECOND;
@@ -46,7 +46,7 @@ pub(super) struct Hook {
     pub(super) has_failed_rollback: bool,
     pub(super) is_restart_queued: bool,
     progress: Progress,
-    pub(super) evidence: Evidence,
+    pub(super) evidence: HookEvidence,
     pub(super) deployer: Option<Deployer>,
     pub(super) starts_at: Millis,
     /// The time at which it notices changed keys or an edited file.

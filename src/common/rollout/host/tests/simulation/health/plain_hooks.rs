@@ -8,7 +8,7 @@ use super::trials::to_failure;
 use super::{Millis, SECOND, World};
 use crate::host::Progress;
 use crate::host::deployer::{Comparison, Deployer, HostFacts, Settings, Task, Trial, end_attempt};
-use crate::host::evidence::Evidence;
+use crate::host::evidence::HookEvidence;
 
 #[derive(Debug, Default)]
 pub(super) struct PlainHook {
@@ -42,7 +42,7 @@ impl PlainHook {
             Deployer::new(
                 Settings::default(),
                 Progress::Settled,
-                Evidence::default(),
+                HookEvidence::default(),
                 &HostFacts::default(),
             )
         })

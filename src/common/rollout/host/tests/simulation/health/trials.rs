@@ -6,7 +6,7 @@ use super::World;
 use super::announcers::Life;
 use super::config::{Config, Effect};
 use super::hosts::Release;
-use crate::host::Outcome;
+use crate::host::TrialOutcome;
 use crate::host::deployer::{Fault, FaultKind, Step, Trial, TrialKind, end_attempt};
 
 pub(super) fn to_failure(step: TurnStep, reason: &str) -> Fault {
@@ -113,7 +113,7 @@ impl World {
 
         let hook = &mut self.hooks[id];
         if let Some(outcome) = hook.deployer().finish(trial, result, &facts, now) {
-            hook.has_failed_rollback &= matches!(outcome, Outcome::Postponed(_));
+            hook.has_failed_rollback &= matches!(outcome, TrialOutcome::Postponed(_));
             end_attempt(&mut hook.reported, hook.index, &outcome);
             self.check_outcome(id, &outcome);
         }

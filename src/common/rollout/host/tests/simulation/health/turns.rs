@@ -15,7 +15,7 @@ use super::trials::to_failure;
 use super::{Millis, NEVER, SECOND, World};
 use crate::host::deployer::{Fault, FaultKind, Trial};
 use crate::host::turn::{
-    AffectedService, Announcement, AwaitedFollower, Observation, ServiceStatus, StopRequest,
+    AffectedService, AnnouncementState, AwaitedFollower, Observation, ServiceStatus, StopRequest,
     TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan, UnitProgress,
 };
 
@@ -264,16 +264,16 @@ impl World {
         let state = self.announcer_state(id);
 
         let announcement = match (announcer.life, state) {
-            (Life::Ended(_), _) => Announcement::NotRunning,
-            (Life::Stopping { .. }, _) => Announcement::Stopping,
+            (Life::Ended(_), _) => AnnouncementState::NotRunning,
+            (Life::Stopping { .. }, _) => AnnouncementState::Stopping,
             (_, AnnouncerState::Announced | AnnouncerState::Settling | AnnouncerState::Suspect) => {
-                Announcement::Announced
+                AnnouncementState::Announced
             }
-            (_, AnnouncerState::Withdrawn) if host.knows_drain => Announcement::Drained,
+            (_, AnnouncerState::Withdrawn) if host.knows_drain => AnnouncementState::Drained,
             (_, AnnouncerState::Disconnected) if host.release == Release::Current => {
-                Announcement::Disconnected
+                AnnouncementState::Disconnected
             }
-            (Life::Running, _) => Announcement::Absent("not announced".to_owned()),
+            (Life::Running, _) => AnnouncementState::Absent("not announced".to_owned()),
         };
         ServiceStatus {
             announcement,

@@ -10,7 +10,7 @@ use oxetcd_testing::random::Random;
 
 use super::store::{ServiceFile, is_bad};
 use super::{DB, Defect, Millis, SECOND, SERVICES, SITE, WEB, World};
-use crate::host::{Action, Machine, Options, Outcome, Progress, Target};
+use crate::host::{Action, Machine, Options, Progress, Target, TrialOutcome};
 
 /// The time after a fault in which the cluster may still go by it.
 const AFTERMATH: Millis = 5 * SECOND;
@@ -331,10 +331,10 @@ impl World {
             hook.good = hook.files;
             hook.reported.applied = hook.index;
             hook.reported.acted_at = Some(hook.index);
-            hook.machine().applied(Outcome::Passed, now);
+            hook.machine().applied(TrialOutcome::Passed, now);
         } else {
             hook.machine()
-                .applied(Outcome::Failed("verify".to_owned()), now);
+                .applied(TrialOutcome::Failed("verify".to_owned()), now);
         }
 
         if hook.index > 0 {

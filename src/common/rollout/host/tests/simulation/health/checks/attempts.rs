@@ -6,7 +6,7 @@ use super::super::keys::Write;
 use super::Judge;
 use super::allowances::STEP_INTERVAL;
 use super::history::Period;
-use crate::host::Outcome;
+use crate::host::TrialOutcome;
 
 /// The attempts of one hook on one host.
 #[derive(Clone, Debug, Default)]
@@ -136,9 +136,9 @@ impl World {
         host: usize,
         index: u64,
         value: Version,
-        outcome: &Outcome,
+        outcome: &TrialOutcome,
     ) {
-        if matches!(outcome, Outcome::Passed) {
+        if matches!(outcome, TrialOutcome::Passed) {
             return;
         }
 

@@ -4,10 +4,10 @@ use super::super::config::Config;
 use super::super::hosts::Release;
 use super::super::{STEP, World};
 use super::Promise;
-use crate::host::Outcome;
+use crate::host::TrialOutcome;
 
 impl World {
-    pub(crate) fn check_outcome(&mut self, hook: usize, outcome: &Outcome) {
+    pub(crate) fn check_outcome(&mut self, hook: usize, outcome: &TrialOutcome) {
         let grant = &self.judge.grants[hook];
         let config = grant.config;
         let host = self.hooks[hook].host;
@@ -16,7 +16,7 @@ impl World {
             if self.judge.hosts[host].disconnected_at >= grant.time {
                 self.count("judged: good change during an outage");
             }
-            if let Outcome::Failed(reason) | Outcome::Untouched(reason) = outcome {
+            if let TrialOutcome::Failed(reason) | TrialOutcome::Untouched(reason) = outcome {
                 self.fail(
                     Promise::PassesGoodChange,
                     format!("a good change fails on h{host}: {reason}"),
@@ -25,7 +25,7 @@ impl World {
         }
 
         if config.is_good()
-            && matches!(outcome, Outcome::Failed(_))
+            && matches!(outcome, TrialOutcome::Failed(_))
             && !self.may_halt_good_change(hook)
         {
             self.count(if self.judge.grants[hook].was_down {
@@ -35,12 +35,15 @@ impl World {
             });
         }
 
-        if matches!(outcome, Outcome::Failed(_) | Outcome::Untouched(_)) {
+        if matches!(
+            outcome,
+            TrialOutcome::Failed(_) | TrialOutcome::Untouched(_)
+        ) {
             self.note_failed_files(hook, config);
             self.note_failed_attempt(hook);
         }
 
-        let has_passed = matches!(outcome, Outcome::Passed);
+        let has_passed = matches!(outcome, TrialOutcome::Passed);
         if self.has_visibly_killed_service(hook) {
             self.count("judged: death in a turn");
             if has_passed {

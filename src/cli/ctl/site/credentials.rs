@@ -46,7 +46,7 @@ pub(crate) fn connect_options(
     let directory = credentials?.directory;
     if !has_certificate {
         return Err(Exit::usage(format!(
-            "no certificate for the site {}: run etcdctl site login, or put the files of etcdctl host add into {}",
+            "no certificate for the site {}: run etcdctl site login (or etcdctl site join, if its hosts are new), or put the files of etcdctl host add into {}",
             header.name,
             directory.display()
         )));

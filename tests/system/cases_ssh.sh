@@ -155,20 +155,23 @@ $(grep ^members: "$(shop_path site.yaml)")
 groups:
   trial: {hosts: [h5], services: [shop], vars: {version: staged}}
 END
-  shop_commit
   shop_guide deploy/staging-login
   ssh_repack trial 's/^Version: .*/&+trial/'
   before=$(ssh_print_state h1 h2 h3 h4)
 
   says "$(ssh_join 4 --site staging.yaml --host h1 ../trial.deb)" '^h1: it has joined as a member of the site production'
-  says "$(ssh_join 0 --site staging.yaml ../trial.deb)" '^h1: left out' '^h3: left out' '^h5 +changed +install .*trial, join as a worker'
+  shop_edit staging.yaml 's/\[h5\]/[h5, h1]/'
+  says "$(ssh_join 4 --site staging.yaml ../trial.deb)" 'no host was changed' '^h1: it has joined as a member of the site production'
+  shop_edit staging.yaml 's/\[h5, h1\]/[h5]/'
+
+  says "$(ssh_join 0 --site staging.yaml ../trial.deb)" '^h1 +skipped +it is a member of the site production' '^h3 +skipped' \
+    '^h5 +changed +install .*trial, join as a worker'
   is "$before" ssh_print_state h1 h2 h3 h4
   print_failure 0 shop_run 'etcdctl apply staging.yaml' >/dev/null
   says "$(host_run h6 curl http://h5:8000/)" 'staged on h5'
 
   host_end h5
   shop_run 'etcdctl host forget h5; rm staging.yaml' >/dev/null
-  shop_commit
 }
 
 # The package's etcd does not start. It must reach only one member, however often the command runs.

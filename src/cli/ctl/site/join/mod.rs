@@ -61,6 +61,14 @@ struct Join<'a> {
     patience: Duration,
 }
 
+/// One line of the command's result.
+struct HostResult<'a> {
+    name: &'a str,
+    result: &'a str,
+    steps: String,
+    warnings: Vec<String>,
+}
+
 pub(crate) fn command() -> Command {
     Command::new("join")
         .about("Install or upgrade oxetcd on the site's hosts over SSH, join them, and log in.")
@@ -197,13 +205,19 @@ impl Join<'_> {
         };
 
         let mut plans = Vec::new();
-        let has_named_hosts = self.matches.contains_id("host");
+        let mut left_out = Vec::new();
         for host in hosts {
             // The planner refuses another site's member that was asked for, or that is not in this cluster.
-            let may_leave_out = !has_named_hosts && cluster.role(&host.name).is_some();
+            let is_asked_for =
+                self.matches.contains_id("host") || self.login.header.hosts.contains(&host.name);
+            let may_leave_out = !is_asked_for && cluster.role(&host.name).is_some();
             if may_leave_out && let Some(site) = planner.find_owner(host) {
-                let text = format!("left out, because it is a member of the site {site}");
-                print_progress(self.session(), &label_with_host(&host.name, text));
+                left_out.push(HostResult {
+                    name: &host.name,
+                    result: "skipped",
+                    steps: format!("it is a member of the site {site}"),
+                    warnings: Vec::new(),
+                });
                 continue;
             }
 
@@ -222,7 +236,7 @@ impl Join<'_> {
         }
 
         if is_dry_run {
-            return self.report(&plans, &cluster, "would change", None);
+            return self.report(left_out, &plans, &cluster, "would change", None);
         }
         let sequence = Sequence {
             session: self.session(),
@@ -234,7 +248,7 @@ impl Join<'_> {
         sequence.change_others(&plans).await?;
 
         let joined = self.fetch_with_services().await?;
-        self.report(&plans, &joined, "changed", login)
+        self.report(left_out, &plans, &joined, "changed", login)
     }
 
     async fn fetch_with_services(&self) -> Result<Cluster, Exit> {
@@ -261,22 +275,32 @@ impl Join<'_> {
     /// Prints the result of each host. `verb` is the result of a host whose plan is not empty.
     fn report(
         &self,
+        left_out: Vec<HostResult<'_>>,
         plans: &[HostPlan<'_>],
         cluster: &Cluster,
         verb: &str,
         login: Option<String>,
     ) -> Result<(), Exit> {
-        let width = plans
-            .iter()
-            .map(|plan| plan.host.name.len())
-            .max()
-            .unwrap_or(0);
+        let planned = plans.iter().map(|plan| HostResult {
+            name: &plan.host.name,
+            result: if plan.is_empty() { "unchanged" } else { verb },
+            steps: plan.describe(),
+            warnings: list_warnings(plan, cluster),
+        });
+        let mut rows = left_out;
+        rows.extend(planned);
+
+        let width = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
         let mut text = String::new();
         let mut hosts = Map::new();
 
-        for plan in plans {
-            let name = &plan.host.name;
-            let warnings = list_warnings(plan, cluster);
+        for row in rows {
+            let HostResult {
+                name,
+                result,
+                steps,
+                warnings,
+            } = row;
             for warning in &warnings {
                 print_progress(
                     self.session(),
@@ -284,12 +308,11 @@ impl Join<'_> {
                 );
             }
 
-            let result = if plan.is_empty() { "unchanged" } else { verb };
-            let steps = to_safe_line(plan.describe().as_bytes());
+            let steps = to_safe_line(steps.as_bytes());
             text += format!("{name:width$}  {result}  {steps}").trim_end();
             text.push('\n');
             hosts.insert(
-                name.clone(),
+                name.to_owned(),
                 json!({ "result": result, "steps": steps, "warnings": warnings }),
             );
         }

@@ -79,16 +79,13 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Returns the other site that has joined `host` as a member, unless a group of this site claims that host.
+    /// Returns the other site that has joined `host` as a member.
     ///
     /// Sites can share members, and a new package for staging must not reach those of production.
     pub(super) fn find_owner<'h>(&self, host: &'h InspectedHost) -> Option<&'h str> {
         let sites = list_sites(host.document.as_deref()?);
         let is_ours = sites.iter().any(|site| *site == self.header.name);
-        if is_ours || self.header.hosts.contains(&host.name) {
-            return None;
-        }
-        sites.first().copied()
+        sites.first().copied().filter(|_| !is_ours)
     }
 
     fn check_member(&self, host: &InspectedHost) -> Result<(), String> {

@@ -170,8 +170,28 @@ END
   print_failure 0 shop_run 'etcdctl apply staging.yaml' >/dev/null
   says "$(host_run h6 curl http://h5:8000/)" 'staged on h5'
 
+  # A reinstalled member still belongs to production.
+  host_end h1
+  ssh_boot_host h1
+  for host in h2 h3 h4 h5 h6; do host_run "$host" ip neighbour flush all; done
+  says "$(ssh_join 0 --site staging.yaml ../trial.deb)" '^h1 +skipped +it is a member of the site production'
+  says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +changed'
+
   host_end h5
   shop_run 'etcdctl host forget h5; rm staging.yaml' >/dev/null
+}
+
+# A running member whose cloud-config was moved away must not restart while the quorum needs it.
+scenario_ssh_moved_document() {
+  ssh_repack trial 's/^Version: .*/&+trial/'
+  host_run h1 mv /etc/credstore/etcd.cloud-config /root
+  host_cut h3
+  within 60 shop_run '! etcdctl cluster-health'
+  says "$(ssh_join 5 --timeout 20 --host h1 ../trial.deb)" 'quorum; first repair or remove h3'
+
+  host_heal h3
+  host_run h1 mv /root/etcd.cloud-config /etc/credstore
+  within 60 shop_run 'etcdctl cluster-health'
 }
 
 # The package's etcd does not start. It must reach only one member, however often the command runs.

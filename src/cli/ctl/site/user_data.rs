@@ -118,9 +118,9 @@ pub(super) fn is_generated(document: &str) -> bool {
 
 /// Lists the sites whose roles a member's cloud-config creates.
 pub(super) fn list_sites(document: &str) -> Vec<&str> {
-    let to_role = |line| str::trim(line).strip_prefix('"')?.split('"').next();
-    let roles = document.lines().filter_map(to_role);
-    roles.filter_map(layout::parse_apply_role).collect()
+    let entries = document.lines().filter_map(|line| line.split_once(':'));
+    let keys = entries.map(|(key, _)| key.trim().trim_matches(['"', '\'']));
+    keys.filter_map(layout::parse_apply_role).collect()
 }
 
 pub(super) fn find_token(document: &str) -> Option<JoinToken> {
@@ -305,6 +305,7 @@ mod tests {
             assert!(!is_generated(&format!("{content}  hooks: []\n")));
             let sites: &[&str] = if host == "h1" { &["production"] } else { &[] };
             assert_eq!(list_sites(content), sites);
+            assert_eq!(list_sites(&content.replace('"', "")), sites);
 
             let root = read(content, &mut report).expect("the document is YAML");
             let options = document::parse(&root, &Sections::default(), &mut report)

@@ -207,11 +207,10 @@ impl Join<'_> {
         let mut plans = Vec::new();
         let mut left_out = Vec::new();
         for host in hosts {
-            // The planner refuses another site's member that was asked for, or that is not in this cluster.
+            // The planner refuses another site's member that was asked for.
             let is_asked_for =
                 self.matches.contains_id("host") || self.login.header.hosts.contains(&host.name);
-            let may_leave_out = !is_asked_for && cluster.role(&host.name).is_some();
-            if may_leave_out && let Some(site) = planner.find_owner(host) {
+            if !is_asked_for && let Some(site) = planner.find_reason_to_skip(host, hosts) {
                 left_out.push(HostResult {
                     name: &host.name,
                     result: "skipped",

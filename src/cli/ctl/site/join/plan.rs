@@ -40,7 +40,7 @@ impl<'a> Planner<'a> {
     pub(super) async fn plan(&self, host: &'a InspectedHost) -> Result<HostPlan<'a>, String> {
         if let Some(site) = self.find_owner(host) {
             return Err(format!(
-                "it has joined as a member of the site {site}, so join and upgrade it from there; \
+                "it has joined as a member of the site {site}, so keep it out of this site's groups, and upgrade it from there; \
                  to take it over, move {DOCUMENT_PATH} away"
             ));
         }
@@ -67,7 +67,10 @@ impl<'a> Planner<'a> {
         let needs_join = document.is_some() && (is_growing || facts.contains_key("outdated"));
 
         // Ask the cluster too, so that one slow read cannot make running members restart together.
-        let is_seen = host.document.is_some()
+        let is_first_installation = installation
+            .as_ref()
+            .is_some_and(|installation| installation.replaced.is_none());
+        let is_seen = !is_first_installation
             && self.cluster.has_leader()
             && self.cluster.find_reporting(&host.name).is_some();
         Ok(HostPlan {
@@ -84,8 +87,37 @@ impl<'a> Planner<'a> {
     /// Sites can share members, and a new package for staging must not reach those of production.
     pub(super) fn find_owner<'h>(&self, host: &'h InspectedHost) -> Option<&'h str> {
         let sites = list_sites(host.document.as_deref()?);
-        let is_ours = sites.iter().any(|site| *site == self.header.name);
-        sites.first().copied().filter(|_| !is_ours)
+        self.find_other_site(&sites)
+    }
+
+    /// Returns the other site to which this site leaves a member, unless the user asks for that host.
+    ///
+    /// A member whose cloud-config names no site, such as a reinstalled one, belongs to the site of the other members.
+    pub(super) fn find_reason_to_skip<'h>(
+        &self,
+        host: &'h InspectedHost,
+        hosts: &'h [InspectedHost],
+    ) -> Option<&'h str> {
+        let names_site = !list_sites(host.document.as_deref().unwrap_or_default()).is_empty();
+        if names_site {
+            // `plan` refuses a member of another cluster.
+            self.cluster.role(&host.name)?;
+            return self.find_owner(host);
+        }
+        if !host.is_member {
+            return None;
+        }
+
+        let documents = hosts.iter().filter_map(|other| other.document.as_deref());
+        self.find_other_site(&documents.flat_map(list_sites).collect::<Vec<_>>())
+    }
+
+    /// Returns the first of `sites`, unless this site is among them.
+    fn find_other_site<'h>(&self, sites: &[&'h str]) -> Option<&'h str> {
+        if sites.iter().any(|site| *site == self.header.name) {
+            return None;
+        }
+        sites.first().copied()
     }
 
     fn check_member(&self, host: &InspectedHost) -> Result<(), String> {

@@ -78,6 +78,8 @@ struct Run {
     warnings: Vec<String>,
     /// The files that the hook no longer names, but has not removed.
     leftovers: Vec<PathBuf>,
+    /// Whether `leftovers` must be searched for again.
+    are_leftovers_outdated: bool,
 }
 
 /// Keeps a hook's files up to date, until shutdown or a fatal failure. Returns the exit code, which
@@ -154,6 +156,7 @@ pub(in crate::hook) async fn run(
         probe: watch::Sender::new(0),
         warnings: Vec::new(),
         leftovers: Vec::new(),
+        are_leftovers_outdated: false,
     };
 
     for warning in run.plan.warnings() {
@@ -243,12 +246,19 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Do not render while a change is being applied (`own_writes` is `None`), because the
-            // result could be outdated by the time that change ends.
+            // Look for leftovers only between changes. The search reads the files several times, so a
+            // path that a change removes meanwhile would count as one that stays.
+            let is_applying = own_writes.borrow().is_none();
+            if !is_applying && std::mem::take(&mut self.are_leftovers_outdated) {
+                self.find_leftovers();
+            }
+
+            // Do not render while a change is being applied, because the result could be outdated
+            // by the time that change ends.
             //
             // Hooks with `verify`, `rollout` or rollback are the exception, because newer files can
             // supersede their change in progress.
-            let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
+            let is_wanted = self.plan.is_guarded() || !is_applying;
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
                 self.start_preparing();
@@ -278,7 +288,7 @@ impl Run {
                 }
                 Ok(()) = probe.changed() => self.schedule.mark_probed(Instant::now()),
                 () = sleep_until(due), if due.is_some() => {}
-                _ = leftover_clock.tick(), if !self.leftovers.is_empty() => self.find_leftovers(),
+                _ = leftover_clock.tick(), if !self.leftovers.is_empty() => self.are_leftovers_outdated = true,
                 _ = clock.tick(), if is_idle => {
                     self.poll_files();
                     self.poll_names();
@@ -425,7 +435,7 @@ impl Run {
                 // harmless: it gets here only if the hook must pause, and a paused hook only
                 // restores lost files.
                 self.targets.send_replace(Some(prepared));
-                self.find_leftovers();
+                self.are_leftovers_outdated = true;
                 None
             }
             // Rendering ended without a result. During shutdown that is expected, so let the task

@@ -174,7 +174,12 @@ END
   host_end h1
   ssh_boot_host h1
   for host in h2 h3 h4 h5 h6; do host_run "$host" ip neighbour flush all; done
-  says "$(ssh_join 0 --site staging.yaml ../trial.deb)" '^h1 +skipped +it is a member of the site production'
+  local doubt='no site has joined it, and it may belong to the site production; .*--host h1'
+  says "$(ssh_join 0 --site staging.yaml ../trial.deb)" "^h1 +skipped +$doubt"
+  says "$(ssh_join 0 --site staging.yaml --exclude h2,h3 ../trial.deb)" "^h1 +skipped +$doubt"
+  says "$(ssh_join 0 --site staging.yaml --host h1 --dry-run ../trial.deb)" '^h1 +would change'
+  shop_edit staging.yaml 's/\[h5\]/[h5, h1]/'
+  says "$(ssh_join 4 --site staging.yaml ../trial.deb)" 'no host was changed' "^h1: $doubt"
   says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +changed'
 
   host_end h5

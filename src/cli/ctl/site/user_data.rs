@@ -10,6 +10,8 @@ use oxetcd_base::cluster::Address;
 use oxetcd_base::cluster::address::PEER_PORT;
 use oxetcd_base::cluster::join_token::JoinToken;
 use oxetcd_base::cluster::secret::Secret;
+use oxetcd_base::yaml::node::Node;
+use oxetcd_base::yaml::read::read_first;
 use oxetcd_base::yaml::report::suggestion;
 use oxetcd_site::{Header, read_header};
 
@@ -117,10 +119,19 @@ pub(super) fn is_generated(document: &str) -> bool {
 }
 
 /// Lists the sites whose roles a member's cloud-config creates.
-pub(super) fn list_sites(document: &str) -> Vec<&str> {
-    let entries = document.lines().filter_map(|line| line.split_once(':'));
-    let keys = entries.map(|(key, _)| key.trim().trim_matches(['"', '\'']));
-    keys.filter_map(layout::parse_apply_role).collect()
+pub(super) fn list_sites(document: &str) -> Vec<String> {
+    let Ok((root, _)) = read_first(document) else {
+        return Vec::new();
+    };
+
+    let sections = root.get("coreos").map(Node::quiet_entries);
+    let sections = sections.iter().flatten();
+    let roles = sections
+        .filter(|section| section.name == "etcd_roles")
+        .flat_map(|section| section.value.pairs())
+        .filter_map(|(role, _)| role.scalar());
+    let sites = roles.filter_map(layout::parse_apply_role);
+    sites.map(str::to_owned).collect()
 }
 
 pub(super) fn find_token(document: &str) -> Option<JoinToken> {
@@ -305,7 +316,6 @@ mod tests {
             assert!(!is_generated(&format!("{content}  hooks: []\n")));
             let sites: &[&str] = if host == "h1" { &["production"] } else { &[] };
             assert_eq!(list_sites(content), sites);
-            assert_eq!(list_sites(&content.replace('"', "")), sites);
 
             let root = read(content, &mut report).expect("the document is YAML");
             let options = document::parse(&root, &Sections::default(), &mut report)
@@ -319,5 +329,11 @@ mod tests {
 
         assert!(configure_host(&header, &secret, "h9", None).is_err());
         assert!(configure_role(&header, &secret, "root").is_err());
+    }
+
+    #[test]
+    fn only_roles_name_a_site_however_they_are_written() {
+        let document = "coreos: {etcd_roles: {web: {}, shop.apply: {}}}\nwrite_files:\n  - content: |\n      other.apply: 1\n";
+        assert_eq!(list_sites(document), ["shop"]);
     }
 }

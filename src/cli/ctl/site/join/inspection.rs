@@ -5,6 +5,9 @@ use std::net::Ipv4Addr;
 use data_encoding::BASE64;
 
 use super::ssh::{Ssh, SshError};
+use crate::site::user_data::list_sites;
+
+pub(super) const DOCUMENT_PATH: &str = "/etc/credstore/etcd.cloud-config";
 
 pub(super) struct InspectedHost {
     pub(super) name: String,
@@ -15,6 +18,8 @@ pub(super) struct InspectedHost {
     pub(super) machine: String,
     /// The cloud-config that an earlier join has kept.
     pub(super) document: Option<String>,
+    /// The sites whose roles `document` creates. Only that of a member has any.
+    pub(super) sites: Vec<String>,
     /// Whether the host has joined as a member, and serves linearizable reads.
     pub(super) has_quorum: bool,
     addresses: Vec<Ipv4Addr>,
@@ -39,14 +44,16 @@ impl InspectedHost {
 
         let document = facts
             .get("document")
-            .map(|encoded| BASE64.decode(encoded.as_bytes()).unwrap_or_default());
+            .map(|encoded| BASE64.decode(encoded.as_bytes()).unwrap_or_default())
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let addresses = facts.remove("addresses").unwrap_or_default();
         Ok(Self {
             name: name.to_owned(),
             ssh,
             is_member,
             machine: facts.remove("machine").unwrap_or_default(),
-            document: document.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()),
+            sites: document.as_deref().map(list_sites).unwrap_or_default(),
+            document,
             has_quorum: facts.contains_key("quorum"),
             addresses: addresses
                 .split(' ')

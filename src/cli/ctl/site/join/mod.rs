@@ -1,10 +1,12 @@
 //! `etcdctl site join`: installs or upgrades the package on a site's hosts, joins them, and logs in.
 //!
-//! The command keeps no record, so a rerun continues from what it finds. `inspection` reads each host, `plan` checks what
-//! it needs, and `sequence` makes the changes while `cluster` judges their health. `ssh` runs the steps of `host.sh`.
+//! The command keeps no record, so a rerun continues from what it finds. `inspection` reads each host, `ownership` sets
+//! other sites' members aside, `plan` checks what the rest need, and `sequence` makes the changes while `cluster` judges
+//! their health. `ssh` runs the steps of `host.sh`.
 
 mod cluster;
 mod inspection;
+mod ownership;
 mod package;
 mod plan;
 mod sequence;
@@ -34,6 +36,7 @@ use crate::terminal::diff::to_safe_line;
 use crate::{Exit, GlobalOptions, args};
 use cluster::Cluster;
 use inspection::InspectedHost;
+use ownership::{Claim, Ownership};
 use package::Package;
 use plan::{HostPlan, Planner};
 use sequence::Sequence;
@@ -188,11 +191,12 @@ impl Join<'_> {
         mut problems: Vec<String>,
     ) -> Result<(), Exit> {
         let is_dry_run = self.matches.get_flag("dry-run");
-        let cluster = match self.login.holder.ask_members().await {
+        let standing = self.login.holder.ask_members().await;
+        let cluster = match standing {
             Standing::Accepted if is_dry_run => self.fetch_with_services().await?,
             Standing::Accepted => Cluster::fetch(self.session()).await?,
             Standing::Unknown => Cluster::default(),
-            standing @ (Standing::Dropped | Standing::Foreign) => {
+            Standing::Dropped | Standing::Foreign => {
                 return Err(refuse_secret(standing, &self.login.credentials));
             }
         };
@@ -204,19 +208,33 @@ impl Join<'_> {
             allows_older: self.matches.get_flag("allow-older"),
         };
 
+        let site = self.login.header.name.as_str();
+        let has_named_hosts = self.matches.contains_id("host");
+        let ownership = if has_named_hosts {
+            Ownership::for_named_hosts(site)
+        } else {
+            let is_running = matches!(standing, Standing::Accepted);
+            Ownership::read(site, hosts, is_running.then(|| self.session())).await?
+        };
+
         let mut plans = Vec::new();
         let mut left_out = Vec::new();
         for host in hosts {
-            // The planner refuses another site's member that was asked for.
-            let is_asked_for =
-                self.matches.contains_id("host") || self.login.header.hosts.contains(&host.name);
-            if !is_asked_for && let Some(site) = planner.find_reason_to_skip(host, hosts) {
-                left_out.push(HostResult {
-                    name: &host.name,
-                    result: "skipped",
-                    steps: format!("it is a member of the site {site}"),
-                    warnings: Vec::new(),
-                });
+            if let Some(claim) = ownership.find_claim(host) {
+                let is_asked_for = has_named_hosts || self.login.header.hosts.contains(&host.name);
+                let is_of_other_cluster =
+                    matches!(claim, Claim::Stated(_)) && cluster.role(&host.name).is_none();
+                if is_asked_for || is_of_other_cluster {
+                    let refusal = claim.describe_refusal(&host.name);
+                    problems.push(label_with_host(&host.name, refusal));
+                } else {
+                    left_out.push(HostResult {
+                        name: &host.name,
+                        result: "skipped",
+                        steps: claim.describe(&host.name),
+                        warnings: Vec::new(),
+                    });
+                }
                 continue;
             }
 

@@ -4,12 +4,10 @@ use oxetcd_base::cluster::secret::Secret;
 use oxetcd_site::{Header, parse_member_address};
 
 use super::cluster::Cluster;
-use super::inspection::InspectedHost;
+use super::inspection::{DOCUMENT_PATH, InspectedHost};
 use super::package::Package;
 use super::ssh::Facts;
-use crate::site::user_data::{find_token, format_for_host, is_generated, list_sites};
-
-const DOCUMENT_PATH: &str = "/etc/credstore/etcd.cloud-config";
+use crate::site::user_data::{find_token, format_for_host, is_generated};
 
 pub(super) struct Planner<'a> {
     pub(super) header: &'a Header,
@@ -38,12 +36,6 @@ pub(super) struct Installation<'a> {
 
 impl<'a> Planner<'a> {
     pub(super) async fn plan(&self, host: &'a InspectedHost) -> Result<HostPlan<'a>, String> {
-        if let Some(site) = self.find_owner(host) {
-            return Err(format!(
-                "it has joined as a member of the site {site}, so keep it out of this site's groups, and upgrade it from there; \
-                 to take it over, move {DOCUMENT_PATH} away"
-            ));
-        }
         self.check_member(host)?;
         let document = self.choose_document(host)?;
 
@@ -80,44 +72,6 @@ impl<'a> Planner<'a> {
             needs_join,
             is_absent_member: host.is_member && !host.has_quorum && !is_seen,
         })
-    }
-
-    /// Returns the other site that has joined `host` as a member.
-    ///
-    /// Sites can share members, and a new package for staging must not reach those of production.
-    pub(super) fn find_owner<'h>(&self, host: &'h InspectedHost) -> Option<&'h str> {
-        let sites = list_sites(host.document.as_deref()?);
-        self.find_other_site(&sites)
-    }
-
-    /// Returns the other site to which this site leaves a member, unless the user asks for that host.
-    ///
-    /// A member whose cloud-config names no site, such as a reinstalled one, belongs to the site of the other members.
-    pub(super) fn find_reason_to_skip<'h>(
-        &self,
-        host: &'h InspectedHost,
-        hosts: &'h [InspectedHost],
-    ) -> Option<&'h str> {
-        let names_site = !list_sites(host.document.as_deref().unwrap_or_default()).is_empty();
-        if names_site {
-            // `plan` refuses a member of another cluster.
-            self.cluster.role(&host.name)?;
-            return self.find_owner(host);
-        }
-        if !host.is_member {
-            return None;
-        }
-
-        let documents = hosts.iter().filter_map(|other| other.document.as_deref());
-        self.find_other_site(&documents.flat_map(list_sites).collect::<Vec<_>>())
-    }
-
-    /// Returns the first of `sites`, unless this site is among them.
-    fn find_other_site<'h>(&self, sites: &[&'h str]) -> Option<&'h str> {
-        if sites.iter().any(|site| *site == self.header.name) {
-            return None;
-        }
-        sites.first().copied()
     }
 
     fn check_member(&self, host: &InspectedHost) -> Result<(), String> {

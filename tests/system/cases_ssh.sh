@@ -186,7 +186,7 @@ END
   shop_run 'etcdctl host forget h5; rm staging.yaml' >/dev/null
 }
 
-# A running member whose cloud-config was moved away must not restart while the quorum needs it.
+# A running member whose cloud-config was moved away must not restart while the quorum needs it, and must keep its services.
 scenario_ssh_moved_document() {
   ssh_repack trial 's/^Version: .*/&+trial/'
   host_run h1 mv /etc/credstore/etcd.cloud-config /root
@@ -197,6 +197,14 @@ scenario_ssh_moved_document() {
   host_heal h3
   host_run h1 mv /root/etcd.cloud-config /etc/credstore
   within 60 shop_run 'etcdctl cluster-health'
+
+  ssh_repack stopping 's/^Version: .*/&+stopping/' '2a systemctl stop shop'
+  within 60 shop_run 'etcdctl status shop'
+  host_run h2 mv /etc/credstore/etcd.cloud-config /root
+  says "$(ssh_join 5 --timeout 20 --host h2 ../stopping.deb)" 'stopped at h2: .*shop was healthy'
+  host_run h2 systemctl start shop
+  says "$(ssh_join 0 --allow-older --host h2 ../oxetcd_new.deb)" '^h2 +changed'
+  within 30 shop_serves h4 h2 h3
 }
 
 # The package's etcd does not start. It must reach only one member, however often the command runs.

@@ -9,6 +9,7 @@ use oxetcd_fleet::report::Level;
 use oxetcd_fleet::report::view::{Check, Host, Presence, Role};
 use oxetcd_fleet::services::view::{ListedService, ServiceHost};
 
+use super::inspection::InspectedHost;
 use crate::Exit;
 use crate::session::Session;
 
@@ -59,6 +60,12 @@ impl Cluster {
                 && host.state == Presence::Reporting
                 && !self.unreached.contains(&host.name)
         })
+    }
+
+    /// Returns the recent report of `host`, unless it comes from the predecessor of a reinstalled host.
+    pub(super) fn find_own_report(&self, host: &InspectedHost) -> Option<&Host> {
+        self.find_reporting(&host.name)
+            .filter(|_| host.is_installed)
     }
 
     pub(super) fn has_leader(&self) -> bool {

@@ -144,6 +144,7 @@ step_inspect() {
     begin
     fact machine "$(cat /etc/machine-id) $(cat /proc/sys/kernel/random/boot_id) $(uname -n)"
     fact addresses "$(ip -o address 2>/dev/null | sed -E 's,.* inet6? ([^/ ]*).*,\1,' | tr '\n' ' ')"
+    if [ -x /usr/bin/etcd-cloudinit ]; then fact installed; fi
     [ -e "$kept_document" ] || return 0
 
     fact document "$(base64 -w 0 "$kept_document")"

@@ -16,6 +16,8 @@ pub(super) struct InspectedHost {
     pub(super) is_member: bool,
     /// A text that is equal for two names of one machine.
     pub(super) machine: String,
+    /// Whether the host has oxetcd's programs.
+    pub(super) is_installed: bool,
     /// The cloud-config that an earlier join has kept.
     pub(super) document: Option<String>,
     /// The sites whose roles `document` creates. Only that of a member has any.
@@ -52,6 +54,7 @@ impl InspectedHost {
             ssh,
             is_member,
             machine: facts.remove("machine").unwrap_or_default(),
+            is_installed: facts.contains_key("installed"),
             sites: document.as_deref().map(list_sites).unwrap_or_default(),
             document,
             has_quorum: facts.contains_key("quorum"),

@@ -39,8 +39,12 @@ impl<'a> Planner<'a> {
         self.check_member(host)?;
         let document = self.choose_document(host)?;
 
+        // Ask the cluster too, so that one slow read or a missing cloud-config cannot make running members restart together.
+        let is_seen = self.cluster.has_leader() && self.cluster.find_own_report(host).is_some();
+        let is_running = host.has_quorum || is_seen;
+
         // A single member accepts a longer list only once the new members have joined, which they do before its turn.
-        let is_growing = host.has_quorum
+        let is_growing = is_running
             && self.cluster.list_voters() == [host.name.as_str()]
             && self.header.members.len() > 1;
         let checked = if is_growing { None } else { document.clone() };
@@ -58,19 +62,12 @@ impl<'a> Planner<'a> {
             });
         let needs_join = document.is_some() && (is_growing || facts.contains_key("outdated"));
 
-        // Ask the cluster too, so that one slow read cannot make running members restart together.
-        let is_first_installation = installation
-            .as_ref()
-            .is_some_and(|installation| installation.replaced.is_none());
-        let is_seen = !is_first_installation
-            && self.cluster.has_leader()
-            && self.cluster.find_reporting(&host.name).is_some();
         Ok(HostPlan {
             host,
             installation,
             document,
             needs_join,
-            is_absent_member: host.is_member && !host.has_quorum && !is_seen,
+            is_absent_member: host.is_member && !is_running,
         })
     }
 

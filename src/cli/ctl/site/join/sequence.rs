@@ -73,7 +73,7 @@ impl Sequence<'_> {
         pending.sort_by_key(|plan| {
             let is_up = cluster.find_reporting(&plan.host.name).is_some();
             let is_leader = cluster.role(&plan.host.name) == Some(Role::Leader);
-            (!plan.host.is_member, plan.host.has_quorum, is_up, is_leader)
+            (!plan.host.is_member, is_leader, plan.host.has_quorum, is_up)
         });
         for plan in pending {
             self.take_turn(plan).await?;
@@ -90,14 +90,7 @@ impl Sequence<'_> {
             .check_restart(name)
             .map_err(|cause| stop_at(plan, cause))?;
 
-        // The last report under the name of a reinstalled host describes its predecessor.
-        let is_new = plan.host.document.is_none();
-        let before = if is_new {
-            None
-        } else {
-            cluster.find_reporting(name)
-        };
-
+        let before = cluster.find_own_report(plan.host);
         self.change(plan).await?;
         self.wait_for_daemon(plan).await?;
         self.wait_for_health(plan, before).await

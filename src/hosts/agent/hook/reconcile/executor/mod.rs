@@ -60,7 +60,7 @@ pub(crate) struct Executor {
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<FileLock>>>,
     /// The metadata of the output files as the hook's last change left them. It is used to tell the
-    /// hook's own writes from another program's edits. `None` while the hook is applying a change.
+    /// hook's own writes from another program's edits. `None` while a change or its rollback runs.
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
     turn: TurnContext,
     failures: FailureReporter,

@@ -8,6 +8,7 @@ use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_att
 use super::packages::explain_held_daemons;
 use super::{Executor, Passed};
 use crate::hook::reconcile::deploy::ApplyError;
+use crate::hook::reconcile::output::Signature;
 use crate::hook::reconcile::writable::find_read_only;
 use crate::hook::status;
 
@@ -139,7 +140,11 @@ impl Executor {
                 "another hook writes its files",
             ))
         } else {
-            match self.run_steps(trial).await {
+            self.own_writes.send_replace(None);
+            let restored = self.run_steps(trial).await;
+            self.own_writes.send_replace(Some(Signature::new()));
+
+            match restored {
                 Ok(()) => Ok(()),
                 Err(error) if error.is_shutdown() => {
                     return self.interrupt(&ApplyError::Interrupted);

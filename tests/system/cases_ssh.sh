@@ -194,6 +194,12 @@ scenario_ssh_moved_document() {
   within 60 shop_run '! etcdctl cluster-health'
   says "$(ssh_join 5 --timeout 20 --host h1 ../trial.deb)" 'quorum; first repair or remove h3'
 
+  # Without a view of the cluster, the host's own answer must protect it.
+  cp "$(shop_path site.yaml)" "$HOSTS_STATE/h6/site.yaml"
+  shop_edit site.yaml '/^members:/s/\([0-9]\)\([,}]\)/\1:4999\2/g'
+  says "$(ssh_join 4 --host h1 ../trial.deb)" '^h1: it runs in a cluster'
+  cp "$HOSTS_STATE/h6/site.yaml" "$(shop_path site.yaml)"
+
   host_heal h3
   host_run h1 mv /root/etcd.cloud-config /etc/credstore
   within 60 shop_run 'etcdctl cluster-health'

@@ -64,8 +64,10 @@ impl Cluster {
 
     /// Returns the recent report of `host`, unless it comes from the predecessor of a reinstalled host.
     pub(super) fn find_own_report(&self, host: &InspectedHost) -> Option<&Host> {
+        if !host.is_installed {
+            return None;
+        }
         self.find_reporting(&host.name)
-            .filter(|_| host.is_installed)
     }
 
     pub(super) fn has_leader(&self) -> bool {

@@ -145,9 +145,10 @@ step_inspect() {
     fact machine "$(cat /etc/machine-id) $(cat /proc/sys/kernel/random/boot_id) $(uname -n)"
     fact addresses "$(ip -o address 2>/dev/null | sed -E 's,.* inet6? ([^/ ]*).*,\1,' | tr '\n' ' ')"
     if [ -x /usr/bin/etcd-cloudinit ]; then fact installed; fi
-    [ -e "$kept_document" ] || return 0
+    if [ -e "$kept_document" ]; then fact document "$(base64 -w 0 "$kept_document")"; fi
 
-    fact document "$(base64 -w 0 "$kept_document")"
+    # Ignore the standalone etcd of a fresh package. A member whose cloud-config was moved away still has the secret.
+    [ -e "$kept_document" ] || [ -e /etc/credstore/etcd.peer-secret ] || return 0
     if [ "$is_member" = true ] && has_quorum; then fact quorum; fi
 }
 

@@ -39,7 +39,7 @@ impl<'a> Planner<'a> {
         self.check_member(host)?;
         let document = self.choose_document(host)?;
 
-        // Ask the cluster too, so that one slow read or a missing cloud-config cannot make running members restart together.
+        // Ask the cluster too, so that one slow read cannot make running members restart together.
         let is_seen = self.cluster.has_leader() && self.cluster.find_own_report(host).is_some();
         let is_running = host.has_quorum || is_seen;
 

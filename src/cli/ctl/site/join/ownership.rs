@@ -79,13 +79,18 @@ impl Claim<'_> {
                 "it has joined as a member of the site {site}, so keep it out of this site's groups, and upgrade it from there; \
                  to take it over, move {DOCUMENT_PATH} away, and pass --host {host}"
             ),
-            Self::Possible(_) => self.describe(host),
+            Self::Possible(_) => format!(
+                "{}, and otherwise keep it out of this site's groups",
+                self.describe(host)
+            ),
         }
     }
 }
 
 /// Returns the site that has joined `host` as a member, unless that is `site`.
 fn find_owner<'h>(site: &str, host: &'h InspectedHost) -> Option<&'h str> {
-    let is_own = host.sites.iter().any(|named| named == site);
-    host.sites.first().filter(|_| !is_own).map(String::as_str)
+    if host.sites.iter().any(|named| named == site) {
+        return None;
+    }
+    host.sites.first().map(String::as_str)
 }

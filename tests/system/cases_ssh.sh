@@ -32,6 +32,9 @@ ssh_repack() {
   rm -r "$tree"
 }
 
+# ssh_misdirect FILE: give the members in a site file the client port 4999, on which nothing listens.
+ssh_misdirect() { shop_edit "$1" '/^members:/s/\([0-9]\)\([,}]\)/\1:4999\2/g'; }
+
 # ssh_print_state HOST...: print all that a needless installation, join or login would alter.
 ssh_print_state() {
   local host
@@ -164,6 +167,10 @@ END
   says "$(ssh_join 4 --site staging.yaml ../trial.deb)" 'no host was changed' '^h1: it has joined as a member of the site production'
   shop_edit staging.yaml 's/\[h5, h1\]/[h5]/'
 
+  ssh_misdirect staging.yaml
+  says "$(ssh_join 4 --site staging.yaml ../trial.deb)" '^h1: it is a member of the site production, but no member that responds'
+  shop_edit staging.yaml 's/:4999//g'
+
   says "$(ssh_join 0 --site staging.yaml ../trial.deb)" '^h1 +skipped +it is a member of the site production' '^h3 +skipped' \
     '^h5 +changed +install .*trial, join as a worker'
   is "$before" ssh_print_state h1 h2 h3 h4
@@ -174,7 +181,7 @@ END
   host_end h1
   ssh_boot_host h1
   for host in h2 h3 h4 h5 h6; do host_run "$host" ip neighbour flush all; done
-  local doubt='no site has joined it, and it may belong to the site production; .*--host h1'
+  local doubt='it names no site, and the site production shares these members; .*--host h1'
   says "$(ssh_join 0 --site staging.yaml ../trial.deb)" "^h1 +skipped +$doubt"
   says "$(ssh_join 0 --site staging.yaml --exclude h2,h3 ../trial.deb)" "^h1 +skipped +$doubt"
   says "$(ssh_join 0 --site staging.yaml --host h1 --dry-run ../trial.deb)" '^h1 +would change'
@@ -195,10 +202,9 @@ scenario_ssh_moved_document() {
   says "$(ssh_join 5 --timeout 20 --host h1 ../trial.deb)" 'quorum; first repair or remove h3'
 
   # Without a view of the cluster, the host's own answer must protect it.
-  cp "$(shop_path site.yaml)" "$HOSTS_STATE/h6/site.yaml"
-  shop_edit site.yaml '/^members:/s/\([0-9]\)\([,}]\)/\1:4999\2/g'
+  ssh_misdirect site.yaml
   says "$(ssh_join 4 --host h1 ../trial.deb)" '^h1: it runs in a cluster'
-  cp "$HOSTS_STATE/h6/site.yaml" "$(shop_path site.yaml)"
+  shop_edit site.yaml 's/:4999//g'
 
   host_heal h3
   host_run h1 mv /root/etcd.cloud-config /etc/credstore

@@ -538,8 +538,8 @@ fn describe_hosts(input: &PlanInput<'_>, stored: &Assignments, bound: &Assignmen
         .any(|name| stored.targets.contains_key(*name));
     if !left_out.is_empty() && (is_first_apply || drops_member) {
         notes.push(format!(
-            "members that no group names run no services, and are not in `all`: {}; to add one, name it in a group, \
-             and join it again with `etcdctl site join`",
+            "members that no group names run no services, and are not in `all`: {}; to add one that no other site has \
+             joined, name it in a group, and join it again with `etcdctl site join`",
             join_names(left_out)
         ));
     }

@@ -36,7 +36,7 @@ use crate::terminal::diff::to_safe_line;
 use crate::{Exit, GlobalOptions, args};
 use cluster::Cluster;
 use inspection::InspectedHost;
-use ownership::{Claim, Ownership};
+use ownership::Ownership;
 use package::Package;
 use plan::{HostPlan, Planner};
 use sequence::Sequence;
@@ -222,10 +222,7 @@ impl Join<'_> {
         for host in hosts {
             if let Some(claim) = ownership.find_claim(host) {
                 let is_asked_for = has_named_hosts || self.login.header.hosts.contains(&host.name);
-                let is_of_other_cluster =
-                    matches!(claim, Claim::Stated(_)) && cluster.role(&host.name).is_none();
-                if is_asked_for || is_of_other_cluster {
-                    let refusal = claim.describe_refusal(&host.name);
+                if let Some(refusal) = claim.find_refusal(&host.name, is_asked_for, &cluster) {
                     problems.push(label_with_host(&host.name, refusal));
                 } else {
                     left_out.push(HostResult {

@@ -5,6 +5,7 @@
 
 use oxetcd_base::access::site_layout::parse_apply_role;
 
+use super::cluster::Cluster;
 use super::inspection::{DOCUMENT_PATH, InspectedHost};
 use crate::Exit;
 use crate::security::role;
@@ -67,22 +68,32 @@ impl Claim<'_> {
         match self {
             Self::Stated(site) => format!("it is a member of the site {site}"),
             Self::Possible(site) => format!(
-                "no site has joined it, and it may belong to the site {site}; if it is this site's, pass --host {host}"
+                "it names no site, and the site {site} shares these members; to join it to this site, pass --host {host}"
             ),
         }
     }
 
-    /// Says why `host` is refused although the user has asked for it.
-    pub(super) fn describe_refusal(&self, host: &str) -> String {
+    /// Says why `host` must stop the command, or returns `None` if it can be skipped.
+    pub(super) fn find_refusal(
+        &self,
+        host: &str,
+        is_asked_for: bool,
+        cluster: &Cluster,
+    ) -> Option<String> {
         match self {
-            Self::Stated(site) => format!(
+            Self::Stated(site) if is_asked_for => Some(format!(
                 "it has joined as a member of the site {site}, so keep it out of this site's groups, and upgrade it from there; \
                  to take it over, move {DOCUMENT_PATH} away, and pass --host {host}"
-            ),
-            Self::Possible(_) => format!(
-                "{}, and otherwise keep it out of this site's groups",
+            )),
+            Self::Stated(site) if cluster.role(host).is_none() => Some(format!(
+                "it is a member of the site {site}, but no member that responds knows it; check `members`, \
+                 that etcd runs there, and that you can reach its client port from here"
+            )),
+            Self::Possible(_) if is_asked_for => Some(format!(
+                "{}. Otherwise, keep it out of this site's groups",
                 self.describe(host)
-            ),
+            )),
+            Self::Stated(_) | Self::Possible(_) => None,
         }
     }
 }

@@ -89,7 +89,7 @@ impl<'a> Planner<'a> {
         if host.has_quorum && self.cluster.role(&host.name).is_none() {
             return Err(format!(
                 "it runs in a cluster, but no member that responds with this fleet's secret knows it; check its name, \
-                 and that you can reach {address} from here"
+                 and that you can reach {address} from here. If its etcd has only run alone, stop that etcd"
             ));
         }
         Ok(())

@@ -280,7 +280,8 @@ host_crash() {
   local init runner
   init=$(host_init "$1")
   runner=$(cat "$HOSTS_STATE/$1/runner" 2>/dev/null)
-  [ -z "$init" ] || kill -KILL "$init"
+  # Ignore a failure, because a host that was already killed may have just ended.
+  [ -z "$init" ] || kill -KILL "$init" 2>/dev/null || true
   [ -z "$init" ] || wait_gone "$init"
   [ -z "$runner" ] || wait_gone "$runner"
   rm -f "$HOSTS_STATE/$1/container" "$HOSTS_STATE/$1/runner"

@@ -31,15 +31,16 @@ impl<'a> Ownership<'a> {
         Self { site, rival: None }
     }
 
-    /// Looks for a rival in the hosts' cloud-configs or, if none of them names a site, in the roles of a running `cluster`.
+    /// Looks for a rival in the hosts' cloud-configs or, if the members name no site, in the roles of a running `cluster`.
     pub(super) async fn read(
         site: &'a str,
         hosts: &[InspectedHost],
         cluster: Option<&Session>,
     ) -> Result<Self, Exit> {
+        let has_member = hosts.iter().any(|host| host.is_member);
         let has_named_site = hosts.iter().any(|host| !host.sites.is_empty());
         let rival = match cluster {
-            Some(session) if !has_named_site => {
+            Some(session) if has_member && !has_named_site => {
                 let roles = role::list_names(session).await.map_err(|exit| {
                     exit.with_note("hint: the cluster cannot tell whether other sites share these members; name the hosts with --host")
                 })?;

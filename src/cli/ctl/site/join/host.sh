@@ -102,7 +102,7 @@ check_package() {
     if [ -n "$installed" ] && [ "$allows_older" = false ] && "${format}_is_older" "$version" "${installed% *}"; then
         fail "oxetcd $installed is installed, which is newer than $version; to go back, pass --allow-older"
     fi
-    fact installed "$installed"
+    fact replaced "$installed"
     fact version "$version"
 
     root=$work/root

@@ -51,7 +51,7 @@ impl<'a> Planner<'a> {
         let (package, mut facts) = self.check_on_host(host, checked).await?;
 
         let replaced = facts
-            .remove("installed")
+            .remove("replaced")
             .filter(|version| !version.is_empty());
         let installation = package
             .zip(facts.remove("version"))

@@ -13,10 +13,16 @@ ssh_add_user() {
     install -D -m 644 /dev/stdin /home/admin/.ssh/authorized_keys" <"$(host_disk h6)/root/.ssh/id_ed25519.pub"
 }
 
-ssh_boot_host() {
+# ssh_install_host HOST [BASE]: boot a bare host, in place of any that had its name.
+ssh_install_host() {
+  local folder
+  host_end "$1"
   shop_make_host "$@"
   host_boot "$1"
   ssh_add_user "$1"
+
+  # The other hosts may have cached the MAC address of its predecessor.
+  for folder in "$HOSTS_STATE"/h?; do host_run "${folder##*/}" ip neighbour flush all; done
 }
 
 # ssh_join STATUS [ARGUMENT]...: print the output of the command, and check its status. Its process ID is in ~/pid.
@@ -112,12 +118,8 @@ case_ssh() { # optional
 }
 
 scenario_ssh_rebuilt_hosts() {
-  local host
-  for host in h1 h4; do
-    host_end "$host"
-    ssh_boot_host "$host"
-  done
-  for host in h2 h3 h6; do host_run "$host" ip neighbour flush all; done
+  ssh_install_host h1
+  ssh_install_host h4
   says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +changed' '^h2 +unchanged' '^h3 +unchanged' '^h4 +changed'
   print_failure 0 shop_run 'etcdctl cluster-health; etcdctl apply --accept-key h4' >/dev/null
   within 30 shop_serves h4 h2 h3
@@ -130,7 +132,7 @@ scenario_ssh_rebuilt_hosts() {
 scenario_ssh_added_rpm_host() {
   local rpm before
   rpm=$(echo "${SYSTEM_DEB%/*}"/oxetcd-*.rpm)
-  ssh_boot_host h5 "$(hosts_derive rpm-sudo-1 true rpm sudo)"
+  ssh_install_host h5 "$(hosts_derive rpm-sudo-1 true rpm sudo)"
   register_system h5 "$rpm"
   cp "$rpm" "$(host_disk h6)/root/oxetcd.rpm"
   echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
@@ -149,9 +151,8 @@ scenario_ssh_added_rpm_host() {
 
 # A second site shares the members, of which h1 runs no service. Its newer package must reach only its own host.
 scenario_ssh_staging() {
-  local before host
-  ssh_boot_host h5
-  for host in h1 h2 h3 h6; do host_run "$host" ip neighbour flush all; done
+  local before
+  ssh_install_host h5
   shop_write staging.yaml <<END
 name: staging
 $(grep ^members: "$(shop_path site.yaml)")
@@ -178,9 +179,7 @@ END
   says "$(host_run h6 curl http://h5:8000/)" 'staged on h5'
 
   # A reinstalled member still belongs to production.
-  host_end h1
-  ssh_boot_host h1
-  for host in h2 h3 h4 h5 h6; do host_run "$host" ip neighbour flush all; done
+  ssh_install_host h1
   local doubt='it names no site, and the site production shares these members; .*--host h1'
   says "$(ssh_join 0 --site staging.yaml ../trial.deb)" "^h1 +skipped +$doubt"
   says "$(ssh_join 0 --site staging.yaml --exclude h2,h3 ../trial.deb)" "^h1 +skipped +$doubt"

@@ -218,6 +218,26 @@ scenario_ssh_moved_document() {
   within 30 shop_serves h4 h2 h3
 }
 
+# A stopped member must not take another fleet's secret, but the members must take the successor of their own.
+scenario_ssh_other_secret() {
+  local before
+  shop_run 'etcdctl secret new >../other.secret'
+  host_run h1 systemctl stop etcd
+  before=$(ssh_print_state h1)
+
+  ssh_misdirect site.yaml
+  says "$(ssh_join 4 --host h1 --secret-file ../other.secret)" 'no host was changed' '^h1: it has joined with another secret'
+  shop_edit site.yaml 's/:4999//g'
+  is "$before" ssh_print_state h1
+
+  host_run h1 systemctl start etcd
+  within 60 shop_run 'etcdctl cluster-health'
+  print_failure 0 shop_run 'etcdctl site replace-secret --yes' >/dev/null
+  host_run h1 systemctl stop etcd
+  says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +changed'
+  ssh_check_no_change
+}
+
 # The package's etcd does not start. It must reach only one member, however often the command runs.
 scenario_ssh_bad_upgrade() {
   local broken

@@ -140,6 +140,19 @@ pub(super) fn find_token(document: &str) -> Option<JoinToken> {
         .find_map(|value| JoinToken::parse(value).ok())
 }
 
+/// Returns whether a member's secret or a worker's token in `document` is foreign to `secret`.
+pub(super) fn has_other_secret(document: &str, secret: &Secret) -> bool {
+    if let Some(token) = find_token(document) {
+        return !token.is_signed_by(secret);
+    }
+
+    document
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("secret:"))
+        .filter_map(|value| Secret::parse(value.trim().trim_matches('"')))
+        .any(|kept| kept != *secret)
+}
+
 /// Returns the roles that a site needs, including those of its groups.
 pub(super) fn list_roles(header: &Header) -> BTreeMap<String, Permissions> {
     let mut roles = layout::list_roles(&header.name);
@@ -316,6 +329,8 @@ mod tests {
             assert!(!is_generated(&format!("{content}  hooks: []\n")));
             let sites: &[&str] = if host == "h1" { &["production"] } else { &[] };
             assert_eq!(list_sites(content), sites);
+            assert!(!has_other_secret(content, &secret));
+            assert!(has_other_secret(content, &Secret::from_token("other")));
 
             let root = read(content, &mut report).expect("the document is YAML");
             let options = document::parse(&root, &Sections::default(), &mut report)

@@ -7,7 +7,7 @@ use super::cluster::Cluster;
 use super::inspection::{DOCUMENT_PATH, InspectedHost};
 use super::package::Package;
 use super::ssh::Facts;
-use crate::site::user_data::{find_token, format_for_host, is_generated};
+use crate::site::user_data::{find_token, format_for_host, has_other_secret, is_generated};
 
 pub(super) struct Planner<'a> {
     pub(super) header: &'a Header,
@@ -89,7 +89,7 @@ impl<'a> Planner<'a> {
         if host.has_quorum && self.cluster.role(&host.name).is_none() {
             return Err(format!(
                 "it runs in a cluster, but no member that responds with this fleet's secret knows it; check its name, \
-                 and that you can reach {address} from here. If its etcd has only run alone, stop that etcd"
+                 and that you can reach {address} from here. If it has never joined a site, stop its etcd"
             ));
         }
         Ok(())
@@ -107,19 +107,17 @@ impl<'a> Planner<'a> {
             ));
         }
 
-        // The name alone proves nothing, because another fleet may have a worker of the same name.
+        // The name alone proves nothing, because another fleet may have a host of the same name.
         let is_enrolled = is_known && kept.is_some_and(|text| self.is_member_named_in(text));
+        if !is_enrolled && kept.is_some_and(|text| has_other_secret(text, self.secret)) {
+            return Err(format!(
+                "it has joined with another secret, and no member that responds knows this host; \
+                 if you have replaced that secret, or to take the host over, move {DOCUMENT_PATH} away"
+            ));
+        }
 
         // Keep the token of an enrolled worker, because a new one would restart its etcd.
-        let token = match kept.and_then(find_token) {
-            Some(token) if is_enrolled => Some(token),
-            Some(token) if !token.is_signed_by(self.secret) => {
-                return Err(format!(
-                    "it has joined a fleet with another secret; to take it over, move {DOCUMENT_PATH} away"
-                ));
-            }
-            Some(_) | None => None,
-        };
+        let token = kept.and_then(find_token).filter(|_| is_enrolled);
         let document = format_for_host(self.header, self.secret, &host.name, token);
         document.map(Some).map_err(|exit| exit.reason().to_owned())
     }

@@ -238,6 +238,13 @@ scenario_ssh_other_secret() {
   ssh_check_no_change
 }
 
+# A login that fails after a member has changed must not look like a refusal, which changes nothing.
+scenario_ssh_failed_login() {
+  ssh_install_host h1
+  says "$(ssh_join 5 --name h4 ../oxetcd_new.deb)" 'stopped at the login: h4 '
+  says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +unchanged'
+}
+
 # The package's etcd does not start. It must reach only one member, however often the command runs.
 scenario_ssh_bad_upgrade() {
   local broken

@@ -53,7 +53,7 @@ It runs `ssh HOST` with each name in the site, so ~/.ssh/config applies. Any use
 is read from the terminal or from stdin. It needs the fleet's secret, and a connection to a member's client port.
 
 It checks all hosts before it changes any, and exits with 4 if one is refused. Running hosts then change one at a time. \
-It stops with 5 at the first host that is not healthy again within --timeout (default: 120 s). \
+It stops with 5 at the first host that is not healthy again within --timeout (default: 120 s), or if the login fails. \
 A rerun continues, and leaves finished hosts alone.";
 
 struct Join<'a> {
@@ -258,7 +258,10 @@ impl Join<'_> {
             patience: self.patience,
         };
         sequence.start_members(&plans).await?;
-        let login = self.log_in().await?;
+        let login = self
+            .log_in()
+            .await
+            .map_err(|exit| Exit::incomplete(format!("stopped at the login: {}", exit.reason())))?;
         sequence.change_others(&plans).await?;
 
         let joined = self.fetch_with_services().await?;

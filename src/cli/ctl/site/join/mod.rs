@@ -258,10 +258,10 @@ impl Join<'_> {
             patience: self.patience,
         };
         sequence.start_members(&plans).await?;
-        let login = self
-            .log_in()
-            .await
-            .map_err(|exit| Exit::incomplete(format!("stopped at the login: {}", exit.reason())))?;
+        let login = self.log_in().await.map_err(|exit| {
+            Exit::incomplete(format!("stopped at the login: {}", exit.reason()))
+                .with_note("hint: correct the cause, and run this command again")
+        })?;
         sequence.change_others(&plans).await?;
 
         let joined = self.fetch_with_services().await?;

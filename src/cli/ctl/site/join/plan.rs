@@ -111,8 +111,9 @@ impl<'a> Planner<'a> {
         let is_enrolled = is_known && kept.is_some_and(|text| self.is_member_named_in(text));
         if !is_enrolled && kept.is_some_and(|text| has_other_secret(text, self.secret)) {
             return Err(format!(
-                "it has joined with another secret, and no member that responds knows this host; \
-                 if you have replaced that secret, or to take the host over, move {DOCUMENT_PATH} away"
+                "it has joined with another secret, and no member that responds knows this host. If you have replaced \
+                 that secret, start the members first. To give the host and any keys on it to this fleet, \
+                 move {DOCUMENT_PATH} away"
             ));
         }
 

@@ -112,8 +112,8 @@ impl<'a> Planner<'a> {
         if !is_enrolled && kept.is_some_and(|text| has_other_secret(text, self.secret)) {
             return Err(format!(
                 "it has joined with another secret, and no member that responds knows this host. If you have replaced \
-                 that secret, start the members first. To give the host and any keys on it to this fleet, \
-                 move {DOCUMENT_PATH} away"
+                 that secret and the members still have their data, start them first. Otherwise, to give the host and any \
+                 keys on it to this fleet, move {DOCUMENT_PATH} away"
             ));
         }
 

@@ -19,6 +19,8 @@ mod examples;
 mod expected;
 mod http_server;
 mod ignored;
+mod lockout;
+mod origins;
 mod properties;
 mod systemd;
 mod waiting;

@@ -2,78 +2,19 @@
 
 import json
 import re
-import shutil
-import subprocess
-from pathlib import Path
 
 import pytest
-from fixture.ports import free_ports
-from fixture.processes import TIMEOUT, run, wait_for
+from fixture.packaged_root import DOCUMENT, DROP_IN, PackagedRoot, embed, to_document
+from fixture.processes import TIMEOUT
 
-UNIT = Path(__file__).parents[2] / "units/etcd.service"
-DOCUMENT = "etc/credstore/etcd.cloud-config"
-DROP_IN = "run/systemd/system/etcd.service.d/20-cloudinit.conf"
 OTHERS = "[127.0.0.1:1, 127.0.0.1:2]"
 MEMBER = f"name: a, peers: {OTHERS}"
 WORKER = f"{MEMBER}, proxy: 'on'"
 
 
-def to_document(options):
-    return f"#cloud-config\ncoreos:\n  etcd: {{{options}}}\n"
-
-
-def embed(document):
-    item = {"path": f"/{DOCUMENT}", "permissions": "0600", "content": document}
-    return f"#cloud-config\nwrite_files: [{json.dumps(item)}]\n"
-
-
-class Server:
-    """The files of a host on which the package is installed."""
-
-    def __init__(self, programs, processes, name):
-        self.programs = programs
-        self.processes = processes
-        self.name = name
-        self.root = processes.folder / name
-        self.address, self.peer = (f"127.0.0.1:{port}" for port in free_ports(2))
-        self.write("usr/lib/systemd/system/etcd.service", UNIT.read_text())
-
-    def write(self, path, text):
-        (self.root / path).parent.mkdir(parents=True, exist_ok=True)
-        (self.root / path).write_text(text)
-
-    def start(self, *options):
-        own = ["-name", self.name, "-addr", self.address, "-peer-addr", self.peer, "-data-dir", self.root / "var/lib/etcd"]
-        self.daemon = self.processes.start(self.name, self.programs / "etcd", *own, *options)
-        listing = [self.programs / "etcdctl", "--endpoints", self.address, "ls"]
-        wait_for(lambda: subprocess.run(listing, capture_output=True, check=False).returncode == 0, f"{self.name} serves")
-
-    def ctl(self, *words):
-        return run(self.programs / "etcdctl", "--endpoints", self.address, *words)
-
-    def join(self, document, status=0, variables=()):
-        return run("env", *variables, self.programs / "etcd-cloudinit", "--join", "-", "--root", self.root, stdin=document, status=status)
-
-    def refuse(self, document):
-        """Return the message of a join that must fail and change nothing."""
-        before = self.read_settings()
-        message = self.join(document, status=1)
-        assert self.read_settings() == before
-        return message
-
-    def read_settings(self):
-        paths = [*self.root.glob("etc/**/*"), *self.root.glob("run/systemd/**/*")]
-        return {path: (path.read_bytes(), path.stat().st_ino) for path in paths if path.is_file()}
-
-    def boot(self):
-        shutil.rmtree(self.root / "run")
-        options = ["--from-systemd-credentials", "--sections", "coreos", "--root", self.root]
-        run("env", f"CREDENTIALS_DIRECTORY={self.root}/etc/credstore", self.programs / "etcd-cloudinit", *options)
-
-
 @pytest.fixture
 def server(programs, processes):
-    return Server(programs, processes, "a")
+    return PackagedRoot(programs, processes, "a")
 
 
 @pytest.mark.parametrize("to_user_data", [str, embed])
@@ -122,7 +63,7 @@ def test_a_host_with_data_of_its_own_is_refused(server, write, contents):
 
 
 def test_a_member_may_repeat_the_join_but_not_change_its_cluster(server, programs, processes):
-    other = Server(programs, processes, "b")
+    other = PackagedRoot(programs, processes, "b")
     server.start()
     other.start("-peers", server.peer)
     other.ctl("set", "/k", "v")

@@ -82,6 +82,11 @@ impl Accounts {
         self.users.get(name)
     }
 
+    /// Lists the users with their names.
+    pub(crate) fn list_users(&self) -> impl Iterator<Item = (&String, &Account)> {
+        self.users.iter()
+    }
+
     /// Returns whether a group with this name exists. Unlike `has_group_or_number`, does not match
     /// a GID.
     pub fn has_group(&self, name: &str) -> bool {

@@ -1,6 +1,7 @@
 //! Parses the command line of `etcd-cloudinit`, then loads, validates and applies the cloud-config.
 
 use std::ffi::OsString;
+use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -8,13 +9,15 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
-use oxetcd_base::yaml::report::Report;
+use oxetcd_base::yaml::report::{Report, escape_controls};
 use oxetcd_system::config::{API_VERSION, argv, help};
 use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 use oxetcd_system::host::{exit, stderr, systemd};
 
 use super::addresses::{Addresses, Kind};
 use super::apply::{Error, Host};
+use super::boot_document::{self, BootDocument};
+use super::comparison::{self, Comparison, Loss};
 use super::document::{Sections, describe_document};
 use super::embedded;
 use super::existing_files::Existing;
@@ -22,7 +25,9 @@ use super::host_addresses;
 use super::interfaces;
 use super::join;
 use super::merge::HostState;
-use super::paths::ENVIRONMENT;
+use super::origins::{Origin, Origins, report_removal};
+use super::paths::{DOCUMENT, ENVIRONMENT, ORIGIN_RECORD};
+use super::plan::{Plan, Step};
 use super::prepare::{Context, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
@@ -55,7 +60,7 @@ Examples:
 
 Exit status:
   0  The document was applied; with --validate, there are no errors and no warnings.
-  1  The document was rejected and nothing was changed, or a step failed; with --validate, there are errors or warnings.
+  1  The document was rejected or would break this host, and nothing was changed, or a step failed; with --validate, there are errors or warnings.
   2  The command line is invalid.
   3  The document was applied in part; stderr names what was skipped, such as a unit that this host does not have.";
 
@@ -131,8 +136,7 @@ pub fn command() -> Command {
                 .help("Wait for a missing address, host name, file of cloud-init or disk space, unless etcd is already configured")
                 .conflicts_with_all(["validate", "dry-run", "join", "from-file", "from-url", "from-proc-cmdline"]),
             flag("change-site")
-                .help("Let --join take this host out of a site whose services it still runs")
-                .requires("join"),
+                .help("Let the document rename this host, or take it out of its site, although it still runs that site's services"),
             Arg::new("root")
                 .long("root")
                 .value_name("DIR")
@@ -360,9 +364,16 @@ impl Options {
         }
 
         let read_file = |path: &str| host.text(path);
+        let boot_document = BootDocument::read(&self.root);
+        let origins = Origins::new(
+            self.origin(),
+            &read_file(ORIGIN_RECORD).unwrap_or_default(),
+            boot_document.list_items(&context.host),
+        );
         let prepared = prepare_with(
             bytes,
             &context,
+            &origins,
             &read_file,
             &|path| host.inspect(path),
             &mut report,
@@ -372,8 +383,28 @@ impl Options {
             let message = format!("{} was rejected; nothing was changed", loaded.name);
             return Ok(fail(&message, REJECTED));
         };
-        if self.is_join {
-            return Ok(self.join(host, bytes, prepared, &report));
+        if self.is_join
+            && let Err(refusal) = join::add_steps(&self.root, bytes, &mut prepared, &report)
+        {
+            return Ok(self.refuse(&[refusal]));
+        }
+
+        if let Outcome::Plan(plan) = &prepared.outcome {
+            let losses = self.list_losses(host, &context.host, &boot_document, plan);
+            if !losses.is_empty() {
+                return Ok(self.refuse(&losses));
+            }
+
+            for name in comparison::list_dropped_options(&self.root, &prepared.etcd_options) {
+                report_removal(&format_args!("the option {name}"), &mut prepared.decisions);
+            }
+            printed.print_once(prepared.decisions.to_text(&loaded.name));
+
+            // Save the origins first, because they may follow from a kept document that this run replaces.
+            save_origins(host, &prepared, printed);
+            if self.is_join {
+                return Ok(self.join(host, plan));
+            }
         }
 
         if let Outcome::Plan(plan) = &mut prepared.outcome
@@ -392,8 +423,8 @@ impl Options {
         };
         // A member must start on a full disk, even if its hooks are outdated.
         host.may_skip_hooks = self.wait
-            && (join::has_member(&self.root, &prepared.etcd_options)
-                || join::has_member(&self.root, &ServiceOptions::read(&self.root).values));
+            && (comparison::has_member(&self.root, &prepared.etcd_options)
+                || comparison::has_member(&self.root, &ServiceOptions::read(&self.root).values));
         let applied = host.apply(&plan);
         if may_wait && let Some(need) = applied.as_ref().err().and_then(Need::from_error) {
             return Err(need);
@@ -405,43 +436,78 @@ impl Options {
         Ok(to_exit_code(applied))
     }
 
-    /// Applies a document, saves it for later boots, and starts etcd without waiting for the cluster.
-    fn join(
-        &self,
-        host: &mut Host<'_>,
-        document: &[u8],
-        prepared: Prepared,
-        report: &Report,
-    ) -> ExitCode {
-        let refuse = |refusal: join::Refusal| {
-            fail(
-                &format!("cannot join, and nothing was changed: {refusal}"),
-                REJECTED,
-            )
-        };
+    fn origin(&self) -> Origin {
+        if self.is_join {
+            return Origin::Boot;
+        }
+        boot_document::find_origin(&self.source, &self.root)
+    }
 
-        let Outcome::Plan(mut plan) = prepared.outcome else {
-            return refuse(join::Refusal::NoOptions);
+    /// Lists what the host would lose through `plan`. A boot accepts all of it, because nobody could answer a refusal.
+    fn list_losses(
+        &self,
+        host: &Host<'_>,
+        state: &HostState,
+        boot_document: &BootDocument,
+        plan: &Plan,
+    ) -> Vec<Loss> {
+        let has_argument = matches!(self.source, Source::File(_) | Source::Url(_));
+        let is_attended = self.is_join || has_argument && !host.is_part_of_boot();
+        if !is_attended {
+            return Vec::new();
+        }
+
+        let mut name_at_boot = None;
+        let mut losses = Vec::new();
+        let keeps_boot_document = !plan.steps.iter().any(|step| step.writes(DOCUMENT));
+        for step in &plan.steps {
+            if let Step::Hostname(name) = step
+                && keeps_boot_document
+            {
+                name_at_boot = boot_document.find_new_name(state, name);
+            } else if let Step::Keys(holder) = step {
+                losses.extend(host.find_lockout(holder).map(Loss::Account));
+            }
+        }
+
+        let comparison = Comparison {
+            root: &self.root,
+            accounts: &state.accounts,
+            plan,
+            is_join: self.is_join,
+            may_change_site: self.may_change_site,
+            name_at_boot,
         };
-        let mut accepted = join::check(&self.root, &prepared.etcd_options, report);
-        if host.is_unprivileged_preview()
-            && accepted
-                .as_ref()
-                .is_err_and(join::Refusal::is_unreadable_data)
-        {
+        losses.extend(comparison.list_losses());
+
+        if host.is_unprivileged_preview() && losses.iter().any(Loss::is_unreadable_data) {
             stderr::line(format_args!(
                 "etcd-cloudinit: warning: only root can check whether this host would lose its keys"
             ));
-            accepted = Ok(());
+            losses.retain(|loss| !loss.is_unreadable_data());
         }
-        if !self.may_change_site {
-            accepted = accepted.and_then(|()| join::check_site(&self.root, &plan));
-        }
-        if let Err(refusal) = accepted.and_then(|()| join::keep_document(&mut plan, document)) {
-            return refuse(refusal);
-        }
+        losses
+    }
 
-        let applied = host.apply(&plan);
+    /// Prints each reason why nothing is changed, and returns the exit status.
+    fn refuse(&self, reasons: &[impl Display]) -> ExitCode {
+        let verb = if self.is_join {
+            "join"
+        } else {
+            "apply the document"
+        };
+        for reason in reasons {
+            let reason = escape_controls(&reason.to_string());
+            stderr::line(format_args!(
+                "etcd-cloudinit: cannot {verb}, and nothing was changed: {reason}"
+            ));
+        }
+        ExitCode::from(REJECTED)
+    }
+
+    /// Applies the plan of a join, and starts etcd without waiting for the cluster.
+    fn join(&self, host: &mut Host<'_>, plan: &Plan) -> ExitCode {
+        let applied = host.apply(plan);
         if !matches!(applied, Ok(()) | Err(Error::Incomplete(_))) {
             return to_exit_code(applied);
         }
@@ -478,6 +544,7 @@ impl Options {
         prepare_with(
             bytes,
             &context,
+            &Origins::default(),
             &|_| None,
             &|_| Existing::Missing,
             &mut report,
@@ -527,6 +594,16 @@ impl Options {
         } else {
             ExitCode::from(REJECTED)
         }
+    }
+}
+
+/// Records where the host's items come from. A failure only causes a warning, so that etcd still starts on a full disk.
+fn save_origins(host: &Host<'_>, prepared: &Prepared, printed: &mut Printed) {
+    let record = prepared.origin_record.as_deref().map(str::as_bytes);
+    if let Err(error) = host.set_private_file(ORIGIN_RECORD, record) {
+        printed.print_once(format!(
+            "etcd-cloudinit: warning: cannot update {ORIGIN_RECORD}: {error}\n"
+        ));
     }
 }
 

@@ -11,15 +11,18 @@
 //! 6. [`merge`] fills in defaults.
 //! 7. [`check`] verifies that everything can be applied.
 //! 8. [`plan`] lists the files to write and the commands to run.
-//! 9. [`apply`] carries out the plan. No other step changes the host.
+//! 9. [`comparison`] refuses a plan that would break a working host, if somebody is there to answer.
+//! 10. [`apply`] carries out the plan. No other step changes the host.
 //!
 //! [`prepare()`] runs steps 2 to 8, and does no I/O.
 
 pub mod accounts;
 pub mod addresses;
 pub mod apply;
+mod boot_document;
 pub mod check;
 pub mod command;
+mod comparison;
 pub mod document;
 mod embedded;
 mod existing_files;
@@ -28,9 +31,11 @@ pub mod hook_record;
 mod host_addresses;
 pub mod interfaces;
 mod join;
+mod kept_items;
 pub mod keys;
 mod later_documents;
 pub mod merge;
+mod origins;
 pub mod paths;
 pub mod plan;
 mod prepare;

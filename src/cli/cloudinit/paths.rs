@@ -1,5 +1,9 @@
 //! The paths of the files that `etcd-cloudinit` writes, and a function to normalize paths.
 
+use std::path::{Path, PathBuf};
+
+use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
+
 // A path is normalized as a key is. In particular, a `..` at the root is dropped.
 pub(super) use oxetcd_client::clean_key as clean;
 
@@ -19,6 +23,9 @@ pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 /// The file that records which hook files and templates were written from the `write_files`
 /// section. It holds a JSON object that maps paths to contents.
 pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
+
+/// The file that records which document has set up each hook, announcer and opt-in.
+pub(super) const ORIGIN_RECORD: &str = "/var/lib/etcd-cloudinit/origins";
 
 /// The directory from which `etcd-hooks.service` loads hooks.
 pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
@@ -78,6 +85,16 @@ pub fn secrets(service: &str) -> String {
 /// Returns `/etc/etcd/hooks.d/<name>.yaml`.
 pub fn hook(name: &str) -> String {
     format!("{HOOK_DIRECTORY}{name}{HOOK_EXTENSION}")
+}
+
+/// Returns the path of the file that lets the host run hooks from keys, and the services of a site.
+pub(super) fn opt_in() -> String {
+    format!("{HOOK_DIRECTORY}{OPT_IN_FILE}")
+}
+
+/// Returns the place of an absolute `path` in the file system at `root`.
+pub(super) fn below(root: &Path, path: &str) -> PathBuf {
+    root.join(path.trim_start_matches('/'))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Turns a raw cloud-config into a plan: the list of changes to make on the host. This module does
 //! no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::Report;
@@ -13,9 +13,10 @@ use super::document::{self, Document, Sections};
 use super::existing_files::{self, Existing, Inspect};
 use super::form::{self, Form};
 use super::merge::{HostState, Metadata, is_localhost, to_host_name};
-use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
+use super::origins::{Item, Origins, report_removal};
+use super::paths::ENVIRONMENT;
 use super::plan::{self, Announcements, Notify, Plan, Step};
-use super::{embedded, host_addresses, specifiers, substitute};
+use super::{embedded, host_addresses, kept_items, specifiers, substitute};
 
 /// The options and host state needed to turn a document into a plan.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +54,12 @@ pub(super) struct Prepared {
     pub(super) etcd_options: EtcdOptions,
     /// The paths of the files that the document leaves to cloud-init.
     pub(super) foreign_files: Vec<String>,
+    /// The hooks, announcers and opt-ins that the document sets up.
+    pub(super) items: BTreeSet<Item>,
+    /// The record of where the host's items come from after this run, or `None` if it has no item.
+    pub(super) origin_record: Option<String>,
+    /// The notes on what the plan keeps and removes, which are true only once it is accepted.
+    pub(super) decisions: Report,
     appends_to_environment: bool,
 }
 
@@ -79,15 +86,23 @@ impl Prepared {
 ///
 /// An item of `write_files` whose effect depends on an existing file is left out, with a warning.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
-    prepare_with(bytes, context, &|_| None, &|_| Existing::Unknown, report)
-        .map(|prepared| prepared.outcome)
+    prepare_with(
+        bytes,
+        context,
+        &Origins::default(),
+        &|_| None,
+        &|_| Existing::Unknown,
+        report,
+    )
+    .map(|prepared| prepared.outcome)
 }
 
 /// Works like [`prepare`], but uses `read_file` to read the host's credentials and the records of earlier runs, and
-/// `inspect` for the files that the document must not replace.
+/// `inspect` for the files that the document must not replace. `origins` decides which items it may remove.
 pub(super) fn prepare_with(
     bytes: &[u8],
     context: &Context,
+    origins: &Origins,
     read_file: &dyn Fn(&str) -> Option<String>,
     inspect: Inspect<'_>,
     report: &mut Report,
@@ -112,6 +127,9 @@ pub(super) fn prepare_with(
                 outcome: Outcome::Nothing,
                 etcd_options: EtcdOptions::new(),
                 foreign_files: Vec::new(),
+                items: BTreeSet::new(),
+                origin_record: None,
+                decisions: Report::default(),
                 appends_to_environment: false,
             });
         }
@@ -120,29 +138,45 @@ pub(super) fn prepare_with(
 
     let extended = existing_files::resolve(&mut document, inspect, report);
     plan::keep_site(&mut document, read_file, report);
-    let merged = document.merge(&context.metadata, &context.host);
+    let mut merged = document.merge(&context.metadata, &context.host);
     document::secured_files::check_written(&merged.document, read_file, report);
     let mut wanted = check::announcements(&merged.document, report);
-    let mut checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
-    existing_files::keep_drop_ins(&merged.document, &mut checked, inspect, report);
-
-    let announced = read_file(ANNOUNCE_RECORD).unwrap_or_default();
-    let names = announced
-        .lines()
-        .filter(|name| check::is_service_name(name));
-    let earlier = &names.map(String::from).collect();
     if merged.document.ignored.announcements && wanted.as_ref().is_some_and(Vec::is_empty) {
         wanted = None;
     }
-    let announcements = wanted
-        .as_deref()
-        .map(|wanted| Announcements { wanted, earlier });
+
+    // Hide the hooks of other documents from the check, which then leaves them alone like an operator's files.
+    let mut host = context.host.clone();
+    let mut decisions = Report::default();
+    let kept = kept_items::find(
+        &mut merged.document,
+        wanted.as_deref(),
+        &host.hooks,
+        origins,
+        read_file,
+        &mut decisions,
+    );
+    for hook in &kept.hooks {
+        host.hooks.recorded.remove(&hook.name);
+    }
+
+    let mut checked = check::check(&merged, &host, &context.ssh_user, report)?;
+    existing_files::keep_drop_ins(&merged.document, &mut checked, inspect, report);
+
+    let earlier = &kept_items::list_announced(read_file);
+    let announcements = wanted.as_deref().map(|wanted| Announcements {
+        wanted,
+        earlier,
+        kept: &kept.announcers,
+    });
+    report_removals(&checked, announcements.as_ref(), &mut decisions);
 
     let mut plan = plan::plan_with(
         &checked,
         announcements.as_ref(),
-        &context.host.accounts,
-        &context.host.hooks.recorded,
+        &host.accounts,
+        &host.hooks.recorded,
+        &kept.hooks,
     );
     plan.keep_edits(
         &checked,
@@ -172,7 +206,27 @@ pub(super) fn prepare_with(
         appends_to_environment: extended.iter().any(|path| path == ENVIRONMENT),
         foreign_files: foreign_files.map(|path| path.value).collect(),
         etcd_options: etcd_options.unwrap_or_default(),
+        items: kept.wanted,
+        origin_record: kept.record,
+        decisions,
     })
+}
+
+/// Names each hook and announcer that the host has, and loses with this document.
+fn report_removals(
+    checked: &check::Checked,
+    announcements: Option<&Announcements<'_>>,
+    report: &mut Report,
+) {
+    for hook in checked.hooks.iter().flat_map(|hooks| &hooks.remove) {
+        report_removal(&Item::Hook(hook.name.clone()), report);
+    }
+    for name in announcements
+        .into_iter()
+        .flat_map(Announcements::list_removed)
+    {
+        report_removal(&Item::Announcer(name.clone()), report);
+    }
 }
 
 fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {

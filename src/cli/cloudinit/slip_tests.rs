@@ -293,6 +293,7 @@ fn run_unit(user_data: &str, said: &mut String) -> Option<Files> {
     let outcome = prepare_with(
         user_data.as_bytes(),
         &context,
+        &crate::origins::Origins::default(),
         &read_file,
         &|_| crate::existing_files::Existing::Missing,
         &mut report,

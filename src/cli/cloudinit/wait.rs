@@ -12,6 +12,7 @@ use super::addresses::Kind;
 use super::apply::{Error, Host};
 use super::existing_files::Existing;
 use super::merge::is_localhost;
+use super::origins::Origins;
 use super::paths::{self, CREDENTIAL_STORE};
 use super::prepare::{Context, Prepared, prepare_with};
 use super::specifiers::EXAMPLE;
@@ -111,6 +112,7 @@ fn try_prepare(
     let prepared = prepare_with(
         document,
         context,
+        &Origins::default(),
         read_file,
         &|_| Existing::Missing,
         &mut report,

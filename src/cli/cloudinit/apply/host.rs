@@ -98,6 +98,11 @@ impl<'o> Host<'o> {
         self.mode == Mode::Dry && !nix::unistd::geteuid().is_root()
     }
 
+    /// Returns whether a unit has started this program while the host boots.
+    pub(crate) fn is_part_of_boot(&self) -> bool {
+        self.is_running && std::env::var_os("INVOCATION_ID").is_some() && systemd::is_booting()
+    }
+
     /// Returns whether `error` arose only because this dry run lacks root's permissions.
     pub(super) fn is_denied_in_preview(&self, error: &io::Error) -> bool {
         error.kind() == io::ErrorKind::PermissionDenied && self.is_unprivileged_preview()
@@ -193,8 +198,12 @@ impl<'o> Host<'o> {
         .map(drop)
     }
 
-    /// Writes a file that only its owner can read, or removes it if there is no `content`.
+    /// Writes a file that only its owner can read, or removes it if there is no `content`. A dry run does neither.
     pub(crate) fn set_private_file(&self, path: &str, content: Option<&[u8]>) -> io::Result<()> {
+        if self.mode == Mode::Dry {
+            return Ok(());
+        }
+
         let target = root::resolve_parent(&self.root, path)?;
         let spec = content.map(|content| disk::FileSpec {
             content,

@@ -6,6 +6,7 @@ mod host;
 mod inspect;
 mod keys;
 mod lock;
+mod lockout;
 mod root;
 mod run;
 mod steps;

@@ -267,6 +267,9 @@ impl Host<'_> {
         let Some((content, added)) = keys::add_missing(&current, &holder.keys) else {
             return Ok(true);
         };
+        if let Some(lockout) = self.find_lockout(holder) {
+            return Err(io::Error::other(lockout));
+        }
 
         let path = format!("{}/.ssh/authorized_keys", holder.home);
         self.announce(&format!("add {} to {path}", counted(added, "key", "keys")))

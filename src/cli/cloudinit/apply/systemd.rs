@@ -34,6 +34,16 @@ pub(super) fn is_missing(unit: &str) -> bool {
     output.is_ok_and(|output| output.stdout.trim_ascii() == b"LoadState=not-found")
 }
 
+/// Returns whether systemd is still working on the jobs of the boot; false if it cannot be queried.
+pub(super) fn is_booting() -> bool {
+    let output = Command::new("systemctl")
+        .arg("is-system-running")
+        .env_remove("NOTIFY_SOCKET")
+        .stdin(Stdio::null())
+        .output();
+    output.is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"initializing" | b"starting"))
+}
+
 fn query(words: &[&str], unit: &str) -> io::Result<Output> {
     Command::new("systemctl")
         .args(words)

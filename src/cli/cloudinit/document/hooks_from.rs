@@ -69,6 +69,23 @@ impl HooksFrom {
             *self = Self::OptIn(line);
         }
     }
+
+    /// Returns the line that `coreos.site` gives the file, or an empty text.
+    pub(crate) fn to_site_line(&self) -> String {
+        self.select_lines(|line| line.starts_with("site:"))
+    }
+
+    /// Returns the lines that `coreos.hooks-from` gives the file, or an empty text.
+    pub(crate) fn to_prefix_lines(&self) -> String {
+        self.select_lines(|line| !line.starts_with("site:"))
+    }
+
+    fn select_lines(&self, is_selected: fn(&&str) -> bool) -> String {
+        match self {
+            Self::OptIn(text) => text.split_inclusive('\n').filter(is_selected).collect(),
+            Self::Skipped | Self::Absent | Self::Empty(_) => String::new(),
+        }
+    }
 }
 
 /// Returns the `api` and `prefixes` settings of `coreos.hooks-from`, or `None` if the section is

@@ -89,6 +89,16 @@ pub struct Document {
     pub(super) site: Option<String>,
     /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
     pub(super) announcements: Option<Vec<Announcement>>,
+    pub(super) listed: ListedSections,
+}
+
+/// The sections that a document has, even if they are empty. Unlike a missing section, such a section replaces that of
+/// another document.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ListedSections {
+    pub(crate) hooks: bool,
+    pub(crate) announcements: bool,
+    pub(crate) hooks_from: bool,
 }
 
 /// Common cloud-config sections that only cloud-init applies. They may appear because cloud-init
@@ -312,6 +322,7 @@ impl Document {
                 misplaced::check_units(entry.value, self, report);
             }
             "hooks" | "exec_watch" => {
+                self.listed.hooks = true;
                 let what = format!("coreos.{}", entry.written);
                 for item in entry.value.items(&what, report) {
                     let hook = hooks::parse(item, report);
@@ -319,12 +330,16 @@ impl Document {
                     self.hooks.get_or_insert_default().extend(hook);
                 }
             }
-            "hooks_from" => self.hooks_from = hooks_from::parse(entry, report),
+            "hooks_from" => {
+                self.listed.hooks_from = true;
+                self.hooks_from = hooks_from::parse(entry, report);
+            }
             "site" => {
                 self.site = hooks_from::parse_site(entry, report);
                 self.ignored.site |= self.site.is_none() && entry.value.value != Value::Null;
             }
             "announce" => {
+                self.listed.announcements = true;
                 let items = entry.value.items("coreos.announce", report);
                 let items = items
                     .iter()

@@ -14,24 +14,43 @@ pub(crate) struct Announcements<'a> {
     pub(crate) wanted: &'a [Announcement],
     /// The names of the services for which earlier runs of `etcd-cloudinit` set up an announcer.
     pub(crate) earlier: &'a BTreeSet<String>,
+    /// The names in `earlier` that stay, because another document has set them up.
+    pub(crate) kept: &'a BTreeSet<String>,
+}
+
+impl Announcements<'_> {
+    /// Lists the services whose announcers are removed.
+    pub(crate) fn list_removed(&self) -> impl Iterator<Item = &String> {
+        let is_wanted = |name: &String| self.wanted.iter().any(|item| item.name == *name);
+        let dropped = self.earlier.difference(self.kept);
+        dropped.filter(move |name| !is_wanted(name))
+    }
 }
 
 impl Plan {
     /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the
     /// items of `coreos.units`.
     pub(super) fn add_announcements(&mut self, announcements: &Announcements<'_>, units: &[Unit]) {
-        let Announcements { wanted, earlier } = announcements;
-        let is_wanted = |name: &String| wanted.iter().any(|item| item.name == *name);
-        for name in earlier.iter().filter(|name| !is_wanted(name)) {
+        let Announcements {
+            wanted,
+            earlier,
+            kept,
+        } = announcements;
+        for name in announcements.list_removed() {
             self.remove_announcer(name, units);
         }
 
         // Record the announcers' names, so that a later run can remove them. Do this between the
         // removals and the additions, so that an interrupted run leaves no unrecorded files.
         let path = String::from(ANNOUNCE_RECORD);
-        if !wanted.is_empty() {
-            let names: String = wanted.iter().map(|item| item.name.clone() + "\n").collect();
-            self.write(path, names, Notify::Nothing);
+        let mut names = Vec::from_iter(wanted.iter().map(|item| &item.name).chain(*kept));
+        if !kept.is_empty() {
+            // Sort the announcers of several documents, so that each document writes the same record.
+            names.sort();
+        }
+        if !names.is_empty() {
+            let lines: String = names.iter().map(|name| format!("{name}\n")).collect();
+            self.write(path, lines, Notify::Nothing);
         } else if !earlier.is_empty() {
             self.remove(path, Notify::Nothing);
         }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use oxetcd_base::yaml::report::{Position, Report};
-use oxetcd_hookfile::schema::opt_in::{OPT_IN_FILE, parse_opt_in};
+use oxetcd_hookfile::schema::opt_in::parse_opt_in;
 
 use super::step::{Notify, Plan, Step};
 use crate::check::{HookChanges, Verb};
 use crate::document::{Document, HooksFrom};
 use crate::hook_record::{self, HookFile};
-use crate::paths::{self, HOOK_DIRECTORY, HOOK_RECORD};
+use crate::paths::{self, HOOK_RECORD};
 
 const HOOKS_SERVICE: &str = "etcd-hooks.service";
 
@@ -19,8 +19,13 @@ const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change co
 
 impl Plan {
     /// Plans to write the cloud-config's hooks, and to remove the hooks that were deleted from it.
-    /// Also updates `HOOK_RECORD`, the file that lists the generated hooks.
-    pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
+    /// Also updates `HOOK_RECORD`, the file that lists the generated hooks. The `kept` hooks of other documents stay in it.
+    pub(super) fn add_hooks(
+        &mut self,
+        hooks: &HookChanges,
+        recorded: &BTreeMap<String, String>,
+        kept: &[HookFile],
+    ) {
         let notify = || Notify::Service(String::from(HOOKS_SERVICE));
         // Record both old and new hooks before touching their files, so that an interrupted run
         // leaves no generated file unrecorded.
@@ -33,7 +38,7 @@ impl Plan {
             }
         }
         if !before.is_empty() {
-            self.write_record(&before);
+            self.write_record(&before, kept);
         }
 
         for hook in &hooks.write {
@@ -46,12 +51,9 @@ impl Plan {
 
         // Finalize `HOOK_RECORD`, the list of generated hooks, only after their files are written
         // or removed. An interrupted run then leaves no generated file unlisted.
-        if !hooks.write.is_empty() {
-            if before != hooks.write {
-                self.write_record(&hooks.write);
-            }
-        } else if hooks.has_record {
-            self.remove(String::from(HOOK_RECORD), Notify::Nothing);
+        let is_listed_already = !before.is_empty() && before == hooks.write;
+        if !is_listed_already && (!hooks.write.is_empty() || hooks.has_record) {
+            self.write_record(&hooks.write, kept);
         }
 
         self.queue_hook_services(hooks);
@@ -67,7 +69,7 @@ impl Plan {
         read_file: &dyn Fn(&str) -> Option<String>,
         report: &mut Report,
     ) {
-        let path = format!("{HOOK_DIRECTORY}{OPT_IN_FILE}");
+        let path = paths::opt_in();
         let existing = read_file(&path);
         let is_generated = existing
             .as_ref()
@@ -111,10 +113,18 @@ impl Plan {
         }
     }
 
-    fn write_record(&mut self, hooks: &[HookFile]) {
-        let text = hook_record::to_text(hooks);
+    fn write_record(&mut self, own: &[HookFile], kept: &[HookFile]) {
         let path = String::from(HOOK_RECORD);
-        self.write(path, text, Notify::Nothing);
+        let mut hooks = [own, kept].concat();
+        if hooks.is_empty() {
+            return self.remove(path, Notify::Nothing);
+        }
+
+        // Sort the hooks of several documents, so that each document writes the same record.
+        if !kept.is_empty() {
+            hooks.sort_by(|first, second| first.name.cmp(&second.name));
+        }
+        self.write(path, hook_record::to_text(&hooks), Notify::Nothing);
     }
 
     /// Queues the `systemctl` commands that stop the units of removed hooks, and that start,
@@ -137,6 +147,12 @@ impl Plan {
     }
 }
 
+/// Returns the settings in the host's `hooks-from` file, if a document has written it.
+pub(crate) fn read_generated_opt_in(read_file: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+    let text = read_file(&paths::opt_in())?;
+    text.strip_prefix(OPT_IN_HEADER).map(String::from)
+}
+
 /// Keeps the host in the site of an earlier document, if this document's `site` is ignored.
 pub(crate) fn keep_site(
     document: &mut Document,
@@ -150,8 +166,7 @@ pub(crate) fn keep_site(
         return;
     }
 
-    let text = read_file(&format!("{HOOK_DIRECTORY}{OPT_IN_FILE}")).unwrap_or_default();
-    if text.starts_with(OPT_IN_HEADER)
+    if let Some(text) = read_generated_opt_in(read_file)
         && let Some(site) = parse_opt_in(&text).ok().and_then(|opt_in| opt_in.site)
     {
         let message = format!(

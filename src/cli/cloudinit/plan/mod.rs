@@ -16,17 +16,18 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) use announce::Announcements;
 pub(super) use credentials::to_digest;
 pub use environment::merge_environment;
-pub(super) use hooks::keep_site;
+pub(super) use hooks::{keep_site, read_generated_opt_in};
 pub use queue::{Changes, Remaining, remaining_commands};
 pub use step::{Command, Enable, File, Notify, Plan, Service, Step};
 
 use super::accounts::Accounts;
 use super::check::Checked;
+use super::hook_record::HookFile;
 use super::paths::HOOK_RECORD;
 
 /// Plans the files and commands that apply a validated document.
 pub fn plan(checked: &Checked, accounts: &Accounts) -> Plan {
-    plan_with(checked, None, accounts, &BTreeMap::new())
+    plan_with(checked, None, accounts, &BTreeMap::new(), &[])
 }
 
 /// Builds the plan that applies a validated document. If `announcements` is `None`, the host's
@@ -36,6 +37,7 @@ pub(super) fn plan_with(
     announcements: Option<&Announcements<'_>>,
     accounts: &Accounts,
     recorded_hooks: &BTreeMap<String, String>,
+    kept_hooks: &[HookFile],
 ) -> Plan {
     let mut plan = Plan::default();
     plan.steps
@@ -57,7 +59,7 @@ pub(super) fn plan_with(
     }
 
     if let Some(hooks) = &checked.hooks {
-        plan.add_hooks(hooks, recorded_hooks);
+        plan.add_hooks(hooks, recorded_hooks, kept_hooks);
     }
     if let Some(announcements) = announcements {
         plan.add_announcements(announcements, &checked.units);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use oxetcd_base::cluster::{Address, Member, peer_address};
+use oxetcd_base::cluster::{Address, Member, MemberId, peer_address};
 use oxetcd_replication::wal::{Founding, Identity, RealDisk, read_intact_log};
 use oxetcd_store::HistoryLimits;
 use oxetcd_system::host::Failure;
@@ -12,7 +12,10 @@ use super::local::load_store;
 
 /// A member whose data a start does not set aside.
 pub struct StoredMember {
+    pub id: MemberId,
     pub name: String,
+    /// The names of all members of its cluster.
+    pub names: Vec<String>,
     /// Whether it has founded its cluster, and is still the only member.
     pub is_alone: bool,
     /// Its own peer address; `None` if it was removed from its cluster.
@@ -51,7 +54,9 @@ pub fn find_stored_member(directory: &Path) -> Result<Option<StoredMember>, Fail
 
     let to_address = |member: &Member| peer_address(&member.peer_url).ok();
     Ok(Some(StoredMember {
+        id: identity.id,
         name: identity.name,
+        names: store.members().map(|member| member.name.clone()).collect(),
         is_alone,
         address: store.member(identity.id).and_then(to_address),
         peers: store.members().filter_map(to_address).collect(),

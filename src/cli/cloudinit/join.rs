@@ -2,11 +2,8 @@
 //!
 //! A join applies a cloud-config as usual, with two additions:
 //!
-//! - It refuses a cloud-config that would not take effect on this host, or would abandon its data or its services.
+//! - It refuses a cloud-config that would not take effect on this host.
 //! - It saves the cloud-config where `etcd-cloudinit.service` finds it at each boot.
-
-mod data;
-mod site;
 
 use std::fs;
 use std::path::Path;
@@ -18,9 +15,7 @@ use super::embedded;
 use super::form::{self, Form};
 use super::paths::DOCUMENT;
 use super::plan::Plan;
-use super::prepare::EtcdOptions;
-
-pub(super) use data::has_member;
+use super::prepare::{EtcdOptions, Outcome, Prepared};
 
 /// The units that must start at each boot.
 const BOOT_UNITS: [&str; 2] = ["etcd-cloudinit.service", PACKAGED_UNIT];
@@ -40,21 +35,25 @@ pub(super) enum Refusal {
     Masked(&'static str),
     #[error("{variable} in {file} would override the document; remove that line")]
     Overridden { variable: String, file: String },
-    #[error(transparent)]
-    Data(#[from] data::Conflict),
-    #[error(transparent)]
-    Site(#[from] site::Departure),
 }
 
-impl Refusal {
-    pub(super) fn is_unreadable_data(&self) -> bool {
-        matches!(self, Self::Data(data::Conflict::Unreadable { .. }))
-    }
+/// Checks that the prepared `user_data` would take effect on the host at `root`, and adds the steps that keep it.
+pub(super) fn add_steps(
+    root: &Path,
+    user_data: &[u8],
+    prepared: &mut Prepared,
+    report: &Report,
+) -> Result<(), Refusal> {
+    let Outcome::Plan(plan) = &mut prepared.outcome else {
+        return Err(Refusal::NoOptions);
+    };
+    check(root, &prepared.etcd_options, report)?;
+    keep_document(plan, user_data)
 }
 
 /// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
 /// the root of the host's file system.
-pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
+fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
     if wanted.is_empty() {
         return Err(Refusal::NoOptions);
     }
@@ -74,29 +73,21 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
     }
 
     let service = ServiceOptions::read(root);
-    let mut next = wanted.clone();
     for (variable, file) in &service.files {
         let value = &service.values[variable];
-        let from_document = next.insert(variable.clone(), value.clone());
-        if from_document.is_some_and(|wanted| wanted != *value) {
+        if wanted.get(variable).is_some_and(|wanted| wanted != value) {
             return Err(Refusal::Overridden {
                 variable: variable.clone(),
                 file: file.clone(),
             });
         }
     }
-
-    Ok(data::check(root, &service.values, &next)?)
-}
-
-/// Checks that `plan` leaves the host in the site whose services it runs.
-pub(super) fn check_site(root: &Path, plan: &Plan) -> Result<(), Refusal> {
-    Ok(site::check(root, plan)?)
+    Ok(())
 }
 
 /// Adds steps to `plan` that save the cloud-config from `user_data` on the host, so that every
 /// later boot applies it again.
-pub(super) fn keep_document(plan: &mut Plan, user_data: &[u8]) -> Result<(), Refusal> {
+fn keep_document(plan: &mut Plan, user_data: &[u8]) -> Result<(), Refusal> {
     let content = match embedded::extract(user_data) {
         Some(document) if document.has_rival => return Err(Refusal::TwoSections),
         Some(document) => document.content,

@@ -1,0 +1,195 @@
+"""The documents that `--from-file` and `--join` refuse, because they would break a working host. Needs root."""
+
+import json
+import shutil
+
+import pytest
+from fixture.packaged_root import DOCUMENT, DROP_IN, PackagedRoot, to_document
+from fixture.processes import run
+from fixture.sites import SiteFleet
+
+ADDRESSES = "addr: 192.0.2.7:4001, peer-addr: 192.0.2.7:7001"
+STORED_HOOKS = "var/lib/etcd-hooks/hooks-from.site.json"
+
+by_hand_and_by_join = pytest.mark.parametrize("flag", ["--from-file", "--join"])
+
+
+@pytest.fixture
+def empty(programs, processes):
+    return PackagedRoot(programs, processes, "a")
+
+
+@pytest.fixture
+def member(empty):
+    empty.start()
+    empty.ctl("set", "/k", "v")
+    return empty
+
+
+def make_secret(host):
+    return run(host.programs / "etcdctl", "secret", "new").strip()
+
+
+def make_token(host, secret):
+    host.write("secret", secret)
+    return run(host.programs / "etcdctl", "token", "new", "--role", "r", "--secret-file", host.root / "secret").strip()
+
+
+def make_certificate(host, name):
+    """Write the self-signed /etc/NAME.crt and its key, and return the options that name them."""
+    host.write(f"etc/{name}.crt", "")
+    files = ["-out", host.root / f"etc/{name}.crt", "-keyout", host.root / f"etc/{name}.key"]
+    run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=a", *files)
+    return f"cert-file: /etc/{name}.crt, key-file: /etc/{name}.key"
+
+
+def add_file(document, path, content, **settings):
+    return document + f"write_files: [{json.dumps({'path': path, 'content': content, **settings})}]\n"
+
+
+@by_hand_and_by_join
+def test_a_member_must_start_again(member, flag):
+    member.write("etc/machine-id", "0123456789abcdef0123456789abcdef\n")
+    member.join(to_document("name: a"))
+    make_certificate(member, "one")
+    make_certificate(member, "two")
+
+    for options, reason in [
+        ("snapshot-count: 5000", "set name: a"),
+        ("name: a, addr: 192.0.2.7", "would not start"),
+        ("name: a, cert-file: /etc/none.crt, key-file: /etc/one.key", "/etc/none.crt does not exist"),
+        ("name: a, cert-file: /etc/one.crt, key-file: /etc/two.key", "would not start again"),
+        ("name: a, tls: managed", "needs the fleet's secret"),
+        ("name: a, peers: [127.0.0.1:1]", "names another cluster"),
+        ("name: a, proxy: 'on', peers: [127.0.0.1:1]", "makes the host a worker"),
+        ("name: a, data-dir: /srv/etcd", "has another data-dir"),
+    ]:
+        assert reason in member.refuse(to_document(options), flag)
+
+    # The document of another host gets no advice to move this member's data away.
+    assert "mv " not in member.refuse(to_document("name: b, proxy: 'on', peers: [127.0.0.1:1]"), flag)
+    member.give(flag, to_document("name: a, snapshot-count: 5000"))
+
+
+def test_options_count_wherever_the_document_puts_them(member):
+    member.join(to_document("name: a"))
+    header = "#cloud-config\n"
+    drop_in = {"name": "etcd.service", "drop-ins": [{"name": "50-name.conf", "content": "[Service]\nEnvironment=ETCD_NAME=b\n"}]}
+
+    for document, reason in [
+        (add_file(header, "/etc/default/etcd", "ETCD_NAME=b\n"), "set name: a"),
+        (f"{header}coreos: {json.dumps({'units': [drop_in]})}\n", "set name: a"),
+        (add_file(header, "/etc/etcd/etcd.conf", "addr = 4001\n"), "would not start again: /etc/etcd/etcd.conf"),
+    ]:
+        assert reason in member.refuse(document, "--from-file")
+    member.give("--from-file", add_file(header, "/etc/default/etcd", "ETCD_CORS=*\n"))
+
+
+def test_the_service_must_be_able_to_read_its_key(member):
+    member.write("etc/passwd", "root:x:0:0::/root:\netcd:x:232:232::/var/lib/etcd:\n")
+    member.join(to_document("name: a"))
+    document = to_document(f"name: a, {make_certificate(member, 'one')}")
+    assert "the user etcd cannot read /etc/one.key" in member.refuse(document, "--from-file")
+
+    key = (member.root / "etc/one.key").read_text()
+    member.give("--from-file", add_file(document, "/etc/one.key", key, permissions="0600", owner="etcd"))
+
+
+def test_a_new_host_name_must_not_rename_the_member_at_the_next_boot(member):
+    member.write("etc/hostname", "a\n")
+    renaming = "#cloud-config\nhostname: b\n"
+    member.join(to_document("name: $hostname"))
+    assert "the next boot would name the member a b" in member.refuse(renaming, "--from-file")
+
+    member.join(to_document("name: a"))
+    member.give("--from-file", renaming)
+
+
+@by_hand_and_by_join
+def test_a_member_follows_its_copied_data(member, flag):
+    member.join(to_document("name: a"))
+    shutil.copytree(member.root / "var/lib/etcd", member.root / "srv/etcd")
+    member.give(flag, to_document("name: a, data-dir: /srv/etcd"))
+
+
+@by_hand_and_by_join
+def test_protection_and_addresses_end_only_by_a_stated_value(member, flag):
+    certificate = make_certificate(member, "one")
+    managed = f"tls: managed, secret: '{make_secret(member)}'"
+
+    for before, omitted, stated, loss in [
+        (ADDRESSES, "addr: 192.0.2.7:4001", "addr: 192.0.2.7:4001, peer-addr: 127.0.0.1:7001", "its address 192.0.2.7:7001"),
+        ("addr: 192.0.2.7:4001", "", "addr: 127.0.0.1:4001", "its address 192.0.2.7:4001"),
+        (f"{certificate}, ca-file: /etc/one.crt", certificate, f"{certificate}, ca-file: ''", "clients' certificates"),
+        (certificate, "", "cert-file: ''", "TLS on its client port"),
+        (certificate, "", managed, "TLS on its client port"),
+        (managed, "", "tls: off", "managed TLS"),
+    ]:
+        member.give(flag, to_document(f"name: a, {before}"))
+        assert loss in member.refuse(to_document(f"name: a, {omitted}"), flag)
+        member.give(flag, to_document(f"name: a, {stated}"))
+
+
+@by_hand_and_by_join
+def test_a_member_keeps_a_secret_that_its_fleet_knows(member, flag):
+    old, new = make_secret(member), make_secret(member)
+
+    def to_managed(*secrets):
+        return to_document(f"name: a, tls: managed, secret: {json.dumps(secrets)}")
+
+    member.join(to_managed(old))
+    assert "another secret" in member.refuse(to_managed(new), flag)
+    for secrets in [old, new], [new, old], [new]:
+        member.give(flag, to_managed(*secrets))
+
+
+@by_hand_and_by_join
+def test_a_worker_stays_one(empty, flag, programs, processes):
+    other = PackagedRoot(programs, processes, "b")
+    other.start()
+    empty.start("-proxy", "on", "-peers", other.peer)
+    empty.join(to_document(f"name: a, proxy: 'on', peers: [{other.peer}]"))
+    assert "whose worker it is" in empty.refuse(to_document("name: a"), flag)
+    assert "would not start" in empty.refuse(to_document("name: a, proxy: 'on', peers: [a]"), flag)
+    empty.give(flag, to_document("name: a, proxy: 'off'"))
+
+
+def test_a_boot_and_an_empty_host_refuse_nothing(member, programs, processes):
+    member.join(to_document(f"name: a, {ADDRESSES}"))
+    member.write(DOCUMENT, to_document("name: b"))
+    credentials = f"CREDENTIALS_DIRECTORY={member.root}/etc/credstore"
+    run("env", credentials, programs / "etcd-cloudinit", "--from-systemd-credentials", "--root", member.root)
+    assert "ETCD_NAME=b" in (member.root / DROP_IN).read_text()
+
+    PackagedRoot(programs, processes, "b").give("--from-file", to_document("name: b, addr: 192.0.2.7"))
+
+
+def test_a_host_with_services_keeps_its_name_and_its_fleet(empty, programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    site.write_service("web", {"/srv/web.conf": "one\n"})
+    site.apply()
+    own, foreign = (make_token(empty, make_secret(empty)) for _ in range(2))
+
+    def to_worker(name="w1", peer="192.0.2.1:4001", token=own):
+        return to_document(f"name: {name}, proxy: 'on', peers: [{peer}], join-token: '{token}'") + "  site: production\n"
+
+    # A host without services takes any name.
+    empty.join(to_worker("w0"))
+    empty.join(to_worker())
+    (empty.root / STORED_HOOKS).parent.mkdir(parents=True)
+    shutil.copy(host.root / STORED_HOOKS, empty.root / STORED_HOOKS)
+
+    for flag in "--from-file", "--join":
+        assert "as w1 and runs web there, but the document names it w2" in empty.refuse(to_worker("w2"), flag)
+        assert "another fleet" in empty.refuse(to_worker(peer="192.0.2.9:4001", token=foreign), flag)
+        assert "the site staging" in empty.refuse(to_worker().replace("production", "staging"), flag)
+
+    # The members may move, the secret may be replaced, and a second document keeps the site.
+    empty.join(to_worker(peer="192.0.2.9:4001"))
+    empty.join(to_worker(peer="192.0.2.9:4001", token=foreign))
+    empty.give("--from-file", "#cloud-config\ncoreos: {hooks-from: [/hooks/web]}\n")
+    assert "production" in (empty.root / "etc/etcd/hooks.d/hooks-from").read_text()
+
+    empty.give("--from-file", to_worker("w2", token=foreign), "--change-site")

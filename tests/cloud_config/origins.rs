@@ -238,13 +238,38 @@ fn an_item_without_an_origin_is_the_boots_only_if_the_kept_document_names_it() {
     }
 }
 
+/// The packages make this run when they are upgraded.
+#[test]
+fn an_empty_document_records_the_origins_before_the_kept_one_is_edited() {
+    let host = new_host();
+    join(&host, &to_sections("first"));
+    fs::remove_file(host.path(ORIGINS)).expect("a record");
+
+    run(&host, &["--from-file", "/dev/null"]);
+    assert_eq!(list_items(&host), FIRST);
+    apply(&host, KEPT, OPTIONS);
+    assert_eq!(list_items(&host), [""; 0]);
+}
+
+#[test]
+fn a_section_without_a_value_replaces_nothing() {
+    let host = new_host();
+    apply(
+        &host,
+        "/tmp/a",
+        &format!("{}, site: first", to_hook("first")),
+    );
+    apply(&host, "/tmp/b", "hooks: , site: ");
+    assert_eq!(list_items(&host), ["hook first", "site first"]);
+}
+
 #[test]
 fn a_dropped_option_is_named_and_a_dry_run_records_nothing() {
     let host = new_host();
     write(&host, "/var/lib/etcd/lock", "");
     apply(&host, "/tmp/a", "etcd: {name: alpha, cors: '*'}");
     let said = apply(&host, "/tmp/a", OPTIONS);
-    assert!(said.contains("the option ETCD_CORS is removed"), "{said}");
+    assert!(said.contains("the option cors is removed"), "{said}");
 
     write(&host, "/tmp/b", &to_document(&to_sections("first")));
     let before = host.manifest();

@@ -4,7 +4,7 @@ import json
 import shutil
 
 import pytest
-from fixture.packaged_root import DOCUMENT, DROP_IN, PackagedRoot, to_document
+from fixture.packaged_root import DOCUMENT, DROP_IN, PackagedRoot, embed, to_document
 from fixture.processes import run
 from fixture.sites import SiteFleet
 
@@ -56,6 +56,8 @@ def test_a_member_must_start_again(member, flag):
 
     for options, reason in [
         ("snapshot-count: 5000", "set name: a"),
+        ("name: a, secret: '@SECRET@'", "would not start"),
+        ("name: a, addr: 127.0.0.1:4001, peer-addr: 127.0.0.1:4001", "would not start"),
         ("name: a, addr: 192.0.2.7", "would not start"),
         ("name: a, cert-file: /etc/none.crt, key-file: /etc/one.key", "/etc/none.crt does not exist"),
         ("name: a, cert-file: /etc/one.crt, key-file: /etc/two.key", "would not start again"),
@@ -80,6 +82,7 @@ def test_options_count_wherever_the_document_puts_them(member):
         (add_file(header, "/etc/default/etcd", "ETCD_NAME=b\n"), "set name: a"),
         (f"{header}coreos: {json.dumps({'units': [drop_in]})}\n", "set name: a"),
         (add_file(header, "/etc/etcd/etcd.conf", "addr = 4001\n"), "would not start again: /etc/etcd/etcd.conf"),
+        (add_file(header, "/etc/credstore/etcd.peer-secret", "short\n", permissions="0600"), "etcd.peer-secret"),
     ]:
         assert reason in member.refuse(document, "--from-file")
     member.give("--from-file", add_file(header, "/etc/default/etcd", "ETCD_CORS=*\n"))
@@ -99,10 +102,34 @@ def test_a_new_host_name_must_not_rename_the_member_at_the_next_boot(member):
     member.write("etc/hostname", "a\n")
     renaming = "#cloud-config\nhostname: b\n"
     member.join(to_document("name: $hostname"))
-    assert "the next boot would name the member a b" in member.refuse(renaming, "--from-file")
+    for document in renaming, add_file("#cloud-config\n", "/etc/hostname", "b\n"):
+        message = member.refuse(document, "--from-file")
+        assert "at the next boot" in message and "set name: a" in message
 
     member.join(to_document("name: a"))
     member.give("--from-file", renaming)
+
+
+def test_a_document_that_replaces_the_kept_one_must_last_through_a_boot(member):
+    options = f"name: a, tls: managed, secret: '{make_secret(member)}'"
+    member.join(to_document(options))
+
+    only_a_hook = "#cloud-config\ncoreos: {hooks: [{name: h, key: /k, command: 'true'}]}\n"
+    assert "at the next boot, this host would lose managed TLS" in member.refuse(embed(only_a_hook), "--from-file")
+    renaming = embed(to_document(options.replace("name: a", "name: b")))
+    assert "set name: a" in member.give("--from-file", renaming, "--sections", "write_files", status=1)
+
+    member.give("--from-file", embed(to_document(f"{options}, snapshot-count: 5000")))
+
+
+def test_a_drop_in_may_provide_the_files(member):
+    member.write("etc/passwd", "root:x:0:0::/root:\netcd:x:232:232::/var/lib/etcd:\n")
+    member.join(to_document("name: a"))
+    certificate = make_certificate(member, "one")
+
+    for line, key in ("User=root", "/etc/one.key"), ("LoadCredential=k:/etc/one.key", "/run/credentials/etcd.service/k"):
+        unit = {"name": "etcd.service", "drop-ins": [{"name": "50-own.conf", "content": f"[Service]\n{line}\n"}]}
+        member.give("--from-file", to_document(f"name: a, {certificate.replace('/etc/one.key', key)}") + f"  units: [{json.dumps(unit)}]\n")
 
 
 @by_hand_and_by_join
@@ -120,11 +147,14 @@ def test_protection_and_addresses_end_only_by_a_stated_value(member, flag):
     for before, omitted, stated, loss in [
         (ADDRESSES, "addr: 192.0.2.7:4001", "addr: 192.0.2.7:4001, peer-addr: 127.0.0.1:7001", "its address 192.0.2.7:7001"),
         ("addr: 192.0.2.7:4001", "", "addr: 127.0.0.1:4001", "its address 192.0.2.7:4001"),
+        ("v3-addr: 192.0.2.7:2379", "", "v3-addr: 'off'", "leaves out v3-addr"),
+        (f"{ADDRESSES}, bind-addr: 192.0.2.7", ADDRESSES, f"{ADDRESSES}, bind-addr: 0.0.0.0", "leaves out bind-addr"),
         (f"{certificate}, ca-file: /etc/one.crt", certificate, f"{certificate}, ca-file: ''", "clients' certificates"),
         (certificate, "", "cert-file: ''", "TLS on its client port"),
         (certificate, "", managed, "TLS on its client port"),
         (managed, "", "tls: off", "managed TLS"),
     ]:
+        (member.root / DROP_IN).unlink(missing_ok=True)
         member.give(flag, to_document(f"name: a, {before}"))
         assert loss in member.refuse(to_document(f"name: a, {omitted}"), flag)
         member.give(flag, to_document(f"name: a, {stated}"))
@@ -137,7 +167,8 @@ def test_a_member_keeps_a_secret_that_its_fleet_knows(member, flag):
     def to_managed(*secrets):
         return to_document(f"name: a, tls: managed, secret: {json.dumps(secrets)}")
 
-    member.join(to_managed(old))
+    member.write("var/lib/cloud/instance/user-data.txt", to_managed(old))
+    run(member.programs / "etcd-cloudinit", "--from-cloud-init", "--root", member.root)
     assert "another secret" in member.refuse(to_managed(new), flag)
     for secrets in [old, new], [new, old], [new]:
         member.give(flag, to_managed(*secrets))
@@ -149,8 +180,12 @@ def test_a_worker_stays_one(empty, flag, programs, processes):
     other.start()
     empty.start("-proxy", "on", "-peers", other.peer)
     empty.join(to_document(f"name: a, proxy: 'on', peers: [{other.peer}]"))
-    assert "whose worker it is" in empty.refuse(to_document("name: a"), flag)
+    for options in "name: a", f"name: a, peers: [{other.peer}]":
+        assert "whose worker it is" in empty.refuse(to_document(options), flag)
     assert "would not start" in empty.refuse(to_document("name: a, proxy: 'on', peers: [a]"), flag)
+
+    # A peer address shows that the host is meant to become a member.
+    empty.give(flag, to_document(f"name: a, peers: [{other.peer}], peer-addr: {empty.peer}"), "--dry-run")
     empty.give(flag, to_document("name: a, proxy: 'off'"))
 
 

@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use oxetcd_base::util::redact;
 use oxetcd_base::yaml::report::Report;
 
-use super::addresses::Kind;
+use super::addresses::{Addresses, Kind};
 use super::document::Sections;
+use super::embedded;
 use super::existing_files::Existing;
-use super::merge::{HostState, NAME};
+use super::merge::HostState;
 use super::origins::{Item, Origin, Origins};
 use super::paths::{self, DOCUMENT, USER_DATA_COPY};
+use super::plan::to_digest;
 use super::prepare::{Context, Prepared, prepare_with};
 use super::sources::Source;
 
@@ -27,48 +29,60 @@ const PLACES: [&str; 6] = [
     "/var/lib/cloud/instance/user-data.txt",
 ];
 
-/// The document that a host has kept for its boots. It is empty if the host has none.
-pub(super) struct BootDocument(Vec<u8>);
+/// The document that a host has kept for its boots.
+pub(super) struct BootDocument {
+    /// The content, which is empty if the host has no document, and `None` if it cannot be read.
+    bytes: Option<Vec<u8>>,
+}
 
 impl BootDocument {
     pub(super) fn read(root: &Path) -> Self {
-        let bytes = list_places(root).find_map(|path| fs::read(path).ok());
-        Self(bytes.unwrap_or_default())
+        for path in list_places(root) {
+            match fs::read(path) {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                result => return Self { bytes: result.ok() },
+            }
+        }
+        let bytes = Some(Vec::new());
+        Self { bytes }
     }
 
-    /// Lists the items that the document names. Returns `None` if it is not valid.
+    /// Returns whether the host may have a document with a `coreos` section.
+    pub(super) fn is_present(&self) -> bool {
+        self.bytes.as_deref().is_none_or(embedded::has_section)
+    }
+
+    /// Lists the items that the document names. Returns `None` if it cannot be read, or is not valid.
     pub(super) fn list_items(&self, host: &HostState) -> Option<BTreeSet<Item>> {
-        self.prepare(host).map(|prepared| prepared.items)
-    }
-
-    /// Returns the name that the document gives etcd once the host is named `hostname`, if that differs from today's.
-    pub(super) fn find_new_name(&self, host: &HostState, hostname: &str) -> Option<String> {
-        let find_name = |host: &HostState| self.prepare(host)?.etcd_options.remove(NAME);
-        let renamed = HostState {
-            hostname: Some(hostname.to_owned()),
-            ..host.clone()
-        };
-
-        let name = find_name(&renamed)?;
-        (name != find_name(host)?).then_some(name)
-    }
-
-    /// Reads the section that the boot applies. The addresses are examples, because this run may not know the real ones.
-    fn prepare(&self, host: &HostState) -> Option<Prepared> {
-        let mut context = Context {
-            sections: Sections::from_names(["coreos"]).ok()?,
-            host: host.clone(),
-            ..Context::default()
-        };
+        // Use example addresses, because this run may not know the real ones.
+        let mut addresses = Addresses::default();
         for kind in Kind::ALL {
-            context.addresses.set_example(kind);
+            addresses.set_example(kind);
         }
 
+        let prepared = self.prepare(host.clone(), addresses, &Origins::default(), &|_| None)?;
+        Some(prepared.items)
+    }
+
+    /// Prepares the document as the packaged unit does. Returns `None` if it cannot be read, or is not valid.
+    pub(super) fn prepare(
+        &self,
+        host: HostState,
+        addresses: Addresses,
+        origins: &Origins,
+        read_file: &dyn Fn(&str) -> Option<String>,
+    ) -> Option<Prepared> {
+        let context = Context {
+            sections: Sections::from_names(["coreos"]).ok()?,
+            host,
+            addresses,
+            ..Context::default()
+        };
         prepare_with(
-            &self.0,
+            self.bytes.as_ref()?,
             &context,
-            &Origins::default(),
-            &|_| None,
+            origins,
+            read_file,
             &|_| Existing::Missing,
             &mut Report::default(),
         )
@@ -84,11 +98,11 @@ pub(super) fn find_origin(source: &Source, root: &Path) -> Origin {
             let path = std::path::absolute(name).unwrap_or_else(|_| name.into());
             Origin::Argument(paths::clean(&path.to_string_lossy()))
         }
-        Source::Url(url) => {
-            // Leave out the query, which often is a signature that changes with each download.
-            let address = url.split('?').next().unwrap_or(url);
-            Origin::Argument(redact::message(address).to_string())
-        }
+        Source::Url(url) => Origin::Argument(match url.split_once('?') {
+            // Notes print the origin, so replace the query, which often is a signature, by the start of its digest.
+            Some((address, query)) => format!("{address}?{}", &to_digest(query)[..8]),
+            None => url.clone(),
+        }),
         Source::CloudInit | Source::Credentials | Source::ConfigDrive(_) | Source::ProcCmdline => {
             Origin::Boot
         }

@@ -26,7 +26,7 @@ use super::interfaces;
 use super::join;
 use super::merge::HostState;
 use super::origins::{Origin, Origins, report_removal};
-use super::paths::{DOCUMENT, ENVIRONMENT, ORIGIN_RECORD};
+use super::paths::{ENVIRONMENT, ORIGIN_RECORD};
 use super::plan::{Plan, Step};
 use super::prepare::{Context, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
@@ -364,11 +364,10 @@ impl Options {
         }
 
         let read_file = |path: &str| host.text(path);
-        let boot_document = BootDocument::read(&self.root);
         let origins = Origins::new(
             self.origin(),
             &read_file(ORIGIN_RECORD).unwrap_or_default(),
-            boot_document.list_items(&context.host),
+            BootDocument::read(&self.root).list_items(&context.host),
         );
         let prepared = prepare_with(
             bytes,
@@ -389,22 +388,26 @@ impl Options {
             return Ok(self.refuse(&[refusal]));
         }
 
-        if let Outcome::Plan(plan) = &prepared.outcome {
-            let losses = self.list_losses(host, &context.host, &boot_document, plan);
+        if let Outcome::Plan(plan) = &prepared.outcome
+            && self.is_attended(host)
+        {
+            let losses = self.list_losses(host, loaded, &context.host, &origins, plan);
             if !losses.is_empty() {
                 return Ok(self.refuse(&losses));
             }
+        }
 
-            for name in comparison::list_dropped_options(&self.root, &prepared.etcd_options) {
-                report_removal(&format_args!("the option {name}"), &mut prepared.decisions);
-            }
-            printed.print_once(prepared.decisions.to_text(&loaded.name));
+        for name in comparison::list_dropped_options(&self.root, &prepared.etcd_options) {
+            report_removal(&format_args!("the option {name}"), &mut prepared.decisions);
+        }
+        printed.print_once(prepared.decisions.to_text(&loaded.name));
 
-            // Save the origins first, because they may follow from a kept document that this run replaces.
-            save_origins(host, &prepared, printed);
-            if self.is_join {
-                return Ok(self.join(host, plan));
-            }
+        // Save the origins first, because they may follow from a kept document that this run replaces.
+        save_origins(host, &prepared, printed);
+        if let Outcome::Plan(plan) = &prepared.outcome
+            && self.is_join
+        {
+            return Ok(self.join(host, plan));
         }
 
         if let Outcome::Plan(plan) = &mut prepared.outcome
@@ -443,40 +446,41 @@ impl Options {
         boot_document::find_origin(&self.source, &self.root)
     }
 
-    /// Lists what the host would lose through `plan`. A boot accepts all of it, because nobody could answer a refusal.
+    /// Returns whether somebody is there to answer a refusal, which is not so at boot.
+    fn is_attended(&self, host: &Host<'_>) -> bool {
+        let has_argument = matches!(self.source, Source::File(_) | Source::Url(_));
+        let is_by_hand = has_argument || host.has_terminal();
+        self.is_join || is_by_hand && !host.is_part_of_boot()
+    }
+
+    /// Lists what the host would lose through `plan`.
     fn list_losses(
         &self,
         host: &Host<'_>,
+        loaded: &Loaded,
         state: &HostState,
-        boot_document: &BootDocument,
+        origins: &Origins,
         plan: &Plan,
     ) -> Vec<Loss> {
-        let has_argument = matches!(self.source, Source::File(_) | Source::Url(_));
-        let is_attended = self.is_join || has_argument && !host.is_part_of_boot();
-        if !is_attended {
-            return Vec::new();
-        }
-
-        let mut name_at_boot = None;
         let mut losses = Vec::new();
-        let keeps_boot_document = !plan.steps.iter().any(|step| step.writes(DOCUMENT));
         for step in &plan.steps {
-            if let Step::Hostname(name) = step
-                && keeps_boot_document
-            {
-                name_at_boot = boot_document.find_new_name(state, name);
-            } else if let Step::Keys(holder) = step {
+            if let Step::Keys(holder) = step {
                 losses.extend(host.find_lockout(holder).map(Loss::Account));
             }
         }
 
+        // The packaged unit always detects the addresses.
+        let (log, report) = (&mut String::new(), &mut Report::default());
+        let boot_addresses =
+            host_addresses::choose(host, &self.root, loaded, &interfaces::list(), log, report);
         let comparison = Comparison {
             root: &self.root,
-            accounts: &state.accounts,
+            host: state,
+            boot_addresses,
+            origins,
             plan,
             is_join: self.is_join,
             may_change_site: self.may_change_site,
-            name_at_boot,
         };
         losses.extend(comparison.list_losses());
 

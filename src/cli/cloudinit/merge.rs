@@ -25,6 +25,18 @@ pub struct HostState {
     pub hooks: HostHooks,
 }
 
+impl HostState {
+    /// Returns the value in a file such as `/etc/hostname` or `/etc/machine-id`.
+    pub(crate) fn parse_line(text: &str) -> Option<String> {
+        // Skip comments and blank lines, which hostname(5) allows.
+        let line = text
+            .lines()
+            .map(str::trim)
+            .find(|line| !line.is_empty() && !line.starts_with('#'))?;
+        (line != "uninitialized").then(|| String::from(line))
+    }
+}
+
 /// The settings that a cloud provider supplies alongside a cloud-config document, for example on a
 /// config drive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

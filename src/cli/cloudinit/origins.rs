@@ -161,10 +161,10 @@ fn explain(origin: Option<&Origin>) -> String {
             "it belongs to the document that this host boots with; to remove it, edit that document and give it to --join",
         ),
         Some(Origin::Argument(argument)) => format!(
-            "it was given by hand in {argument}; to remove it, edit that document and apply it again"
+            "it was given by hand in {argument}; to remove it, edit that document and give it to --from-file again"
         ),
         None => String::from(
-            "it may have been given by hand; to remove it, apply a document without it with --from-file",
+            "it may have been given by hand; to remove it, give --from-file a new document without it",
         ),
     }
 }

@@ -10,6 +10,9 @@ pub(super) use oxetcd_client::clean_key as clean;
 /// The file to which the host's addresses are exported for other programs.
 pub const ENVIRONMENT: &str = "/etc/environment";
 
+/// The file with the host's name.
+pub(super) const HOSTNAME: &str = "/etc/hostname";
+
 /// The static host name table, written for `manage_etc_hosts`.
 pub const HOSTS: &str = "/etc/hosts";
 

@@ -123,12 +123,22 @@ pub(super) fn prepare_with(
             document
         }
         Form::Empty if context.metadata == Metadata::default() => {
+            // Record the origins all the same, so that an upgrade of the package can do that without a change.
+            let hooks = &context.host.hooks;
+            let kept = kept_items::find(
+                &mut Document::default(),
+                None,
+                hooks,
+                origins,
+                read_file,
+                report,
+            );
             return Some(Prepared {
                 outcome: Outcome::Nothing,
                 etcd_options: EtcdOptions::new(),
                 foreign_files: Vec::new(),
                 items: BTreeSet::new(),
-                origin_record: None,
+                origin_record: kept.record,
                 decisions: Report::default(),
                 appends_to_environment: false,
             });

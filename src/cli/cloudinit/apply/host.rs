@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -98,6 +98,11 @@ impl<'o> Host<'o> {
         self.mode == Mode::Dry && !nix::unistd::geteuid().is_root()
     }
 
+    /// Returns whether this program reads from a terminal of the running host.
+    pub(crate) fn has_terminal(&self) -> bool {
+        self.is_running && io::stdin().is_terminal()
+    }
+
     /// Returns whether a unit has started this program while the host boots.
     pub(crate) fn is_part_of_boot(&self) -> bool {
         self.is_running && std::env::var_os("INVOCATION_ID").is_some() && systemd::is_booting()
@@ -110,15 +115,7 @@ impl<'o> Host<'o> {
 
     /// Reads the machine ID, host name, accounts and hooks of the host.
     pub fn state(&self) -> HostState {
-        let line = |path: &str| {
-            let text = self.text(path)?;
-            // Skip comments and blank lines, which hostname(5) allows.
-            let line = text
-                .lines()
-                .map(str::trim)
-                .find(|line| !line.is_empty() && !line.starts_with('#'))?;
-            (line != "uninitialized").then(|| String::from(line))
-        };
+        let line = |path: &str| HostState::parse_line(&self.text(path)?);
         let kernel = || {
             if self.is_running {
                 line("/proc/sys/kernel/hostname")

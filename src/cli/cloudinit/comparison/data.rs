@@ -20,7 +20,7 @@ use crate::paths;
 use crate::prepare::EtcdOptions;
 
 /// The options by which a host finds its cluster.
-pub(super) const CLUSTER_OPTIONS: [&str; 4] = [
+const CLUSTER_OPTIONS: [&str; 4] = [
     "ETCD_DISCOVERY",
     "ETCD_INITIAL_CLUSTER",
     "ETCD_PEERS",
@@ -59,18 +59,9 @@ pub(crate) enum Conflict {
          start. Check that this is the host that you mean; if it is, set name: {stored}"
     )]
     Renamed { stored: String, wanted: String },
-    #[error(
-        "with the new host name, the next boot would name the member {stored} {wanted}, and etcd would not start. First \
-         set name: {stored} in the document that this host boots with"
-    )]
-    RenamedAtBoot { stored: String, wanted: String },
 }
 
 impl Conflict {
-    pub(super) fn is_rename(&self) -> bool {
-        matches!(self, Self::Renamed { .. } | Self::RenamedAtBoot { .. })
-    }
-
     /// Returns whether the host is known to have a member's data.
     pub(super) fn is_about_member(&self) -> bool {
         !matches!(self, Self::Unreadable { .. } | Self::ForeignData { .. })
@@ -130,21 +121,22 @@ impl Comparison<'_> {
             (Ok(old), Ok(new)) => old.peer.advertised == new.peer.advertised,
             _ => false,
         };
-        let is_refused = |name: &&str| {
+        let can_take = |name: &str| {
             let is_free = member.names.iter().all(|other| other != name);
-            *name != member.name && !(next.is_etcd3() && has_same_address && is_free)
+            name == member.name || next.is_etcd3() && has_same_address && is_free
+        };
+        let Some(name) = next.fixed_name().filter(|name| !can_take(name)) else {
+            return Ok(());
         };
 
+        let is_default = self.host.machine_id.as_deref() == Some(name);
+        let wanted = if is_default {
+            String::from("after the machine id, which is the default without `name`")
+        } else {
+            name.to_owned()
+        };
         let stored = member.name.clone();
-        if let Some(wanted) = next.fixed_name().filter(is_refused) {
-            let wanted = wanted.to_owned();
-            return Err(Conflict::Renamed { stored, wanted });
-        }
-        if let Some(wanted) = self.name_at_boot.as_deref().filter(is_refused) {
-            let wanted = wanted.to_owned();
-            return Err(Conflict::RenamedAtBoot { stored, wanted });
-        }
-        Ok(())
+        Err(Conflict::Renamed { stored, wanted })
     }
 
     /// Returns the reason why the `next` setup would abandon the member's data, such as "has another data-dir".

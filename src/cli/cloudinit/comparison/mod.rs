@@ -6,6 +6,7 @@
 //! [`preview`] shows the host's files after the plan, and [`setup`] reads from those how etcd would start. Each of the
 //! other modules finds one kind of loss.
 
+mod boot;
 mod data;
 mod omission;
 mod preview;
@@ -17,8 +18,10 @@ mod start;
 use std::io;
 use std::path::Path;
 
-use super::accounts::Accounts;
-use super::paths::{self, DOCUMENT};
+use super::addresses::Addresses;
+use super::boot_document::BootDocument;
+use super::merge::HostState;
+use super::origins::Origins;
 use super::plan::Plan;
 use data::has_started;
 use preview::Preview;
@@ -46,6 +49,10 @@ pub(super) enum Loss {
     Site(#[from] site::Departure),
     #[error("{0}")]
     Account(String),
+    #[error("at the next boot, {0}")]
+    AtBoot(Box<Self>),
+    #[error("the document that this host boots with would be refused, and etcd would not start")]
+    InvalidBootDocument,
     #[error("cannot compare the document with this host: {0}")]
     Unchecked(io::Error),
 }
@@ -53,13 +60,14 @@ pub(super) enum Loss {
 /// A plan, and the host on which it would be applied.
 pub(super) struct Comparison<'a> {
     pub(super) root: &'a Path,
-    pub(super) accounts: &'a Accounts,
+    pub(super) host: &'a HostState,
+    /// The addresses that a boot would find.
+    pub(super) boot_addresses: Addresses,
+    pub(super) origins: &'a Origins,
     pub(super) plan: &'a Plan,
     /// Whether the host must end up in the cluster that the document names.
     pub(super) is_join: bool,
     pub(super) may_change_site: bool,
-    /// The name that etcd gets at the next boot, if the plan changes it through the host name.
-    pub(super) name_at_boot: Option<String>,
 }
 
 impl Loss {
@@ -70,37 +78,53 @@ impl Loss {
 
 impl Comparison<'_> {
     pub(super) fn list_losses(&self) -> Vec<Loss> {
-        self.compare()
+        self.compare_now_and_at_boot()
             .unwrap_or_else(|error| vec![Loss::Unchecked(error)])
     }
 
-    fn compare(&self) -> io::Result<Vec<Loss>> {
-        let preview = Preview::new(self.root)?;
-        let present = Setup::read(&preview, self.root);
-        let known_obstacles = start::list_obstacles(&present, &preview, self.root);
+    fn compare_now_and_at_boot(&self) -> io::Result<Vec<Loss>> {
+        let losses = self.compare(&Preview::new(self.root)?, |preview| {
+            preview.apply(self.plan)
+        })?;
+        if !losses.is_empty() || !self.changes_boot() {
+            return Ok(losses);
+        }
 
-        preview.apply(self.plan)?;
-        let next = Setup::read(&preview, self.root);
-        let new_name = self.name_at_boot.as_deref().or(next.fixed_name());
+        let at_boot = self.compare_boots()?.into_iter();
+        Ok(at_boot.map(|loss| Loss::AtBoot(Box::new(loss))).collect())
+    }
+
+    /// Lists what the host loses when `change` turns `preview` from its present state into the next one.
+    fn compare(
+        &self,
+        preview: &Preview,
+        change: impl FnOnce(&Preview) -> io::Result<()>,
+    ) -> io::Result<Vec<Loss>> {
+        let present = Setup::read(preview, self.root);
+        let known_obstacles = self.list_obstacles(&present, &present, preview);
+
+        change(preview)?;
+        let next = Setup::read(preview, self.root);
 
         let mut losses = Vec::new();
-        let changes_etcd = present != next || self.name_at_boot.is_some();
-        if changes_etcd || self.is_join {
+        if present != next || self.is_join {
             // Only a new obstacle counts, because the service may get more than this process can see.
-            let mut obstacles = start::list_obstacles(&next, &preview, self.root);
+            let mut obstacles = self.list_obstacles(&present, &next, preview);
             obstacles.retain(|obstacle| !known_obstacles.contains(obstacle));
-            obstacles.extend(self.list_private_files(&present, &next));
             losses = self.list_losses_of_etcd(&present, &next, obstacles);
         }
 
+        // `--change-site` cannot rename a member, so do not offer it for that.
+        let is_member_renamed = matches!(
+            losses.first(),
+            Some(Loss::Data(data::Conflict::Renamed { .. }))
+        );
         if !self.may_change_site
+            && !is_member_renamed
             && let Some(membership) = site::Membership::read(self.root)
         {
-            let departure = membership.find_departure(&present, &next, preview.root(), new_name);
-
-            // `--change-site` cannot rename a member, so do not offer it for that.
-            let is_member_renamed = losses.iter().any(is_rename);
-            losses.extend(departure.filter(|_| !is_member_renamed).map(Loss::Site));
+            let departure = membership.find_departure(&present, &next, preview.root());
+            losses.extend(departure.map(Loss::Site));
         }
         Ok(losses)
     }
@@ -114,6 +138,12 @@ impl Comparison<'_> {
         let mut losses = Vec::new();
         let has_data = match self.check_data(present, next) {
             Ok(has_data) => has_data,
+            // Do not advise moving the data away for options that are not even valid.
+            Err(data::Conflict::WouldLose { .. })
+                if next.config.is_err() && !obstacles.is_empty() =>
+            {
+                true
+            }
             Err(conflict) => {
                 let has_data = conflict.is_about_member();
                 losses.push(Loss::Data(conflict));
@@ -122,23 +152,22 @@ impl Comparison<'_> {
         };
 
         // A host that serves nothing yet gets the document as it is, and its etcd reports what is wrong.
-        if has_started(self.root, &present.options) {
-            if has_data || present.is_worker() {
-                losses.extend(obstacles.into_iter().map(Loss::NoStart));
-            }
-            let omissions = omission::list(present, next, has_data);
-            losses.extend(omissions.into_iter().map(Loss::Omission));
+        if !has_started(self.root, &present.options) {
+            return losses;
+        }
+        let is_serving = has_data || present.is_worker();
+        if is_serving {
+            losses.extend(obstacles.into_iter().map(Loss::NoStart));
         }
 
-        // An operator gives a member to another fleet by moving its kept document away, as `site join` advises.
-        let is_given_away = self.is_join && !paths::below(self.root, DOCUMENT).exists();
+        // An operator gives a host to another fleet by moving its kept document away, as `site join` advises.
+        let is_given_away = self.is_join && !BootDocument::read(self.root).is_present();
+        let omissions = omission::list(present, next, is_serving && !is_given_away);
+        losses.extend(omissions.into_iter().map(Loss::Omission));
+
         if has_data && !is_given_away && secret::is_replaced(present, next) {
             losses.push(Loss::Secret);
         }
         losses
     }
-}
-
-fn is_rename(loss: &Loss) -> bool {
-    matches!(loss, Loss::Data(conflict) if conflict.is_rename())
 }

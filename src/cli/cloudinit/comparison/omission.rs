@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use oxetcd_base::util::unit_file::{decode_words, list_directives};
-use oxetcd_system::config::{MemberConfig, PortAddress, TlsFiles, TlsPolicy};
+use oxetcd_system::config::{Listen, MemberConfig, PortAddress, TlsFiles, TlsPolicy};
 use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 
-use super::data::{CLUSTER_OPTIONS, has_started};
+use super::data::has_started;
 use super::setup::Setup;
 use crate::paths;
 use crate::prepare::EtcdOptions;
@@ -65,6 +65,24 @@ const PROTECTIONS: [Protection; 4] = [
     },
 ];
 
+/// The keys of `coreos.etcd` that set the addresses of a port, the usual one first.
+#[derive(Clone, Copy)]
+struct PortOptions {
+    advertised: &'static [&'static str],
+    listen: &'static [&'static str],
+}
+
+const CLIENT_OPTIONS: PortOptions = PortOptions {
+    advertised: &["addr", "advertise-client-urls"],
+    listen: &["bind-addr", "listen-client-urls"],
+};
+
+/// With `cluster-size`, a member takes its own address from `peers`.
+const PEER_OPTIONS: PortOptions = PortOptions {
+    advertised: &["peer-addr", "initial-advertise-peer-urls", "cluster-size"],
+    listen: &["peer-bind-addr", "listen-peer-urls"],
+};
+
 /// The options of etcd 3 that narrow down which certificates and requests are accepted.
 const RESTRICTIONS: [&str; 6] = [
     "client-cert-allowed-hostname",
@@ -75,7 +93,7 @@ const RESTRICTIONS: [&str; 6] = [
     "peer-crl-file",
 ];
 
-/// Lists the variables that etcd on the host at `root` has from an earlier document, and that `wanted` lacks.
+/// Lists the options that etcd on the host at `root` has from an earlier document, and that `wanted` lacks.
 pub(crate) fn list_dropped_options(root: &Path, wanted: &EtcdOptions) -> Vec<String> {
     if wanted.is_empty() || !has_started(root, &ServiceOptions::read(root).values) {
         return Vec::new();
@@ -89,33 +107,82 @@ pub(crate) fn list_dropped_options(root: &Path, wanted: &EtcdOptions) -> Vec<Str
         .iter()
         .flat_map(|directive| decode_words(&directive.value));
     let names = assignments.filter_map(|assignment| Some(assignment.split_once('=')?.0.to_owned()));
-    names.filter(|name| !wanted.contains_key(name)).collect()
+    let dropped = names.filter(|name| !wanted.contains_key(name));
+    dropped
+        .map(|name| {
+            name.trim_start_matches("ETCD_")
+                .replace('_', "-")
+                .to_ascii_lowercase()
+        })
+        .collect()
 }
 
-/// Lists what the host loses from `present` to `next`. Addresses count only for a member that `has_data`.
-pub(super) fn list(present: &Setup, next: &Setup, has_data: bool) -> Vec<Omission> {
+/// Lists what the host loses from `present` to `next`. Its addresses and its role count only if it `has_callers`.
+pub(super) fn list(present: &Setup, next: &Setup, has_callers: bool) -> Vec<Omission> {
     let (Ok(old), Ok(new)) = (&present.config, &next.config) else {
         return Vec::new();
     };
 
     let mut omissions = list_protections(present, next, old, new);
-    if has_data && new.proxy.is_none() {
-        let client = ["addr", "advertise-client-urls"];
-        let peer = ["peer-addr", "initial-advertise-peer-urls", "cluster-size"];
-        omissions.extend(find_address(&old.client, &new.client, &client, next));
-        omissions.extend(find_address(&old.peer, &new.peer, &peer, next));
+    if !has_callers {
+        return omissions;
     }
 
-    let names_cluster = CLUSTER_OPTIONS.iter().any(|name| next.get(name).is_some());
-    let would_serve_alone = present.is_worker() && !next.is_worker() && !names_cluster;
-    if would_serve_alone && !is_stated(next, "proxy") {
+    let mut changes = list_port_changes(&old.client, &new.client, new, CLIENT_OPTIONS);
+    if old.proxy.is_none() && new.proxy.is_none() {
+        changes.extend(list_port_changes(&old.peer, &new.peer, new, PEER_OPTIONS));
+    }
+    if let Some(v3) = old.v3.as_ref().filter(|_| !old.is_v3_default) {
+        changes.push((format!("its v3 address {}", v3.advertised), &["v3-addr"]));
+    }
+    for (what, options) in changes {
+        let used = options.iter().find(|option| is_stated(present, option));
+        if let Some(option) = used.filter(|_| !options.iter().any(|option| is_stated(next, option)))
+        {
+            let remedy = format!("{} to its new value", options[0]);
+            omissions.push(Omission {
+                what,
+                option,
+                remedy,
+            });
+        }
+    }
+
+    // A new peer address shows that the worker is meant to become a member.
+    let is_new = |option: &&str| is_stated(next, option) && !is_stated(present, option);
+    let is_promoted = is_stated(next, "proxy") || PEER_OPTIONS.advertised.iter().any(is_new);
+    if present.is_worker() && !next.is_worker() && !is_promoted {
         omissions.push(Omission {
-            what: String::from("its cluster, whose worker it is"),
+            what: String::from("its place in the cluster whose worker it is"),
             option: "proxy",
             remedy: String::from("proxy: off"),
         });
     }
     omissions
+}
+
+/// Lists the changes of a port that would cut its callers off, or let new ones in, each with the options that decide on it.
+fn list_port_changes(
+    old: &PortAddress,
+    new: &PortAddress,
+    config: &MemberConfig,
+    options: PortOptions,
+) -> Vec<(String, &'static [&'static str])> {
+    let mut changes = Vec::new();
+    if !old.advertised.is_same_endpoint(&new.advertised) {
+        changes.push((
+            format!("its address {}", old.advertised),
+            options.advertised,
+        ));
+    }
+
+    // Listening everywhere loses no caller, and admits no new one if each needs a certificate.
+    let needs_certificates = config.managed.is_on || has_ca(config.client_tls.as_ref());
+    let is_harmless = needs_certificates && matches!(new.listen, Listen::Everywhere { .. });
+    if old.listen.to_string() != new.listen.to_string() && !is_harmless {
+        changes.push((format!("its listen address {}", old.listen), options.listen));
+    }
+    changes
 }
 
 fn list_protections(
@@ -148,7 +215,11 @@ fn list_protections(
     {
         let is_turned_off = |option: &&str| is_stated_off(next, option);
         if is_on(old) && !is_on(new) && !options.iter().any(is_turned_off) {
-            omissions.push(Omission::of_option(what.to_owned(), options[0]));
+            let used = options.iter().find(|option| is_stated(present, option));
+            omissions.push(Omission::of_option(
+                what.to_owned(),
+                used.unwrap_or(&options[0]),
+            ));
         }
     }
 
@@ -161,24 +232,6 @@ fn list_protections(
         }
     }
     omissions
-}
-
-/// Finds an advertised address that falls back to its default, at which the member's callers would not find it.
-fn find_address(
-    old: &PortAddress,
-    new: &PortAddress,
-    options: &[&'static str],
-    next: &Setup,
-) -> Option<Omission> {
-    let has_moved = !old.advertised.is_same_endpoint(&new.advertised);
-    let is_default =
-        new.advertised.is_loopback() && !options.iter().any(|option| is_stated(next, option));
-
-    (has_moved && is_default).then(|| Omission {
-        what: format!("its address {}", old.advertised),
-        option: options[0],
-        remedy: format!("{}: {}", options[0], new.advertised),
-    })
 }
 
 impl Omission {

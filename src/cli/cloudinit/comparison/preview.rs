@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::paths;
+use crate::paths::{self, HOSTNAME};
 use crate::plan::{Plan, Step};
 
 /// A directory in memory, so that the secrets of a document reach no disk.
@@ -56,20 +56,21 @@ impl Preview {
     pub(super) fn apply(&self, plan: &Plan) -> io::Result<()> {
         for step in &plan.steps {
             match step {
-                Step::Write(file) => {
-                    File::create_new(self.clear(&file.path)?)?.write_all(&file.content)?;
-                }
-                Step::Remove { path, .. } => {
-                    self.clear(path)?;
-                }
-                Step::Hostname(_)
-                | Step::Run(_)
-                | Step::Keys(_)
-                | Step::Mask { .. }
-                | Step::Unmask { .. } => {}
+                Step::Write(file) => self.write(&file.path, &file.content)?,
+                Step::Hostname(name) => self.write(HOSTNAME, name.as_bytes())?,
+                Step::Remove { path, .. } => self.remove(path)?,
+                Step::Run(_) | Step::Keys(_) | Step::Mask { .. } | Step::Unmask { .. } => {}
             }
         }
         Ok(())
+    }
+
+    pub(super) fn remove(&self, path: &str) -> io::Result<()> {
+        self.clear(path).map(drop)
+    }
+
+    fn write(&self, path: &str, content: &[u8]) -> io::Result<()> {
+        File::create_new(self.clear(path)?)?.write_all(content)
     }
 
     /// Removes a file from the view, and returns its place. No link above that place leads to the host any more.

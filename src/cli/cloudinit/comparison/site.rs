@@ -5,12 +5,11 @@
 
 use std::path::Path;
 
-use oxetcd_base::cluster::join_token::JoinToken;
 use oxetcd_base::util::user_file::{self, SIZE_MAX};
 use oxetcd_hookfile::schema::opt_in::parse_opt_in;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
 
-use super::setup::Setup;
+use super::setup::{Setup, parse_token};
 use crate::paths::{self, HOOK_DIRECTORY, HOOK_STATE_DIRECTORY};
 
 /// A change of a site's host that needs the operator's confirmation.
@@ -71,14 +70,12 @@ impl Membership {
         Some(Self { site, services })
     }
 
-    /// Finds the way in which the host would leave. `next_root` has its files after the change, and `new_name` is its
-    /// name then, unless it keeps its own.
+    /// Finds the way in which the host would leave. `next_root` has its files after the change.
     pub(super) fn find_departure(
         self,
         present: &Setup,
         next: &Setup,
         next_root: &Path,
-        new_name: Option<&str>,
     ) -> Option<Departure> {
         let Self { site, services } = self;
 
@@ -94,7 +91,7 @@ impl Membership {
             });
         }
 
-        if let Some((current, wanted)) = present.fixed_name().zip(new_name)
+        if let Some((current, wanted)) = present.fixed_name().zip(next.fixed_name())
             && current != wanted
         {
             return Some(Departure::Renamed {
@@ -113,8 +110,7 @@ impl Membership {
 fn is_other_fleet(present: &Setup, next: &Setup) -> bool {
     let read_ca = |setup: &Setup| {
         let text = setup.read_file(|config| config.managed.token_file.as_ref())?;
-        let token = JoinToken::parse(&text.split_whitespace().collect::<String>());
-        token.ok().map(|token| token.claims.ca)
+        parse_token(text).ok().map(|token| token.claims.ca)
     };
     let (Ok(old), Ok(new)) = (&present.config, &next.config) else {
         return false;

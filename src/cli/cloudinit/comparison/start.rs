@@ -8,12 +8,18 @@ use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use oxetcd_system::config::{MemberConfig, TlsFiles};
+use oxetcd_base::cluster::secret::Secret;
+use oxetcd_base::util::unit_file::{Directive, list_directives};
+use oxetcd_base::yaml::read::read;
+use oxetcd_base::yaml::report::Report;
+use oxetcd_system::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
+use oxetcd_system::config::{MemberConfig, TlsFiles, roles};
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
 use oxetcd_system::net::tls::Acceptor;
 
 use super::Comparison;
 use super::preview::Preview;
-use super::setup::{Setup, has_secret_elsewhere};
+use super::setup::{Setup, has_secret_elsewhere, parse_token};
 use crate::paths;
 use crate::plan::Step;
 
@@ -23,86 +29,111 @@ const SERVICE_USER: &str = "etcd";
 /// The permission bits that let a group, an ACL or everybody read a file.
 const READ_BY_OTHERS: u32 = 0o044;
 
-/// Lists the obstacles to a start with `setup`, which was read from `preview` in its present state.
-pub(super) fn list_obstacles(setup: &Setup, preview: &Preview, root: &Path) -> Vec<String> {
-    let config = match &setup.config {
-        Ok(config) => config,
-        Err(error) => return vec![preview.to_host_text(&error.to_string())],
-    };
+/// The directories of the drop-ins that an operator or a document can add to the service.
+const DROP_IN_DIRECTORIES: [&str; 2] = [
+    "/etc/systemd/system/etcd.service.d",
+    "/run/systemd/system/etcd.service.d",
+];
 
-    let mut obstacles = Vec::new();
-    for path in setup.files.keys() {
-        if matches!(preview.locate(path).try_exists(), Ok(false)) {
-            obstacles.push(format!("{} does not exist", path.display()));
-        }
-    }
-    if setup.files.values().all(Option::is_some) {
-        obstacles.extend(list_invalid_certificates(config, preview));
-    }
-
-    let needs_secret = config.managed.is_on && config.proxy.is_none();
-    if needs_secret && config.peer_secret_file.is_none() && !has_secret_elsewhere(root) {
-        obstacles.push(String::from("tls: managed needs the fleet's secret"));
-    }
-    if root == Path::new("/") {
-        obstacles.extend(list_foreign_addresses(config));
-    }
-
-    let to_host_text = |obstacle: String| preview.to_host_text(&obstacle);
-    obstacles.into_iter().map(to_host_text).collect()
-}
-
-fn list_invalid_certificates(config: &MemberConfig, preview: &Preview) -> Vec<String> {
-    let mut faults = Vec::new();
-    for (files, policy) in [
-        (&config.client_tls, &config.etcd3.client_tls),
-        (&config.peer_tls, &config.etcd3.peer_tls),
-    ] {
-        let Some(TlsFiles { cert, key, ca }) = files else {
-            continue;
-        };
-        let files = TlsFiles {
-            cert: preview.locate(cert),
-            key: preview.locate(key),
-            ca: ca.as_ref().map(|ca| preview.locate(ca)),
-        };
-        let mut policy = policy.clone();
-        policy.crl_file = policy.crl_file.map(|file| preview.locate(&file));
-
-        let opened = Acceptor::with_policy(Some(files), policy);
-        faults.extend(opened.err().map(|error| error.to_string()));
-    }
-
-    faults.dedup();
-    faults
-}
-
-/// Lists the listen addresses that no interface of this host has.
-fn list_foreign_addresses(config: &MemberConfig) -> Vec<String> {
-    let mut ports = vec![&config.client];
-    if config.proxy.is_none() {
-        ports.push(&config.peer);
-    }
-
-    let is_foreign = |address: &IpAddr| {
-        UdpSocket::bind((*address, 0))
-            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
-    };
-    let listed = ports.into_iter().flat_map(|port| port.listen.addresses());
-    let mut faults = Vec::from_iter(
-        listed
-            .flat_map(|address| address.host.parse())
-            .filter(is_foreign)
-            .map(|address| format!("this host has no address {address} to listen at")),
-    );
-    faults.dedup();
-    faults
-}
+/// The beginnings of the directives that give the service other files, or other rights to them.
+const FILE_DIRECTIVES: [&str; 7] = [
+    "Bind",
+    "ExecStart",
+    "ImportCredential",
+    "LoadCredential",
+    "Root",
+    "SetCredential",
+    "User",
+];
 
 impl Comparison<'_> {
+    /// Lists the obstacles to a start with `setup`, which was read from `preview` as it is now. `present` is the setup
+    /// that runs today.
+    pub(super) fn list_obstacles(
+        &self,
+        present: &Setup,
+        setup: &Setup,
+        preview: &Preview,
+    ) -> Vec<String> {
+        let obstacles = match &setup.config {
+            Ok(config) => {
+                let mut obstacles = list_invalid_credentials(setup);
+                if setup.files.values().all(Option::is_some) {
+                    obstacles.extend(list_invalid_certificates(config, preview));
+                }
+                if !has_file_directives(preview) {
+                    obstacles.extend(self.list_missing_files(setup, config, preview));
+                    obstacles.extend(self.list_private_files(present, setup));
+                }
+                obstacles.extend(self.list_unusable_addresses(config));
+                obstacles
+            }
+            Err(error) => vec![error.to_string()],
+        };
+
+        let to_host_text = |obstacle: &String| preview.to_host_text(obstacle);
+        obstacles.iter().map(to_host_text).collect()
+    }
+
+    fn list_missing_files(
+        &self,
+        setup: &Setup,
+        config: &MemberConfig,
+        preview: &Preview,
+    ) -> Vec<String> {
+        let mut faults = Vec::new();
+        for path in setup.files.keys() {
+            if matches!(preview.locate(path).try_exists(), Ok(false)) {
+                faults.push(format!(
+                    "{} does not exist; create it first",
+                    path.display()
+                ));
+            }
+        }
+
+        let needs_secret = config.managed.is_on && config.proxy.is_none();
+        if needs_secret && config.peer_secret_file.is_none() && !has_secret_elsewhere(self.root) {
+            faults.push(String::from("tls: managed needs the fleet's secret"));
+        }
+        faults
+    }
+
+    fn list_unusable_addresses(&self, config: &MemberConfig) -> Vec<String> {
+        let mut listeners = vec![&config.client.listen];
+        listeners.extend(&config.metrics);
+        if config.proxy.is_none() {
+            listeners.push(&config.peer.listen);
+        }
+
+        let mut faults = Vec::new();
+        for (index, listener) in listeners.iter().enumerate() {
+            let text = listener.to_string();
+            if listeners[..index]
+                .iter()
+                .any(|other| other.to_string() == text)
+                && !text.ends_with(":0")
+            {
+                faults.push(format!("two of its ports would listen at {text}"));
+            }
+        }
+
+        // The interfaces say nothing about the host in another root directory.
+        if self.root == Path::new("/") {
+            let listed = listeners.iter().flat_map(|listener| listener.addresses());
+            let foreign = listed
+                .flat_map(|address| address.host.parse())
+                .filter(is_foreign);
+            faults.extend(
+                foreign.map(|address| format!("this host has no address {address} to listen at")),
+            );
+        }
+        faults.dedup();
+        faults
+    }
+
     /// Lists the files of `next` that only another user can read. Credentials are exempt, because systemd reads those.
-    pub(super) fn list_private_files(&self, present: &Setup, next: &Setup) -> Vec<String> {
-        let Some(user) = self.accounts.user(SERVICE_USER) else {
+    fn list_private_files(&self, present: &Setup, next: &Setup) -> Vec<String> {
+        let Some(user) = self.host.accounts.user(SERVICE_USER) else {
             return Vec::new();
         };
         let is_private = |(mode, uid): (u32, u32)| mode & READ_BY_OTHERS == 0 && uid != user.uid;
@@ -139,7 +170,95 @@ impl Comparison<'_> {
         let ids = file
             .owner
             .as_ref()
-            .and_then(|owner| self.accounts.ids(owner));
+            .and_then(|owner| self.host.accounts.ids(owner));
         Some((file.mode, ids.and_then(|(uid, _)| uid).unwrap_or(0)))
     }
+}
+
+/// Returns whether a drop-in, other than that of the options, may give the service files that this process cannot see.
+fn has_file_directives(preview: &Preview) -> bool {
+    let directories = DROP_IN_DIRECTORIES.map(|path| preview.locate(Path::new(path)));
+    let mut drop_ins = directories
+        .iter()
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten();
+    let options = preview.locate(Path::new(&paths::variables(PACKAGED_UNIT)));
+
+    drop_ins.any(|drop_in| {
+        let text = fs::read_to_string(drop_in.path()).unwrap_or_default();
+        let is_about_files = |directive: &Directive| {
+            FILE_DIRECTIVES
+                .iter()
+                .any(|start| directive.name.starts_with(start))
+        };
+        drop_in.path() != options && list_directives(&text).iter().any(is_about_files)
+    })
+}
+
+/// Lists the faults of the secret, the join token and the roles. No message quotes a secret.
+fn list_invalid_credentials(setup: &Setup) -> Vec<String> {
+    let mut faults = Vec::new();
+    if let Some(text) = setup.read_file(|config| config.peer_secret_file.as_ref()) {
+        let is_managed = setup
+            .config
+            .as_ref()
+            .is_ok_and(|config| config.managed.is_on);
+        match Secret::parse_list(text) {
+            Ok(secrets) if is_managed && !secrets.iter().all(Secret::looks_random) => {
+                faults.push(format!(
+                    "{PEER_SECRET} is not random; make one with etcdctl secret new"
+                ));
+            }
+            Ok(_) => {}
+            Err(error) => faults.push(format!("{PEER_SECRET}: {error}")),
+        }
+    }
+
+    if let Some(text) = setup.read_file(|config| config.managed.token_file.as_ref())
+        && let Err(error) = parse_token(text)
+    {
+        faults.push(format!("{JOIN_TOKEN}: {error}"));
+    }
+
+    if let Some(text) = setup.read_file(|config| config.managed.roles_file.as_ref()) {
+        let mut report = Report::default();
+        if let Some(node) = read(text, &mut report) {
+            roles::read(&node, &mut report);
+        }
+        if !report.is_clean() {
+            faults.push(report.to_text(ROLES).trim_end().to_owned());
+        }
+    }
+    faults
+}
+
+fn list_invalid_certificates(config: &MemberConfig, preview: &Preview) -> Vec<String> {
+    let mut faults = Vec::new();
+    for (files, policy) in [
+        (&config.client_tls, &config.etcd3.client_tls),
+        (&config.peer_tls, &config.etcd3.peer_tls),
+    ] {
+        let Some(TlsFiles { cert, key, ca }) = files else {
+            continue;
+        };
+        let files = TlsFiles {
+            cert: preview.locate(cert),
+            key: preview.locate(key),
+            ca: ca.as_ref().map(|ca| preview.locate(ca)),
+        };
+        let mut policy = policy.clone();
+        policy.crl_file = policy.crl_file.map(|file| preview.locate(&file));
+
+        let opened = Acceptor::with_policy(Some(files), policy);
+        faults.extend(opened.err().map(|error| error.to_string()));
+    }
+
+    faults.dedup();
+    faults
+}
+
+/// Returns whether no interface of this host has the address.
+fn is_foreign(address: &IpAddr) -> bool {
+    UdpSocket::bind((*address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }

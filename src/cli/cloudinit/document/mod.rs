@@ -322,7 +322,7 @@ impl Document {
                 misplaced::check_units(entry.value, self, report);
             }
             "hooks" | "exec_watch" => {
-                self.listed.hooks = true;
+                self.listed.hooks |= entry.value.value != Value::Null;
                 let what = format!("coreos.{}", entry.written);
                 for item in entry.value.items(&what, report) {
                     let hook = hooks::parse(item, report);
@@ -339,7 +339,7 @@ impl Document {
                 self.ignored.site |= self.site.is_none() && entry.value.value != Value::Null;
             }
             "announce" => {
-                self.listed.announcements = true;
+                self.listed.announcements |= entry.value.value != Value::Null;
                 let items = entry.value.items("coreos.announce", report);
                 let items = items
                     .iter()

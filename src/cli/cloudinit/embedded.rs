@@ -6,7 +6,7 @@
 
 use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_base::yaml::read;
-use oxetcd_base::yaml::report::{Position, Report, quoted};
+use oxetcd_base::yaml::report::{Position, Report, Severity, quoted};
 
 use super::addresses::Addresses;
 use super::document::secured_files::list_items;
@@ -216,7 +216,12 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
         let mut found = Report::default();
         let node = substitute::read_nodes(&text, addresses, &mut found);
         for finding in found.findings() {
-            report.error(start, format!("in this content: {}", finding.message));
+            let message = format!("in this content: {}", finding.message);
+            if finding.severity == Severity::Note {
+                report.note(start, message);
+            } else {
+                report.error(start, message);
+            }
         }
         let mut node = node?;
         move_to(&mut node, start);

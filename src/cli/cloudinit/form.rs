@@ -64,6 +64,9 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
     }
 
     let message = match first {
+        _ if first.starts_with(&format!("{HEADER}\r")) => {
+            "the first line ends in a carriage return without a line feed; save the file with Unix line endings"
+        }
         _ if is_ignition(&text) => {
             "Ignition configurations are not supported; let Ignition write a cloud-config to \
              /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/start/flatcar.md"

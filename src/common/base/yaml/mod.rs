@@ -3,6 +3,7 @@
 //! [`read`] parses a text into [`node`]s, within limits of size and nesting. Errors and warnings go to a [`report`].
 
 mod anchors;
+pub mod invisible;
 pub mod lines;
 mod nesting;
 pub mod node;

@@ -21,6 +21,7 @@ use serde::de::{
 };
 
 use super::anchors::{PROBED_BYTES_MAX, rename_redefined};
+use super::invisible::{find_cause, list_misread};
 use super::nesting::{BRACKETS_MAX, find_deep_nesting};
 use super::node::{Node, Value, key_without_space, missing_space};
 use super::report::{Position, Report};
@@ -75,10 +76,17 @@ pub fn read(text: &str, report: &mut Report) -> Option<Node> {
                 let message = "more than one YAML document; only the first is used";
                 report.warning(Position::default(), message);
             }
+            for found in list_misread(text, &node) {
+                report.note(Position::line(found.line), found.message);
+            }
             Some(node)
         }
         Err(error) if error.is_from_parser => {
-            report.reject(error.position, format!("not valid YAML: {}", error.cause))
+            let mut message = format!("not valid YAML: {}", error.cause);
+            if let Some(cause) = find_cause(text, error.position) {
+                message += &format!(" (line {}: {})", cause.line, cause.message);
+            }
+            report.reject(error.position, message)
         }
         Err(error) => report.reject(error.position, error.cause),
     }

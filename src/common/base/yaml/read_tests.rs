@@ -170,3 +170,53 @@ fn only_the_first_document_is_used() {
     assert_eq!(values(&node), [scalar(2, 4, "1", true)]);
     assert_eq!(report.findings().len(), 1);
 }
+
+#[test]
+fn an_invisible_character_is_named() {
+    const TAB: &str = "the indentation has a tab";
+    const SPACE: &str = "the indentation has a no-break space";
+    const RETURN: &str = "a carriage return without a line feed";
+
+    // `_` stands for a no-break space.
+    for (text, line, cause) in [
+        ("a:\n\tb: 1\n", 2, TAB),
+        ("a:\n  b: 1\n  \tc: 1\n", 3, TAB),
+        ("a:\n  - b\n\t- c\n", 3, TAB),
+        ("a: |\n\tb\n", 2, TAB),
+        ("a:\n__b: 1\n  c: 1\n", 2, SPACE),
+        ("a:\n  b: 1\n__c: 1\n\n\n# d\n\n  e: 1\n", 3, SPACE),
+        ("a:\n  b: 1\n  c: x\ry\nd: 1\n", 3, RETURN),
+        (
+            "a:\n  b:_1\n  c: 1\n",
+            2,
+            "a no-break space follows the colon",
+        ),
+        ("# a\rb\nc: 1\n", 1, RETURN),
+    ] {
+        let (_, message) = error(&text.replace('_', "\u{a0}"));
+        let expected = format!("(line {line}: {cause}");
+        assert!(message.contains(&expected), "{text:?}: {message}");
+    }
+
+    for (text, line, cause) in [
+        ("a:\n__b: 1\n", 2, SPACE),
+        ("a:\n  __- b\n", 2, SPACE),
+        ("a: 1\n# b\rc: 1\n", 2, RETURN),
+    ] {
+        let mut report = Report::default();
+        read(&text.replace('_', "\u{a0}"), &mut report).expect("YAML");
+        let said = report.to_text("f");
+        assert!(
+            said.starts_with(&format!("f:{line}: note: {cause}")),
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn an_invisible_character_in_a_text_is_not_blamed() {
+    let block = "a: |\r\n  b\r\n  \u{a0}c\r\n  \td\r\n";
+    nodes(block);
+    let (_, message) = error(&format!("{block}e: f: g\r\n"));
+    assert!(!message.contains("(line"), "{message}");
+}

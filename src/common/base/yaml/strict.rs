@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use serde::de::IgnoredAny;
 
 use super::anchors::find_syntax_error;
+use super::invisible::{AFTER_COLON, find_cause};
 use super::node::Node;
 use super::read::{ScalarTags, Tags, Unreadable, read_within};
 
@@ -116,24 +117,14 @@ pub fn explain(text: &str, mut error: Unreadable) -> Unreadable {
         return Unreadable::at_line(line.unwrap_or(1), "the aliases expand to too many nodes");
     }
 
-    let number = error.position.line;
-    let line = text
-        .lines()
-        .nth(number.saturating_sub(1))
-        .unwrap_or_default();
-    let indentation = &line[..line.len() - line.trim_start().len()];
-    if indentation.contains('\t') && error.position.column <= indentation.len() {
-        return Unreadable::at_line(number, "the indentation has a tab; YAML allows only spaces");
-    }
-    if !indentation.is_ascii() {
-        return Unreadable::at_line(
-            number,
-            "the indentation has a no-break space; use plain spaces",
-        );
+    if let Some(cause) = find_cause(text, error.position) {
+        return Unreadable::at_line(cause.line, cause.message);
     }
 
     if error.is_from_parser {
         error.cause.insert_str(0, "not valid YAML or JSON: ");
+        let line = text.lines().nth(error.position.line.saturating_sub(1));
+        let line = line.unwrap_or_default();
         let found = line.chars().nth(error.position.column.saturating_sub(1));
         if let Some(sign @ ('@' | '%' | '`' | '*')) = found {
             error.cause += &format!("; put a value that begins with {sign} in quotes");
@@ -156,9 +147,7 @@ pub fn find_slip(text: &str, last: usize) -> Option<Unreadable> {
             line if line.starts_with("//") => {
                 "JSON has no comments, and those of YAML begin with #"
             }
-            line if line.contains(":\u{a0}") => {
-                "a no-break space follows the colon; use a plain space"
-            }
+            line if line.contains(":\u{a0}") => AFTER_COLON,
             _ => return None,
         };
         Some(Unreadable::at_line(number, cause))

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::nearest::nearest;
 use oxetcd_base::util::user_file::BOM;
+use oxetcd_base::yaml::invisible::list_misread;
 use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_base::yaml::read::{Unreadable, read_first};
 use oxetcd_base::yaml::strict::explain;
@@ -324,7 +325,15 @@ impl fmt::Display for Problem {
 /// Returns every problem found, sorted by line. Examples are invalid YAML, an unknown or missing
 /// setting, and a value of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
-    from_node(&read_mapping(text)?)
+    let node = read_mapping(text)?;
+    from_node(&node).map_err(|mut problems| {
+        problems.extend(list_misread(text, &node).into_iter().map(|found| Problem {
+            line: Some(found.line),
+            kind: ProblemKind::Yaml(found.message.to_owned()),
+        }));
+        problems.sort_by_key(|problem| problem.line);
+        problems
+    })
 }
 
 /// Parses a text that must be one YAML mapping.

@@ -305,6 +305,9 @@ fn a_setting_without_an_effect_gets_a_warning() {
 #[test]
 fn a_syntax_error_names_an_invisible_cause() {
     assert!(problems("vars:\n\t- /a/v\n")[0].contains("line 2: the indentation has a tab"));
+    let indented = problems("key: /a\nwait:\n\u{a0}\u{a0}min: 1\n").join("\n");
+    assert!(indented.contains("the indentation has a no-break space"));
+    assert!(problems("key: /a\ncommand: a\rb\n")[0].contains("line 2: a carriage return"));
     assert!(problems("key:\u{a0}/a\nvars: /a/v\n")[0].contains("line 1: a no-break space"));
 }
 

@@ -18,6 +18,9 @@ pub struct Expected {
 /// Cases of a section that belongs to another tool.
 pub const NOT_OURS: [&str; 1] = ["update-"];
 
+/// Cases that coreos-cloudinit refused for a value that cloud-init accepts. `spellings.rs` has their results.
+pub const OF_CLOUD_INIT: [&str; 2] = ["files-permissions-special", "hosts-invalid"];
+
 /// Cases with an option for the metadata service of a vendor, which is a usage error here.
 const VENDORS: [&str; 2] = ["digitalocean-metadata", "ec2-metadata"];
 
@@ -71,12 +74,7 @@ pub fn expected(case: &Case, environment: bool) -> Expected {
     let from_old = old.manifest.iter().filter(from_older);
     let from_new = new.manifest.iter().filter(|line| !from_older(line));
     let changes = from_old.chain(from_new).filter(|line| !foreign(line));
-    // Mode bits that both versions lost.
-    let kept = |line: &String| {
-        line.replace("f 0755 root:root /p/setuid", "f 4755 root:root /p/setuid")
-            .replace("f 0777 root:root /p/sticky", "f 1777 root:root /p/sticky")
-    };
-    let mut changes: BTreeSet<String> = changes.map(kept).collect();
+    let mut changes: BTreeSet<String> = changes.cloned().collect();
     if case.name == "etcd2-section" {
         // `etcd2.service` is an alias here.
         changes.extend(

@@ -94,7 +94,7 @@ fn an_item_with_an_ignored_part_leaves_an_existing_file_alone() {
     const PATH: &str = "/etc/systemd/system/a.service.d/a.conf";
     let files = [
         "apend: true, content: b",
-        "append: 'true', content: b",
+        "append: always, content: b",
         "contents: b",
         "content: {a: b}",
         "source: {uri: b}",

@@ -22,6 +22,7 @@ mod ignored;
 mod lockout;
 mod origins;
 mod properties;
+mod spellings;
 mod systemd;
 mod waiting;
 
@@ -58,6 +59,7 @@ fn recorded_cases_are_met() {
     for case in Case::all() {
         if expected::NOT_OURS
             .iter()
+            .chain(&expected::OF_CLOUD_INIT)
             .any(|name| case.name.starts_with(name))
         {
             continue;
@@ -191,12 +193,11 @@ fn check_contents(case: &Case, host: &Host, after: &case::Manifest) -> Result<()
 }
 
 /// Cases with a report here although the recorded one is empty, with the reason.
-const REPORTED: [(&str, &str); 9] = [
+const REPORTED: [(&str, &str); 8] = [
     ("form-ignition", "refused, so it is said"),
     ("form-top-level-list", "nothing in it counts"),
     ("form-top-level-scalar", "nothing in it counts"),
     ("files-no-path", "refused, so it is said"),
-    ("hosts-invalid", "refused, so it is said"),
     ("form-script", "refused, so it is said"),
     ("subst-script", "refused, so it is said"),
     ("units-mask-with-content", "refused, so it is said"),
@@ -210,7 +211,11 @@ const OTHERS: [&str; 4] = ["etcd2", "oem", "update", "locksmith-bad-window"];
 fn reports_name_the_recorded_lines() {
     let mut failures = Vec::new();
     for case in Case::all().iter().filter(|case| case.args.is_empty()) {
-        if OTHERS.iter().any(|name| case.name.starts_with(name)) {
+        if OTHERS
+            .iter()
+            .chain(&expected::OF_CLOUD_INIT)
+            .any(|name| case.name.starts_with(name))
+        {
             continue;
         }
         let host = Host::new(case);

@@ -19,6 +19,16 @@ pub struct Accounts {
     users: BTreeMap<String, Account>,
     groups: BTreeMap<String, u32>,
     passwords: BTreeMap<String, String>,
+    profiles: BTreeMap<String, Profile>,
+    /// The supplementary members of each group, by GID.
+    members: BTreeMap<u32, Vec<String>>,
+}
+
+/// The fields of `/etc/passwd` that the released [`Account`] lacks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Profile {
+    pub(crate) gecos: String,
+    pub(crate) shell: String,
 }
 
 /// A file's user and group, as in the argument of chown(1).
@@ -45,7 +55,7 @@ impl Accounts {
         let mut accounts = Self::default();
         for line in passwd.lines() {
             let fields: Vec<&str> = line.split(':').collect();
-            let [name, _, uid, gid, _, home, ..] = fields.as_slice() else {
+            let [name, _, uid, gid, gecos, home, rest @ ..] = fields.as_slice() else {
                 continue;
             };
             if let (Ok(uid), Ok(gid)) = (uid.parse(), gid.parse()) {
@@ -53,15 +63,26 @@ impl Accounts {
                 accounts
                     .users
                     .insert(String::from(*name), Account { uid, gid, home });
+                let profile = Profile {
+                    gecos: String::from(*gecos),
+                    shell: rest.join(":"),
+                };
+                accounts.profiles.insert(String::from(*name), profile);
             }
         }
 
         for line in group.lines() {
             let fields: Vec<&str> = line.split(':').collect();
-            if let [name, _, gid, ..] = fields.as_slice()
+            if let [name, _, gid, rest @ ..] = fields.as_slice()
                 && let Ok(gid) = gid.parse()
             {
                 accounts.groups.insert(String::from(*name), gid);
+                let members = rest.iter().flat_map(|list| list.split(','));
+                accounts
+                    .members
+                    .entry(gid)
+                    .or_default()
+                    .extend(members.map(String::from));
             }
         }
 
@@ -85,6 +106,26 @@ impl Accounts {
     /// Lists the users with their names.
     pub(crate) fn list_users(&self) -> impl Iterator<Item = (&String, &Account)> {
         self.users.iter()
+    }
+
+    pub(crate) fn profile(&self, name: &str) -> Option<&Profile> {
+        self.profiles.get(name)
+    }
+
+    /// Returns the GID of a group that is given by its name or its number.
+    pub(crate) fn find_gid(&self, group: &str) -> Option<u32> {
+        self.groups.get(group).copied().or(group.parse().ok())
+    }
+
+    /// Returns whether `group` is the primary group of `user`, or a supplementary one.
+    pub(crate) fn is_member(&self, user: &str, group: &str) -> bool {
+        let Some(gid) = self.find_gid(group) else {
+            return false;
+        };
+
+        let mut members = self.members.get(&gid).into_iter().flatten();
+        self.user(user).is_some_and(|account| account.gid == gid)
+            || members.any(|member| member == user)
     }
 
     /// Returns whether a group with this name exists. Unlike `has_group_or_number`, does not match
@@ -126,6 +167,12 @@ impl Accounts {
         };
         Some((user, group))
     }
+}
+
+/// Returns whether `name` can be the name of a user or of a group.
+pub(crate) fn is_account_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.$".contains(&byte);
+    (1..=32).contains(&name.len()) && name.bytes().all(is_allowed) && !name.starts_with('-')
 }
 
 impl Owner {

@@ -14,6 +14,8 @@ pub(crate) enum Shape {
     Text,
     Texts,
     Switch,
+    /// A boolean, which may also be in quotes, or be 1 or 0.
+    LooseSwitch,
     /// A systemctl command.
     Verb,
     Mapping(&'static [Key]),
@@ -32,7 +34,8 @@ pub(crate) const TOP: &[Key] = &[
     key("hostname", Shape::Text, "Host name."),
     key("manage_etc_hosts", Shape::Text, "With the value localhost, replace all of /etc/hosts by the line 127.0.0.1 HOSTNAME."),
     key("ssh_authorized_keys", Shape::Texts, "Public keys to add for the user of --ssh-user (default: core)."),
-    key("users", Shape::Any, "Users to create. An existing user only receives the password and the keys."),
+    key("users", Shape::Any, "Users to create, each a name or a mapping. An existing user only receives the password and the keys; \
+        a warning names any other difference."),
     key("write_files", Shape::Items(FILE), "Files to write. An item with an unknown key, or with a value of the wrong type, \
         never changes an existing file."),
 ];
@@ -86,11 +89,11 @@ pub(crate) const DROP_IN: &[Key] = &[
 #[rustfmt::skip]
 pub(crate) const FILE: &[Key] = &[
     key("path", Shape::Text, "Absolute path (required)."),
-    key("append", Shape::Switch, "Add the content to the end of the file, unless the file already contains it. Content that ends \
+    key("append", Shape::LooseSwitch, "Add the content to the end of the file, unless the file already contains it. Content that ends \
         in a line break is compared and added as whole lines. By default, the file keeps its permissions and its owner."),
     key("content", Shape::Text, "Text, or bytes with the tag !!binary (default: empty)."),
-    key("defer", Shape::Switch, "Write this item after the others."),
-    key("encoding", Shape::Text, "Encoding of the content: base64, gzip or gzip+base64."),
+    key("defer", Shape::LooseSwitch, "Write this item after the others."),
+    key("encoding", Shape::Text, "Encoding of the content: base64, gzip, gzip+base64 or text/plain."),
     key("owner", Shape::Text, "Owner, as user or user:group (default: root)."),
     key("permissions", Shape::Text, "Mode in octal digits (default: 0644)."),
 ];
@@ -99,16 +102,16 @@ pub(crate) const FILE: &[Key] = &[
 pub(crate) const USER: &[Key] = &[
     key("name", Shape::Text, "Login name (required)."),
     key("gecos", Shape::Text, "Full name."),
-    key("groups", Shape::Texts, "Supplementary groups."),
+    key("groups", Shape::Any, "Supplementary groups, as a list or with commas. A missing group is created."),
     key("homedir", Shape::Text, "Home directory."),
-    key("no_create_home", Shape::Switch, "Do not create the home directory."),
-    key("no_log_init", Shape::Switch, "Leave the user out of the lastlog and faillog databases."),
-    key("no_user_group", Shape::Switch, "Do not create a group with the user's name."),
+    key("no_create_home", Shape::LooseSwitch, "Do not create the home directory."),
+    key("no_log_init", Shape::LooseSwitch, "Leave the user out of the lastlog and faillog databases."),
+    key("no_user_group", Shape::LooseSwitch, "Do not create a group with the user's name."),
     key("passwd", Shape::Text, "Password hash, as in /etc/shadow."),
     key("primary_group", Shape::Text, "Name or number of the primary group."),
     key("shell", Shape::Text, "Login shell."),
-    key("ssh_authorized_keys", Shape::Texts, "Public keys to add."),
-    key("system", Shape::Switch, "Create a system account."),
+    key("ssh_authorized_keys", Shape::Any, "Public keys to add, as a list or as one text."),
+    key("system", Shape::LooseSwitch, "Create a system account."),
 ];
 
 const fn key(name: &'static str, shape: Shape, help: &'static str) -> Key {

@@ -37,6 +37,7 @@ mod later_documents;
 pub mod merge;
 mod origins;
 pub mod paths;
+mod permissions;
 pub mod plan;
 mod prepare;
 pub mod quote;

@@ -10,6 +10,7 @@ use crate::accounts::{Accounts, Id, Owner};
 use crate::document::{Document, FileEntry};
 use crate::form::gunzip;
 use crate::paths::clean;
+use crate::permissions::{find_decimal, parse_octal};
 
 /// Maximum size of a file after decompression, in bytes.
 const CONTENT_BYTES_MAX: usize = 16 << 20;
@@ -36,7 +37,13 @@ pub struct File {
 /// The permissions of a file for which the document sets none.
 pub const MODE: u32 = 0o644;
 
-pub(super) fn check(document: &Document, accounts: &Accounts, report: &mut Report) -> Vec<File> {
+/// Validates the files. `new_groups` are the groups that are created before the files are written.
+pub(super) fn check(
+    document: &Document,
+    accounts: &Accounts,
+    new_groups: &[String],
+    report: &mut Report,
+) -> Vec<File> {
     let mut files: Vec<File> = Vec::new();
     for entry in &document.write_files {
         let Some(path) = path(entry, report) else {
@@ -46,7 +53,7 @@ pub(super) fn check(document: &Document, accounts: &Accounts, report: &mut Repor
             path,
             content: content(entry, report).unwrap_or_default(),
             mode: mode(entry, report).unwrap_or(MODE),
-            owner: owner(entry, document, accounts, report),
+            owner: owner(entry, document, accounts, new_groups, report),
         };
         files.retain(|other| other.path != file.path);
         files.push(file);
@@ -103,15 +110,15 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
         return Some(written.clone());
     };
 
-    let (compressed, base64) = match encoding.value.as_str() {
-        "" => (false, false),
+    let (compressed, base64) = match encoding.value.trim().to_lowercase().as_str() {
+        "" | "text/plain" => (false, false),
         "b64" | "base64" => (false, true),
         "gz" | "gzip" => (true, false),
         "gz+b64" | "gz+base64" | "gzip+b64" | "gzip+base64" => (true, true),
-        other => {
+        _ => {
             let message = format!(
-                "encoding is {}, expected base64, gzip or gzip+base64",
-                quoted(other)
+                "encoding is {}, expected base64, gzip, gzip+base64 or text/plain",
+                quoted(&encoding.value)
             );
             report.error(encoding.position, message);
             return report.reject(position, "content cannot be decoded");
@@ -119,7 +126,8 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
     };
 
     let mut bytes = if base64 {
-        match decode_base64(&String::from_utf8_lossy(written)) {
+        // YAML turns the line breaks of a folded text into spaces.
+        match decode_base64(&String::from_utf8_lossy(written).replace([' ', '\t'], "")) {
             Ok(bytes) => bytes,
             Err(error) => {
                 return report.reject(position, format!("content is not valid base64: {error}"));
@@ -129,7 +137,7 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
         written.clone()
     };
 
-    if compressed {
+    if compressed && entry.content.is_some() {
         bytes = match gunzip(&bytes, CONTENT_BYTES_MAX) {
             Ok(bytes) => bytes,
             Err(error) => {
@@ -141,26 +149,20 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
 }
 
 fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
-    /// The file type bits of a regular file, as stat(2) and git show them.
-    const REGULAR: u32 = 0o100_000;
     let permissions = entry.permissions.as_ref()?;
     let text = permissions.value.as_str();
     if text.is_empty() {
         return None;
     }
 
-    let has_only_digits = text.bytes().all(|byte| byte.is_ascii_digit());
     let doubt = find_decimal(text).map(|meant| {
         format!("permissions are {text}, the decimal of {meant:04o}? write {meant:04o}")
     });
-    if let Ok(mode) = u32::from_str_radix(text, 8)
-        && has_only_digits
-        && mode & !REGULAR <= 0o7777
-    {
+    if let Some(mode) = parse_octal(text) {
         if let Some(message) = doubt {
             report.warning(permissions.position, message);
         }
-        return Some(mode & !REGULAR);
+        return Some(mode);
     }
 
     let message = doubt.unwrap_or_else(|| {
@@ -172,35 +174,20 @@ fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
     report.reject(permissions.position, message)
 }
 
-/// Returns the intended file mode if `text` looks like a mode that a YAML tool converted to
-/// decimal, such as `420` for `0644`. Returns `None` if `text` is also a common mode in octal.
-fn find_decimal(text: &str) -> Option<u32> {
-    const USUAL: [u32; 17] = [
-        0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o700, 0o750,
-        0o755, 0o770, 0o775, 0o777,
-    ];
-    if text.starts_with(['0', '+']) {
-        return None;
-    }
-
-    let decimal: u32 = text.parse().ok()?;
-    let octal = u32::from_str_radix(text, 8);
-    let is_usual = octal.is_ok_and(|mode| USUAL.contains(&mode));
-    (USUAL.contains(&decimal) && !is_usual).then_some(decimal)
-}
-
 fn owner(
     entry: &FileEntry,
     document: &Document,
     accounts: &Accounts,
+    new_groups: &[String],
     report: &mut Report,
 ) -> Option<Owner> {
     let owner = entry.owner.as_ref()?;
-    if owner.value.is_empty() {
+    let text = simplify_owner(&owner.value, document, accounts);
+    if text.is_empty() {
         return None;
     }
 
-    let Some(parsed) = parse_owner(&owner.value, document, accounts) else {
+    let Some(parsed) = parse_owner(&text, document, accounts) else {
         let message = format!(
             "owner is {}, expected user or user:group",
             quoted(&owner.value)
@@ -222,11 +209,34 @@ fn owner(
     if let Some(Id::Name(name)) = &parsed.group
         && !accounts.has_group(name)
         && document.find_user(name).is_none()
+        && !new_groups.contains(name)
     {
         let message = format!("group {} does not exist", quoted(name));
         return report.reject(owner.position, message);
     }
     Some(parsed)
+}
+
+/// Removes what only cloud-init allows in an owner: spaces around a name, and `none` or `-1` in place of a name.
+fn simplify_owner(text: &str, document: &Document, accounts: &Accounts) -> String {
+    let is_account = |name: &str| {
+        accounts.user(name).is_some()
+            || accounts.has_group(name)
+            || document.find_user(name).is_some()
+    };
+    let is_omitted =
+        |name: &str| name == "-1" || name.eq_ignore_ascii_case("none") && !is_account(name);
+
+    let (user, group) = match text.split_once(':') {
+        Some((user, group)) => (user.trim(), Some(group.trim())),
+        None => (text.trim(), None),
+    };
+    let user = if is_omitted(user) { "" } else { user };
+    match group {
+        Some("") if user.is_empty() => String::new(),
+        Some(group) if !is_omitted(group) => format!("{user}:{group}"),
+        Some(_) | None => user.to_owned(),
+    }
 }
 
 /// Parses an owner like chown(1). `user.group` means `user:group`, unless the whole text is a user name.
@@ -302,18 +312,18 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_decoded_like_coreos_cloudinit() {
-        for good in ["aGVsbG8=", "aGVs\nbG8=\n", "aGVs\r\nbG8\r\n=", "aGVsbG9="] {
+    fn base64_may_have_white_space_but_no_other_characters() {
+        for good in [
+            "aGVsbG8=",
+            "aGVs\nbG8=\n",
+            "aGVs\r\nbG8\r\n=",
+            "aGVsbG9=",
+            "aGVs bG8= ",
+            "aGVs\tbG8=",
+        ] {
             assert_eq!(decoded(good).as_deref(), Some(&b"hello"[..]), "{good:?}");
         }
-        for bad in [
-            "aGVs bG8=",
-            "aGVsbG8= ",
-            "aGVs\tbG8=",
-            "aGVsbG8",
-            "aGVsbG8=\nx",
-            "aGVs_G8=",
-        ] {
+        for bad in ["aGVsbG8", "aGVsbG8=\nx", "aGVs_G8="] {
             assert_eq!(decoded(bad), None, "{bad:?}");
         }
         assert_eq!(decoded("").as_deref(), Some(&b""[..]));
@@ -338,7 +348,7 @@ mod tests {
         assert_eq!(of("0644"), Some(0o644));
         assert_eq!(of("4755"), Some(0o4755));
         assert_eq!(of("100644"), Some(0o644));
-        for bad in ["40755", "120777", "200644", "10644", "0o644", "+644", "9"] {
+        for bad in ["40755", "120777", "200644", "10644", "0o", "-644", "9"] {
             assert_eq!(of(bad), None, "{bad}");
         }
     }
@@ -389,7 +399,7 @@ mod tests {
                 owner: located(text),
                 ..FileEntry::default()
             };
-            let owner = owner(&entry, &document, accounts, &mut Report::default());
+            let owner = owner(&entry, &document, accounts, &[], &mut Report::default());
             owner.map(|owner| owner.to_text())
         };
         for (text, expected) in [

@@ -4,6 +4,7 @@ use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::{Report, quoted};
 
 use super::text::is_line;
+use crate::document::parse_switch;
 use crate::merge::{Merged, to_host_name};
 
 /// Validates the cloud-config's `hostname` setting, and returns the normalized name.
@@ -34,6 +35,14 @@ pub(super) fn hosts(merged: &Merged, report: &mut Report) -> Option<String> {
         // Leave `/etc/hosts` alone if there is no host name. This is not an error, because an OS
         // image may not have a name yet.
         ("localhost", None) => None,
+        (other, _) if parse_switch(other) == Some(false) => None,
+        (other, _) if other == "template" || parse_switch(other) == Some(true) => {
+            let message = format!(
+                "manage_etc_hosts: {other} is applied only by cloud-init, which has the template of /etc/hosts; ignored"
+            );
+            report.warning(manage.position, message);
+            None
+        }
         (other, _) => {
             let message = format!("manage_etc_hosts is {}, expected localhost", quoted(other));
             report.reject(manage.position, message)

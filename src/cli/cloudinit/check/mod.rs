@@ -6,7 +6,9 @@
 mod announce;
 mod checked;
 mod conflicts;
+mod existing_users;
 mod files;
+mod groups;
 mod hooks;
 mod host;
 mod text;
@@ -18,6 +20,7 @@ pub(super) use announce::{Announcement, announcements, is_service_name};
 pub use checked::Checked;
 pub(super) use files::content as decode_file;
 pub use files::{File, MODE};
+pub(super) use groups::list_new_groups;
 pub use hooks::HookChanges;
 pub use units::{DropIn, Unit, Verb};
 pub use users::{KeyHolder, User};
@@ -38,15 +41,18 @@ pub fn check(
 ) -> Option<Checked> {
     let document = &merged.document;
     let accounts = &host.accounts;
+    let users = users::check(&document.users, accounts, report);
+    groups::check(&users, accounts, report);
+    let new_groups = list_new_groups(&users, accounts);
     let checked = Checked {
         hostname: document
             .hostname
             .as_ref()
             .and_then(|name| host::hostname(name, report)),
         hosts: host::hosts(merged, report),
-        users: users::check(&document.users, accounts, report),
+        users,
         key_holders: users::key_holders(document, accounts, ssh_user, report),
-        files: files::check(document, accounts, report),
+        files: files::check(document, accounts, &new_groups, report),
         environments: variables::environments(document, report),
         flannel: variables::checked(&document.flannel, "coreos.flannel", report),
         units: units::check(&document.units, report),

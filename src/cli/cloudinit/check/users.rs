@@ -3,8 +3,9 @@
 use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::{Position, Report, quoted};
 
+use super::existing_users;
 use super::text::is_line;
-use crate::accounts::Accounts;
+use crate::accounts::{Accounts, is_account_name};
 use crate::document::{self, Document};
 
 /// A validated item of the document's `users` list.
@@ -55,57 +56,10 @@ pub(super) fn check(
             continue;
         }
 
-        check_groups(&user, &checked, accounts, report);
+        existing_users::report_unchanged(&user.details, accounts, report);
         checked.push(user);
     }
     checked
-}
-
-/// Reports the groups of `user` that useradd(8) would reject as unknown. A group must already
-/// exist, or be created for an earlier user in the document.
-fn check_groups(user: &User, before: &[User], accounts: &Accounts, report: &mut Report) {
-    // Skip an existing user, because its groups are not changed. Also skip the check if the host's
-    // groups are unknown, as with `--validate`.
-    if user.exists || !accounts.are_known() {
-        return;
-    }
-
-    let details = &user.details;
-    let primary = details
-        .primary_group
-        .iter()
-        .map(|group| (group, user.details.position));
-    let others = details
-        .groups
-        .iter()
-        .map(|group| (&group.value, group.position));
-
-    for (group, position) in primary.chain(others) {
-        let is_created = || {
-            before
-                .iter()
-                .any(|earlier| creates_group(earlier) && earlier.name == *group)
-        };
-        if group.is_empty() || accounts.has_group_or_number(group) || is_created() {
-            continue;
-        }
-        let message = format!(
-            "group {} of user {} does not exist, expected a group of the host or of an earlier user",
-            quoted(group),
-            user.name
-        );
-        report.error(position, message);
-    }
-}
-
-/// Returns whether adding `user` also creates a group of the same name.
-fn creates_group(user: &User) -> bool {
-    let details = &user.details;
-    let has_primary_group = details
-        .primary_group
-        .as_ref()
-        .is_some_and(|group| !group.is_empty());
-    !user.exists && !details.no_user_group && !has_primary_group
 }
 
 fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -> Option<User> {
@@ -114,11 +68,7 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
         return None;
     };
 
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.$".contains(&byte);
-    let is_valid = name.value.len() <= 32
-        && name.value.bytes().all(is_allowed)
-        && !name.value.starts_with('-');
-    if !is_valid {
+    if !is_account_name(&name.value) {
         let message = format!(
             "{} is not a valid name of a user, expected at most 32 letters, digits, -, _, . and $",
             quoted(&name.value)
@@ -257,7 +207,8 @@ fn keys(texts: &[Located<String>], report: &mut Report) -> Vec<String> {
             .map(str::trim)
             .filter(|line| !line.is_empty())
         {
-            if is_line(line) {
+            // sshd also takes a tab between the fields.
+            if is_line(&line.replace('\t', " ")) {
                 keys.push(String::from(line));
             } else {
                 report.error(text.position, "an SSH key contains a control character");
@@ -306,36 +257,5 @@ mod tests {
             "{text}"
         );
         assert!(!report.has_errors());
-    }
-
-    #[test]
-    fn groups_exist_or_are_created_with_an_earlier_user() {
-        let reported = |users: &[document::User], accounts: &Accounts| {
-            let mut report = Report::default();
-            check(users, accounts, &mut report);
-            let lines = report.findings().into_iter().map(|one| one.position.line);
-            lines.collect::<Vec<_>>()
-        };
-        let known = accounts();
-        let good = [
-            user(1, "a", &["docker", "233"]),
-            user(2, "b", &["a", "docker"]),
-        ];
-        assert_eq!(reported(&good, &known), [0; 0]);
-        // Its own group does not exist yet, and no group has this number.
-        let bad = [
-            user(1, "a", &["a"]),
-            user(2, "b", &["234"]),
-            user(3, "c", &["x"]),
-        ];
-        assert_eq!(reported(&bad, &known), [1, 2, 3]);
-        assert_eq!(reported(&bad, &Accounts::default()), [0; 0]);
-        assert_eq!(reported(&[user(1, "core", &["x"])], &known), [0; 0]);
-
-        let mut without = user(1, "a", &[]);
-        without.no_user_group = true;
-        let mut primary = user(2, "b", &[]);
-        primary.primary_group = Some(String::from("a"));
-        assert_eq!(reported(&[without, primary], &known), [2]);
     }
 }

@@ -53,7 +53,9 @@ const LINKED: &[&str] = &[
 /// The etcd 2 options that have no equivalent and are safe to ignore.
 const WITHOUT_EFFECT: &[&str] = &[
     "discovery_fallback",
+    "enable_pprof",
     "initial_cluster_token",
+    "log_package_levels",
     "max_snapshots",
     "max_wals",
     "proxy_dial_timeout",
@@ -62,6 +64,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "proxy_refresh_interval",
     "proxy_write_timeout",
     "strict_reconfig_check",
+    "wal_dir",
 ];
 
 /// The etcd 2 options that are rejected with an error when enabled.

@@ -3,7 +3,9 @@
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
 
+use super::values::read_switch;
 use crate::keys::{FILE, list_names};
+use crate::permissions::parse_number;
 
 /// An item of the cloud-config's `write_files` list, before it is validated and its content is
 /// decoded.
@@ -49,7 +51,34 @@ pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<(FileEntry, File
     }
 
     report.append(findings);
-    Some((file?, policy))
+
+    let mut file = file?;
+    if let Some(permissions) = &mut file.permissions {
+        convert_number(node, permissions, report);
+    }
+    Some((file, policy))
+}
+
+/// Rewrites `permissions` in octal digits if `item` has them as a YAML integer, such as `420` for 0644.
+fn convert_number(item: &Node, permissions: &mut Located<String>, report: &mut Report) {
+    let entries = item.quiet_entries();
+    let entry = entries.iter().rfind(|entry| entry.name == "permissions");
+    let Some(mode) = entry
+        .and_then(|entry| entry.value.plain())
+        .and_then(parse_number)
+    else {
+        return;
+    };
+
+    let octal = format!("0{mode:03o}");
+    if !permissions.value.starts_with('0') {
+        let message = format!(
+            "permissions are {}, which is taken as the decimal of {octal}; write {octal}",
+            permissions.value
+        );
+        report.warning(permissions.position, message);
+    }
+    permissions.value = octal;
 }
 
 fn read(node: &Node, policy: &mut FilePolicy, report: &mut Report) -> Option<FileEntry> {
@@ -74,14 +103,14 @@ fn read(node: &Node, policy: &mut FilePolicy, report: &mut Report) -> Option<Fil
                 continue;
             }
             "append" => {
-                policy.if_exists = match entry.value.bool("append", report) {
+                policy.if_exists = match read_switch(entry.value, "append", report) {
                     Some(true) => IfExists::Append,
                     Some(false) | None => IfExists::Replace,
                 };
                 continue;
             }
             "defer" => {
-                policy.is_deferred = entry.value.bool("defer", report) == Some(true);
+                policy.is_deferred = read_switch(entry.value, "defer", report) == Some(true);
                 continue;
             }
             "encoding" => &mut file.encoding,

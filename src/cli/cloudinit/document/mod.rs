@@ -16,6 +16,7 @@ mod schema;
 pub(super) mod secured_files;
 mod units;
 mod users;
+mod values;
 mod variables;
 
 use oxetcd_base::util::nearest::nearest;
@@ -33,6 +34,7 @@ use ignored::Ignored;
 pub(super) use schema::describe_document;
 pub use units::{DropIn, Unit};
 pub use users::User;
+pub(super) use values::parse_switch;
 pub use variables::{FLANNEL, Variable, Variables};
 
 use super::keys::{COREOS, TOP, has_key, list_names};
@@ -290,11 +292,7 @@ impl Document {
                 let keys = entry.texts("ssh_authorized_keys", report);
                 self.ssh_authorized_keys.extend(keys);
             }
-            "users" => {
-                let items = entry.value.items("users", report);
-                self.users
-                    .extend(items.iter().filter_map(|item| users::parse(item, report)));
-            }
+            "users" => self.users.extend(users::parse_all(entry.value, report)),
             _ => {
                 let items = entry.value.items("write_files", report);
                 for (file, policy) in items.iter().filter_map(|item| files::parse(item, report)) {

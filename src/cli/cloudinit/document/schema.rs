@@ -48,6 +48,9 @@ fn describe(shape: Shape) -> Value {
             "type": ["boolean", "string"],
             "pattern": "^([yYnN]|[yY]es|YES|[nN]o|NO|[oO]n|ON|[oO]ff|OFF)$",
         }),
+        Shape::LooseSwitch => {
+            json!({"anyOf": [describe(Shape::Switch), {"enum": [0, 1, "0", "1", "true", "false", "True", "False"]}]})
+        }
         Shape::Verb => json!({"enum": Verb::ALL.map(Verb::word)}),
         Shape::Mapping(table) => describe_table(table),
         Shape::Items(table) => list_of(describe_table(table)),

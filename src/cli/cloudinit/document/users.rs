@@ -1,9 +1,18 @@
 //! Parses the `users` section of a cloud-config.
 
-use oxetcd_base::yaml::node::{Located, Node};
+use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report};
 
+use super::values::{parse_switch, read_switch, split_names};
+use crate::accounts::is_account_name;
 use crate::keys::{USER, list_names};
+
+/// The keys of a user that only cloud-init applies.
+const CLOUD_INIT: &str = "create_groups doas expiredate hashed_passwd inactive lock_passwd plain_text_passwd selinux_user \
+    snapuser ssh_import_id ssh_redirect_user sudo uid";
+
+/// The name by which cloud-init refers to the user of its image.
+const DEFAULT_USER: &str = "default";
 
 /// An item of `users`. For an existing user, only the password and the SSH keys are changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,7 +46,94 @@ pub struct User {
     pub shell: Option<String>,
 }
 
-pub(super) fn parse(node: &Node, report: &mut Report) -> Option<User> {
+/// Parses the whole section: a list of users, a mapping from their names to their settings, or only their names.
+pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<User> {
+    // A mapping with a name is one item that has lost its dash.
+    let is_by_name = section.is_map() && section.get("name").is_none_or(Node::is_map);
+    if is_by_name {
+        let entries = section.entries("users", report);
+        return entries
+            .iter()
+            .filter_map(|entry| parse_named(entry, report))
+            .collect();
+    }
+    if let Some(names) = list_plain_names(section) {
+        return names
+            .into_iter()
+            .filter_map(|name| from_name(name, report))
+            .collect();
+    }
+
+    let mut users = Vec::new();
+    for item in section.items("users", report) {
+        match list_plain_names(item) {
+            Some(names) => {
+                users.extend(names.into_iter().filter_map(|name| from_name(name, report)))
+            }
+            None => users.extend(parse(item, report)),
+        }
+    }
+    users
+}
+
+/// Returns the names in a text or in a list of texts, unless the node has anything else.
+fn list_plain_names(node: &Node) -> Option<Vec<Located<String>>> {
+    if let Value::List(items) = &node.value {
+        let names: Option<Vec<_>> = items.iter().map(list_plain_names).collect();
+        return Some(names?.concat());
+    }
+
+    let names = split_names(&Located {
+        value: node.scalar()?.to_owned(),
+        position: node.position.without_column(),
+    });
+    names
+        .iter()
+        .all(|name| is_account_name(&name.value))
+        .then_some(names)
+}
+
+/// Parses `NAME: SETTINGS`, or `NAME: true`.
+fn parse_named(entry: &Entry<'_>, report: &mut Report) -> Option<User> {
+    if !is_account_name(entry.written) {
+        entry.report_unknown("users", &[], report);
+        return None;
+    }
+
+    let settings = match entry.value.scalar().and_then(parse_switch) {
+        Some(true) => User::default(),
+        Some(false) => return None,
+        None => parse(entry.value, report)?,
+    };
+    let name = Located {
+        value: entry.written.to_owned(),
+        position: entry.position,
+    };
+    let User { position, name, .. } = from_name(name, report)?;
+    Some(User {
+        position,
+        name,
+        ..settings
+    })
+}
+
+fn from_name(name: Located<String>, report: &mut Report) -> Option<User> {
+    if name.value == DEFAULT_USER {
+        report.note(
+            name.position,
+            "the default user is created only by cloud-init; ignored",
+        );
+        return None;
+    }
+
+    Some(User {
+        position: name.position,
+        name: Some(name),
+        ..User::default()
+    })
+}
+
+fn parse(node: &Node, report: &mut Report) -> Option<User> {
     const WHAT: &str = "a user";
     let mut user = User {
         position: node.position.without_column(),
@@ -55,24 +151,72 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<User> {
             "name" => user.name = entry.text(&what, report).or(user.name),
             "passwd" => user.password = node.text(&what, report).or(user.password),
             "gecos" => user.gecos = node.text(&what, report).or(user.gecos),
-            "homedir" => user.home = entry.text(&what, report).or(user.home),
+            "homedir" => {
+                let home = entry.text(&what, report).or(user.home);
+                user.home = home.filter(|home| !home.value.is_empty());
+            }
             "primary_group" => user.primary_group = node.text(&what, report).or(user.primary_group),
             "shell" => user.shell = node.text(&what, report).or(user.shell),
-            "groups" => user.groups.extend(entry.texts(&what, report)),
+            "groups" => user.groups.extend(read_groups(&entry, &what, report)),
             "ssh_authorized_keys" => {
-                let keys = entry.texts(&what, report);
+                let keys = read_keys(&entry, &what, report);
                 user.ssh_authorized_keys.extend(keys);
             }
             "no_create_home" => set_flag(&mut user.no_create_home, node, &what, report),
             "no_user_group" => set_flag(&mut user.no_user_group, node, &what, report),
             "system" => set_flag(&mut user.system, node, &what, report),
             "no_log_init" => set_flag(&mut user.no_log_init, node, &what, report),
+            name if CLOUD_INIT.split(' ').any(|other| other == name) => {
+                report.warning(
+                    entry.position,
+                    format!("{name} of a user is applied only by cloud-init; ignored"),
+                );
+            }
             _ => entry.report_unknown(WHAT, &list_names(USER), report),
         }
     }
     Some(user)
 }
 
+/// Reads names with commas between them, a list of such texts, or a mapping whose keys are the names.
+fn read_groups(entry: &Entry<'_>, what: &str, report: &mut Report) -> Vec<Located<String>> {
+    let texts = if entry.value.is_map() {
+        let to_name = |group: Entry<'_>| Located {
+            value: group.written.to_owned(),
+            position: group.position,
+        };
+        entry
+            .value
+            .entries(what, report)
+            .into_iter()
+            .map(to_name)
+            .collect()
+    } else {
+        read_texts(entry, what, report)
+    };
+    texts.iter().flat_map(split_names).collect()
+}
+
+/// Reads one SSH key, a list of keys, or a mapping whose values are the keys.
+fn read_keys(entry: &Entry<'_>, what: &str, report: &mut Report) -> Vec<Located<String>> {
+    if !entry.value.is_map() {
+        return read_texts(entry, what, report);
+    }
+
+    let keys = entry.value.entries(what, report);
+    keys.iter()
+        .filter_map(|key| key.text(what, report))
+        .collect()
+}
+
+/// Reads a list of texts, or one text.
+fn read_texts(entry: &Entry<'_>, what: &str, report: &mut Report) -> Vec<Located<String>> {
+    if entry.value.scalar().is_some() {
+        return Vec::from_iter(entry.text(what, report));
+    }
+    entry.texts(what, report)
+}
+
 fn set_flag(flag: &mut bool, node: &Node, what: &str, report: &mut Report) {
-    *flag = node.bool(what, report).unwrap_or(*flag);
+    *flag = read_switch(node, what, report).unwrap_or(*flag);
 }

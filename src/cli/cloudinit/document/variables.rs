@@ -88,6 +88,7 @@ const FLEET: &[&str] = &[
     "token_limit",
     "tunnel",
     "verbosity",
+    "verify_units",
 ];
 
 /// The options of flannel, as (cloud-config key, environment variable). The variables are written

@@ -21,7 +21,7 @@ pub use queue::{Changes, Remaining, remaining_commands};
 pub use step::{Command, Enable, File, Notify, Plan, Service, Step};
 
 use super::accounts::Accounts;
-use super::check::Checked;
+use super::check::{Checked, list_new_groups};
 use super::hook_record::HookFile;
 use super::paths::HOOK_RECORD;
 
@@ -42,6 +42,10 @@ pub(super) fn plan_with(
     let mut plan = Plan::default();
     plan.steps
         .extend(checked.hostname.clone().map(Step::Hostname));
+    for group in list_new_groups(&checked.users, accounts) {
+        plan.steps
+            .push(Step::Run(Command::new(["groupadd", &group])));
+    }
     for user in &checked.users {
         plan.steps
             .extend(users::to_command(user, accounts).map(Step::Run));

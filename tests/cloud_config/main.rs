@@ -24,6 +24,7 @@ mod origins;
 mod properties;
 mod spellings;
 mod systemd;
+mod templates;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,7 +14,7 @@
 //! 9. [`comparison`] refuses a plan that would break a working host, if somebody is there to answer.
 //! 10. [`apply`] carries out the plan. No other step changes the host.
 //!
-//! [`prepare()`] runs steps 2 to 8, and does no I/O.
+//! [`prepare()`] runs steps 2 to 8, and does no I/O, except that it compiles templates in their sandbox.
 
 pub mod accounts;
 pub mod addresses;
@@ -46,6 +46,7 @@ mod slip_tests;
 pub mod sources;
 mod specifiers;
 pub mod substitute;
+mod templates;
 mod user_data_copy;
 mod wait;
 

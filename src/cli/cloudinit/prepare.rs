@@ -16,7 +16,7 @@ use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::origins::{Item, Origins, report_removal};
 use super::paths::ENVIRONMENT;
 use super::plan::{self, Announcements, Notify, Plan, Step};
-use super::{embedded, host_addresses, kept_items, specifiers, substitute};
+use super::{embedded, host_addresses, kept_items, specifiers, substitute, templates};
 
 /// The options and host state needed to turn a document into a plan.
 #[derive(Clone, Debug, Default)]
@@ -107,6 +107,7 @@ pub(super) fn prepare_with(
     inspect: Inspect<'_>,
     report: &mut Report,
 ) -> Option<Prepared> {
+    let mut texts = templates::Texts::new();
     let mut document = match form::detect(bytes, report)? {
         Form::CloudConfig(text) => {
             let mut node = substitute::read_nodes(&text, &context.addresses, report)?;
@@ -119,6 +120,7 @@ pub(super) fn prepare_with(
             );
             expand_specifiers(&mut node, context, report);
             let mut document = document::parse(&node, &context.sections, report);
+            texts = templates::list_texts(&node);
             document.ignored.add_later_documents(&text);
             document
         }
@@ -171,6 +173,7 @@ pub(super) fn prepare_with(
     }
 
     let mut checked = check::check(&merged, &host, &context.ssh_user, report)?;
+    templates::check(&merged.document, &checked, &texts, report);
     existing_files::keep_drop_ins(&merged.document, &mut checked, inspect, report);
 
     let earlier = &kept_items::list_announced(read_file);

@@ -10,6 +10,7 @@ mod addresses;
 mod announce;
 mod case;
 mod command_line;
+mod corrections;
 mod credentials;
 mod documents;
 mod drop_in;

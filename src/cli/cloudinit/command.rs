@@ -31,6 +31,8 @@ use super::plan::{Plan, Step};
 use super::prepare::{Context, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
+use super::templates;
+use super::unselected;
 use super::user_data_copy;
 use super::wait::{self, Need, Printed, Wait};
 
@@ -308,6 +310,7 @@ impl Options {
 
         let mut out = std::io::stdout();
         let mut host = Host::new(&self.root, self.dry_run, &mut out);
+        host.is_by_hand = !self.wait && !host.is_part_of_boot();
         host.retried_path = previous.and_then(Wait::unwritten_path);
         let Some(bytes) = &loaded.bytes else {
             if self.keeps_copy(&loaded) {
@@ -377,6 +380,12 @@ impl Options {
             &|path| host.inspect(path),
             &mut report,
         );
+        if let Some(prepared) = &prepared {
+            templates::check(&prepared.templates, &mut report);
+        }
+        if self.wait && !loaded.shared {
+            unselected::report(bytes, &self.sections, &mut report);
+        }
         printed.print_once(log + &report.to_text(&loaded.name));
         let Some(mut prepared) = prepared else {
             let message = format!("{} was rejected; nothing was changed", loaded.name);
@@ -407,6 +416,7 @@ impl Options {
         if let Outcome::Plan(plan) = &prepared.outcome
             && self.is_join
         {
+            host.footprint = prepared.footprint;
             return Ok(self.join(host, plan));
         }
 
@@ -428,6 +438,7 @@ impl Options {
         host.may_skip_hooks = self.wait
             && (comparison::has_member(&self.root, &prepared.etcd_options)
                 || comparison::has_member(&self.root, &ServiceOptions::read(&self.root).values));
+        host.footprint = prepared.footprint;
         let applied = host.apply(&plan);
         if may_wait && let Some(need) = applied.as_ref().err().and_then(Need::from_error) {
             return Err(need);
@@ -545,7 +556,7 @@ impl Options {
         }
 
         let mut report = Report::default();
-        prepare_with(
+        let prepared = prepare_with(
             bytes,
             &context,
             &Origins::default(),
@@ -553,6 +564,9 @@ impl Options {
             &|_| Existing::Missing,
             &mut report,
         );
+        if let Some(prepared) = prepared {
+            templates::check(&prepared.templates, &mut report);
+        }
         self.print(&loaded.name, &report)
     }
 

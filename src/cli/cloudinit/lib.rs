@@ -14,7 +14,7 @@
 //! 9. [`comparison`] refuses a plan that would break a working host, if somebody is there to answer.
 //! 10. [`apply`] carries out the plan. No other step changes the host.
 //!
-//! [`prepare()`] runs steps 2 to 8, and does no I/O, except that it compiles templates in their sandbox.
+//! [`prepare()`] runs steps 2 to 8, and does no I/O.
 
 pub mod accounts;
 pub mod addresses;
@@ -26,6 +26,7 @@ mod comparison;
 pub mod document;
 mod embedded;
 mod existing_files;
+mod footprint;
 pub mod form;
 pub mod hook_record;
 mod host_addresses;
@@ -47,6 +48,7 @@ pub mod sources;
 mod specifiers;
 pub mod substitute;
 mod templates;
+mod unselected;
 mod user_data_copy;
 mod wait;
 

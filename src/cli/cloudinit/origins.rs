@@ -73,7 +73,7 @@ impl Origins {
     }
 
     /// Returns whether the current document removes an item of `origin` by leaving it out.
-    fn can_remove(&self, origin: Option<&Origin>, has_section: bool) -> bool {
+    pub(crate) fn can_remove(&self, origin: Option<&Origin>, has_section: bool) -> bool {
         match (&self.current, origin) {
             (Origin::Boot, origin) => origin == Some(&Origin::Boot),
             (Origin::Argument(_), Some(Origin::Boot)) => false,

@@ -30,6 +30,9 @@ pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
 /// The file that records which document has set up each hook, announcer and opt-in.
 pub(super) const ORIGIN_RECORD: &str = "/var/lib/etcd-cloudinit/origins";
 
+/// The file that records the files, accounts, keys and units that documents have left on the host.
+pub(super) const FOOTPRINT_RECORD: &str = "/var/lib/etcd-cloudinit/footprint";
+
 /// The directory from which `etcd-hooks.service` loads hooks.
 pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 

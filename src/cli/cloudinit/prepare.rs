@@ -11,6 +11,7 @@ use super::addresses::Addresses;
 use super::check;
 use super::document::{self, Document, Sections};
 use super::existing_files::{self, Existing, Inspect};
+use super::footprint::Footprint;
 use super::form::{self, Form};
 use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::origins::{Item, Origins, report_removal};
@@ -60,6 +61,9 @@ pub(super) struct Prepared {
     pub(super) origin_record: Option<String>,
     /// The notes on what the plan keeps and removes, which are true only once it is accepted.
     pub(super) decisions: Report,
+    pub(super) footprint: Footprint,
+    /// The templates of the hooks. They are checked later, because that starts a process.
+    pub(super) templates: Vec<templates::Template>,
     appends_to_environment: bool,
 }
 
@@ -142,12 +146,15 @@ pub(super) fn prepare_with(
                 items: BTreeSet::new(),
                 origin_record: kept.record,
                 decisions: Report::default(),
+                footprint: Footprint::default(),
+                templates: Vec::new(),
                 appends_to_environment: false,
             });
         }
         Form::Empty => Document::default(),
     };
 
+    let mut footprint = Footprint::from_files(&document, &context.sections, origins);
     let extended = existing_files::resolve(&mut document, inspect, report);
     plan::keep_site(&mut document, read_file, report);
     let mut merged = document.merge(&context.metadata, &context.host);
@@ -173,7 +180,8 @@ pub(super) fn prepare_with(
     }
 
     let mut checked = check::check(&merged, &host, &context.ssh_user, report)?;
-    templates::check(&merged.document, &checked, &texts, report);
+    footprint.complete(&merged.document, &checked);
+    let templates = templates::list(&merged.document, &checked, &texts);
     existing_files::keep_drop_ins(&merged.document, &mut checked, inspect, report);
 
     let earlier = &kept_items::list_announced(read_file);
@@ -222,6 +230,8 @@ pub(super) fn prepare_with(
         items: kept.wanted,
         origin_record: kept.record,
         decisions,
+        footprint,
+        templates,
     })
 }
 

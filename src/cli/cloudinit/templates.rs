@@ -9,7 +9,7 @@ use std::path::Path;
 use oxetcd_base::util::user_file;
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
-use oxetcd_hookfile::render::{PrepareError, Templates, compile};
+use oxetcd_hookfile::render::{Templates, compile};
 use oxetcd_hookfile::schema::file::{self, Hook};
 use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_template::sandbox::{Batch, JobTemplate, SandboxError, Task};
@@ -21,6 +21,13 @@ use super::paths::{HOOK_DIRECTORY, HOOK_EXTENSION, clean};
 
 /// The texts of `write_files`, by path.
 pub(super) type Texts = BTreeMap<String, Located<String>>;
+
+/// A template whose text is in the document.
+pub(super) struct Template {
+    hook: String,
+    job: JobTemplate,
+    position: Position,
+}
 
 /// Returns the text files that the document writes as a whole, also if `--sections` leaves them to cloud-init.
 pub(super) fn list_texts(root: &Node) -> Texts {
@@ -47,8 +54,8 @@ pub(super) fn list_texts(root: &Node) -> Texts {
     texts
 }
 
-/// Checks the hooks of `coreos.hooks`, and the hook files among `texts`.
-pub(super) fn check(document: &Document, checked: &Checked, texts: &Texts, report: &mut Report) {
+/// Lists the templates of `coreos.hooks`, and of the hook files among `texts`.
+pub(super) fn list(document: &Document, checked: &Checked, texts: &Texts) -> Vec<Template> {
     let mut hooks = BTreeMap::new();
     for (path, text) in texts {
         let file_name = path
@@ -71,44 +78,63 @@ pub(super) fn check(document: &Document, checked: &Checked, texts: &Texts, repor
         }
     }
 
-    // Use one child process for all templates.
-    let _batch = Batch::default();
+    let mut templates = Vec::new();
     for (name, (text, position)) in hooks {
         if let Ok(hook) = file::parse(text) {
-            for (template, own_position) in list_templates(name, &hook, texts) {
-                check_template(name, template, own_position.unwrap_or(position), report);
-            }
+            templates.extend(list_of_hook(name, &hook, position, texts));
         }
     }
+    templates
 }
 
-/// Lists the templates of `hook` whose text is in the document. A template from `texts` has its own position.
-fn list_templates(name: &str, hook: &Hook, texts: &Texts) -> Vec<(JobTemplate, Option<Position>)> {
+/// Lists the templates of the hook at `position`. A template from `texts` has its own position.
+fn list_of_hook(name: &str, hook: &Hook, position: Position, texts: &Texts) -> Vec<Template> {
     let templates = Templates {
         hook_name: name,
         hook,
         directory: Path::new(HOOK_DIRECTORY),
         environment: &BTreeMap::new(),
         // The text is filled in below, because the host does not have the file yet.
-        read_file: |_| Ok::<_, PrepareError>(String::new()),
+        read_file: |_| Ok(String::new()),
     };
     let sources = hook.templates.iter().map(|template| &template.text);
     let sources = sources.filter(|source| !matches!(source, TemplateText::Key(_)));
 
     let mut found = Vec::new();
-    for (mut template, source) in templates.read_each(None).flatten().zip(sources) {
-        if matches!(source, TemplateText::Inline(_)) {
-            found.push((template, None));
-        } else if let Some(text) = texts.get(&clean(&template.name)) {
-            template.text.clone_from(&text.value);
-            found.push((template, Some(text.position)));
-        }
+    for (mut job, source) in templates.read_each(None).flatten().zip(sources) {
+        let position = if matches!(source, TemplateText::Inline(_)) {
+            position
+        } else if let Some(text) = texts.get(&clean(&job.name)) {
+            job.text.clone_from(&text.value);
+            text.position
+        } else {
+            continue;
+        };
+        found.push(Template {
+            hook: name.to_owned(),
+            job,
+            position,
+        });
     }
     found
 }
 
-fn check_template(hook: &str, template: JobTemplate, position: Position, report: &mut Report) {
-    match compile(Task::Check, vec![template]) {
+/// Compiles each template in the sandbox, and reports its mistakes.
+pub(super) fn check(templates: &[Template], report: &mut Report) {
+    // Use one child process for all templates.
+    let _batch = Batch::default();
+    for Template {
+        hook,
+        job,
+        position,
+    } in templates
+    {
+        check_one(hook, job.clone(), *position, report);
+    }
+}
+
+fn check_one(hook: &str, job: JobTemplate, position: Position, report: &mut Report) {
+    match compile(Task::Check, vec![job]) {
         Ok(warnings) => {
             for warning in warnings {
                 report.note(position, warning);

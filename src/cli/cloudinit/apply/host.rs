@@ -1,6 +1,5 @@
 //! Reads the current state of a host, and carries out a cloud-config plan on that host.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
@@ -11,10 +10,11 @@ use oxetcd_system::host::stderr;
 use super::error::Error;
 use super::{disk, lock, root, run, systemd};
 use crate::accounts::Accounts;
+use crate::footprint::Footprint;
 use crate::hook_record::{self, HostHooks};
 use crate::merge::HostState;
 use crate::paths;
-use crate::plan::{Changes, Command, Plan, Step, remaining_commands};
+use crate::plan::{Changes, Command, Plan, Step};
 
 /// Whether changes are applied or only printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,12 +33,18 @@ pub struct Host<'o> {
     pub(super) root: PathBuf,
     pub(super) mode: Mode,
     /// Whether `root` is `/`, so that the running systemd can be queried about units.
-    is_running: bool,
+    pub(super) is_running: bool,
     out: &'o mut dyn Write,
     /// The non-fatal errors so far. They are returned together as `Error::Incomplete` at the end of
     /// the run.
     pub(super) errors: Vec<Error>,
+    /// Whether this run has changed a file or an account, or would do so if it were not a dry run.
     pub(super) has_changed: bool,
+    has_mark: bool,
+    /// Whether the run is not that of the boot, and so may wait for units to stop.
+    pub(crate) is_by_hand: bool,
+    /// The lasting effects of the document that is applied.
+    pub(crate) footprint: Footprint,
     /// Whether a full disk only leaves the hooks as they are, instead of stopping the run.
     pub(crate) may_skip_hooks: bool,
     /// The file whose write the previous attempt has already logged.
@@ -69,6 +75,9 @@ impl<'o> Host<'o> {
             out,
             errors: Vec::new(),
             has_changed: false,
+            has_mark: false,
+            is_by_hand: false,
+            footprint: Footprint::default(),
             may_skip_hooks: false,
             retried_path: None,
             lock: None,
@@ -240,32 +249,9 @@ impl<'o> Host<'o> {
 
         self.apply_steps(&plan.steps, &mut changes)?;
 
-        self.query_units(plan, &mut changes);
-        let remaining = remaining_commands(plan, &changes);
-        let mut failed = BTreeSet::new();
-        let mut missing = BTreeSet::new();
-        for (index, command) in remaining.commands.iter().enumerate() {
-            // Skip a missing unit and continue, so that the other units still start.
-            if let Some(unit) = command.unit().filter(|unit| self.is_missing(unit)) {
-                if missing.insert(unit) {
-                    let error = Error::NoUnit(String::from(unit));
-                    stderr::line(format_args!(
-                        "etcd-cloudinit: warning: {error}; commands for this unit are skipped"
-                    ));
-                    self.errors.push(error);
-                }
-                failed.insert(index);
-            } else if let Err(error) = self.run(command) {
-                self.errors.push(error);
-                failed.insert(index);
-            }
-        }
-
-        if self.mode == Mode::Host {
-            systemd::save_queued(&self.root, &remaining.queued_except(&failed))
-                .map_err(Error::SaveQueued)?;
-        }
+        self.apply_units(plan, changes)?;
         self.remove_mark()?;
+        self.report_leftovers(plan);
 
         if self.errors.is_empty() {
             Ok(())
@@ -281,35 +267,6 @@ impl<'o> Host<'o> {
             return Ok(());
         }
         self.run(&Command::new(["systemctl", "start", "--no-block", unit]))
-    }
-
-    /// Returns whether systemd reports `unit` as not found. Always false in a dry run or with
-    /// `--root`.
-    fn is_missing(&self, unit: &str) -> bool {
-        self.mode == Mode::Host && systemd::is_missing(unit)
-    }
-
-    /// Finds out which units are active or enabled, and which systemctl commands earlier runs have
-    /// queued.
-    ///
-    /// Call this after writing the files, to catch a unit that started during the writes. Such a
-    /// unit may have read the old files, and needs a restart.
-    fn query_units(&self, plan: &Plan, changes: &mut Changes) {
-        if !self.is_running {
-            return;
-        }
-
-        changes.queued = systemd::load_queued(&self.root);
-        for service in &plan.services {
-            if systemd::is_active(&service.unit) {
-                changes.active.insert(service.unit.clone());
-            }
-        }
-        for enable in &plan.enables {
-            if systemd::is_enabled(&enable.unit) {
-                changes.enabled.insert(enable.unit.clone());
-            }
-        }
     }
 
     /// Runs a command on the host. In a dry run or with `--root`, prints the command instead.
@@ -336,8 +293,9 @@ impl<'o> Host<'o> {
     /// - [`Error::Print`]: the output cannot be printed.
     /// - [`Error::Write`]: the marker file cannot be written.
     pub(super) fn announce(&mut self, change: &str) -> Result<(), Error> {
-        if self.mode == Mode::Host && !self.has_changed {
-            self.has_changed = true;
+        self.has_changed = true;
+        if self.mode == Mode::Host && !self.has_mark {
+            self.has_mark = true;
             self.write_mark()?;
         }
 

@@ -5,12 +5,14 @@ mod error;
 mod host;
 mod inspect;
 mod keys;
+mod leftovers;
 mod lock;
 mod lockout;
 mod root;
 mod run;
 mod steps;
 mod systemd;
+mod units;
 
 pub use error::Error;
 pub use host::{Host, Mode};

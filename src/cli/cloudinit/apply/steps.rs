@@ -104,7 +104,10 @@ impl Host<'_> {
                     self.run(&Command::new(["hostnamectl", "set-hostname", name]))
                 }
             }
-            Step::Run(command) => self.run(command),
+            Step::Run(command) => {
+                self.has_changed = true;
+                self.run(command)
+            }
             Step::Keys(holder) => self.add_keys(holder),
             Step::Write(file) => self.write(file, changes),
             Step::Remove { path, notify } => self.remove(path, notify, changes),

@@ -14,9 +14,58 @@ use super::disk::FileSpec;
 /// `/run`, so that a reboot clears it.
 const QUEUED: &str = "run/etcd-cloudinit/queued";
 
-/// Returns whether a unit is enabled; false if systemd cannot be queried.
-pub(super) fn is_enabled(unit: &str) -> bool {
-    query(&["is-enabled"], unit).is_ok_and(|output| output.status.success())
+/// Returns whether a unit needs no `enable`; false if systemd cannot be queried. Being enabled until the next boot suffices only
+/// with `is_runtime`.
+pub(super) fn is_enabled(unit: &str, is_runtime: bool) -> bool {
+    query(&["is-enabled"], unit).is_ok_and(|output| {
+        output.status.success() && (is_runtime || output.stdout.trim_ascii() != b"enabled-runtime")
+    })
+}
+
+/// Returns whether `systemctl disable` would have an effect on a unit.
+pub(super) fn has_install_links(unit: &str) -> bool {
+    query(&["is-enabled"], unit).is_ok_and(|output| output.stdout.starts_with(b"enabled"))
+}
+
+pub(super) fn is_failed(unit: &str) -> bool {
+    query(&["is-failed"], unit).is_ok_and(|output| output.status.success())
+}
+
+/// Lists the running or starting units that match `pattern`.
+pub(super) fn list_active(pattern: &str) -> Vec<String> {
+    let words = [
+        "list-units",
+        "--plain",
+        "--no-legend",
+        "--full",
+        "--state=active,activating,reloading",
+    ];
+    let listing = query(&words, pattern)
+        .map(|output| output.stdout)
+        .unwrap_or_default();
+    let listing = String::from_utf8_lossy(&listing);
+    listing
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .map(String::from)
+        .collect()
+}
+
+/// Returns the ID of the job that is queued or running for a unit.
+pub(super) fn find_job(unit: &str) -> Option<u64> {
+    let output = query(&["show", "--property=Job"], unit).ok()?;
+    let line = String::from_utf8_lossy(&output.stdout);
+    line.trim()
+        .strip_prefix("Job=")?
+        .parse()
+        .ok()
+        .filter(|id| *id != 0)
+}
+
+/// Returns whether this process runs in `unit`.
+pub(super) fn is_own_unit(unit: &str) -> bool {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    groups.split(['/', '\n']).any(|name| name == unit)
 }
 
 /// Returns whether a unit is running or starting; false if systemd cannot be queried.

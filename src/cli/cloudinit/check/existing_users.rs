@@ -7,7 +7,7 @@ use oxetcd_base::yaml::report::Report;
 
 use crate::accounts::Accounts;
 use crate::document::User;
-use crate::quote::go_quoted;
+use crate::quote::{go_quoted, shell_word};
 
 /// The first UID of ordinary users, as the distributions set it in login.defs(5).
 const UID_MIN: u32 = 1000;
@@ -21,7 +21,7 @@ pub(super) fn report_unchanged(user: &User, accounts: &Accounts, report: &mut Re
     for (key, option, value) in list_differences(user, name, accounts).unwrap_or_default() {
         let message = format!(
             "user {name} already exists, so {key} is not applied; run: usermod {option} {} {name}",
-            to_argument(&value)
+            shell_word(&value)
         );
         report.warning(user.position, message);
     }
@@ -75,13 +75,4 @@ fn list_differences(
         differences.push(("system", "--uid", String::from("UID")));
     }
     Some(differences)
-}
-
-fn to_argument(value: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/.,_-".contains(letter);
-    if value.chars().all(is_plain) {
-        value.to_owned()
-    } else {
-        format!("'{}'", value.replace('\'', r"'\''"))
-    }
 }

@@ -122,7 +122,7 @@ impl Verb {
 
     /// Returns whether this command can start a stopped unit. Such a command fails on a masked
     /// unit.
-    fn is_start(self) -> bool {
+    pub(crate) fn is_start(self) -> bool {
         match self {
             Self::Start | Self::Restart | Self::ReloadOrRestart => true,
             Self::Stop | Self::Reload | Self::TryRestart | Self::ReloadOrTryRestart => false,

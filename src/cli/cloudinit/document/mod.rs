@@ -83,6 +83,8 @@ pub struct Document {
     pub locksmith: Variables,
     /// The items of `coreos.units`, which are parsed but not yet validated.
     pub units: Vec<Unit>,
+    /// The names of the units that have `enable: false`.
+    pub(super) disabled_units: Vec<String>,
     /// The hooks from `coreos.hooks` and `coreos.exec-watch`; `None` if `--sections` excludes them.
     pub hooks: Option<Vec<Hook>>,
     /// The `coreos.hooks-from` section, which lets the host run hooks that are stored in the cluster.
@@ -182,7 +184,7 @@ impl Sections {
         })
     }
 
-    fn has_coreos(&self, name: &str) -> bool {
+    pub(super) fn has_coreos(&self, name: &str) -> bool {
         self.0.as_ref().is_none_or(|chosen| {
             let covers = |selected: &String| {
                 selected == "coreos" || selected.strip_prefix("coreos.") == Some(name)
@@ -313,6 +315,8 @@ impl Document {
             "locksmith" => variables::locksmith(entry.value, &mut self.locksmith, report),
             "units" => {
                 let items = entry.value.items("coreos.units", report);
+                self.disabled_units
+                    .extend(items.iter().filter_map(units::find_disabled));
                 for item in items {
                     self.units
                         .extend(units::parse(item, &mut self.ignored.drop_ins, report));

@@ -2,6 +2,7 @@
 
 use oxetcd_base::yaml::node::{Located, Node};
 use oxetcd_base::yaml::report::{Position, Report};
+use oxetcd_base::yaml::scalar::parse_bool;
 
 use crate::keys::{DROP_IN, UNIT, list_names};
 
@@ -80,6 +81,13 @@ pub(super) fn parse(node: &Node, emptied: &mut Vec<DropIn>, report: &mut Report)
         }
     }
     Some(unit)
+}
+
+/// Returns the name of a unit that has `enable: false`. The released [`Unit`] cannot tell that from a missing key.
+pub(super) fn find_disabled(node: &Node) -> Option<String> {
+    let is_enabled = parse_bool(node.get("enable")?.plain()?)?;
+    let name = node.get("name")?.scalar()?;
+    (!is_enabled).then(|| name.to_owned())
 }
 
 fn drop_in(node: &Node, report: &mut Report) -> DropIn {

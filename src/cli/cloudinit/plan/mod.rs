@@ -17,6 +17,7 @@ pub(super) use announce::Announcements;
 pub(super) use credentials::to_digest;
 pub use environment::merge_environment;
 pub(super) use hooks::{keep_site, read_generated_opt_in};
+pub(super) use queue::to_pattern;
 pub use queue::{Changes, Remaining, remaining_commands};
 pub use step::{Command, Enable, File, Notify, Plan, Service, Step};
 

@@ -27,6 +27,15 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// Returns whether a changed file configures `unit`: one of its own, or one that it shares, as with its template.
+    fn affects(&self, unit: &str) -> bool {
+        let is_shared = |name: &String| {
+            split_shared(name)
+                .is_some_and(|(prefix, suffix)| unit.starts_with(prefix) && unit.ends_with(suffix))
+        };
+        self.changed.contains(unit) || self.changed.iter().any(is_shared)
+    }
+
     /// Records which unit or daemon must be reloaded or restarted because a file has changed.
     pub fn record(&mut self, notify: &Notify) {
         match notify {
@@ -44,6 +53,18 @@ impl Changes {
             }
         }
     }
+}
+
+/// Returns the pattern of the units that share the files of `name`, if it is a template or a prefix.
+pub(crate) fn to_pattern(name: &str) -> Option<String> {
+    split_shared(name).map(|(prefix, suffix)| format!("{prefix}*{suffix}"))
+}
+
+/// Splits a template such as `pool@.service`, or a prefix such as `app-.service`, before its suffix.
+fn split_shared(name: &str) -> Option<(&str, &str)> {
+    let (prefix, suffix) = name.split_at(name.rfind('.')?);
+    // `-.mount` is an ordinary unit.
+    (prefix.ends_with(['@', '-']) && prefix != "-").then_some((prefix, suffix))
 }
 
 /// The systemctl commands to run once the plan's files are written.
@@ -77,7 +98,7 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     let mut commands = Vec::new();
     let mut reload = changes.reload;
     for enable in &plan.enables {
-        if changes.enabled.contains(&enable.unit) && !changes.changed.contains(&enable.unit) {
+        if changes.enabled.contains(&enable.unit) && !changes.affects(&enable.unit) {
             continue;
         }
         let runtime = enable.runtime.then_some("--runtime");
@@ -114,7 +135,7 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
 /// Returns the systemctl command that a unit needs in this run, if any. A running unit whose files
 /// changed is restarted instead of started.
 fn choose_verb(service: &Service, changes: &Changes) -> Option<Verb> {
-    let changed = changes.changed.contains(&service.unit);
+    let changed = changes.affects(&service.unit);
     let is_active = changes.active.contains(&service.unit);
     match service.verb {
         Some(Verb::Start) if changed && is_active => Some(Verb::Restart),
@@ -213,6 +234,31 @@ mod tests {
         let second = remaining_commands(&plan, &changes).queued_except(&BTreeSet::from([0]));
         assert_eq!(second, changes.queued);
         assert_eq!(second.len(), 1);
+    }
+
+    #[test]
+    fn a_shared_file_affects_each_of_its_units() {
+        let changes = Changes {
+            changed: set(&["pool@.service", "app-.service", "-.mount"]),
+            ..Changes::default()
+        };
+        for unit in [
+            "pool@1.service",
+            "pool@a.b.service",
+            "app-web.service",
+            "-.mount",
+        ] {
+            assert!(changes.affects(unit), "{unit}");
+        }
+        for unit in [
+            "pool.service",
+            "pool@1.socket",
+            "spool@1.service",
+            "app.service",
+            "-a.mount",
+        ] {
+            assert!(!changes.affects(unit), "{unit}");
+        }
     }
 
     #[test]

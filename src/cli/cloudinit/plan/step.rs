@@ -28,6 +28,13 @@ impl Command {
         let unit = words.last().filter(|word| word.contains('.'))?;
         (program == "systemctl").then_some(unit)
     }
+
+    /// Returns whether this systemctl command has the verb `verb`.
+    pub(crate) fn has_verb(&self, verb: Verb) -> bool {
+        self.words
+            .get(1)
+            .is_some_and(|word| word == verb.systemctl_word())
+    }
 }
 
 /// A file that applying the cloud-config creates or replaces.
@@ -144,6 +151,13 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns whether a step masks the unit `name`.
+    pub(crate) fn masks(&self, name: &str) -> bool {
+        self.steps
+            .iter()
+            .any(|step| matches!(step, Step::Mask { unit, .. } if unit == name))
+    }
+
     /// Adds a step that writes a file with mode 0644.
     pub(crate) fn write(&mut self, path: String, content: impl Into<Vec<u8>>, notify: Notify) {
         self.steps.push(Step::Write(File {

@@ -107,7 +107,7 @@ impl AdmissionPolicy {
     }
 }
 
-pub(super) fn is_loopback(url: &str) -> bool {
+pub(crate) fn is_loopback(url: &str) -> bool {
     peer_address(url).is_ok_and(|address: Address| address.is_loopback())
 }
 

@@ -20,6 +20,7 @@ use crate::bootstrap::join::{JoinAttempt, join_or_stand_by, try_to_join};
 use crate::bootstrap::local::{Contacts, Started, get_or_create_id, keep_token, to_history_limits};
 use crate::bootstrap::survey::{Survey, Verdict};
 use crate::membership::PeerAccess;
+use crate::membership::admission_policy::is_loopback;
 use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
 
 /// The first pause between two attempts to join; each is twice as long as the last, up to `-retry-interval`.
@@ -48,11 +49,13 @@ impl Search<'_> {
     /// # Errors
     ///
     /// [`Failure::Other`]: the token cannot be used, no member with it admits this one, or the data directory cannot be
-    /// written; [`Failure`] as for founding or joining a cluster.
+    /// written; [`Failure::Options`]: the other hosts could not join the cluster that this one would found; [`Failure`] as for founding or joining a cluster.
     pub(in crate::bootstrap) async fn run(
         self,
         mut directory: DataDir,
     ) -> Result<Started, Failure> {
+        self.check_before_registering().await?;
+
         let is_new = directory.identity().is_none();
         let id = get_or_create_id(&mut directory, &self.spec.name, Founding::Discovery)?;
         keep_token(&mut directory, &self.access)?;
@@ -72,15 +75,68 @@ impl Search<'_> {
                 founder: None,
             };
             match survey.run(&directory).await? {
-                Verdict::Found(_) => return self.found(directory, size),
+                Verdict::Found(_) => {
+                    self.check_admission(size)?;
+                    return self.found(directory, size);
+                }
                 Verdict::Join(peers) => known = peers,
             }
         }
         self.join(directory, before, &known).await
     }
 
+    /// Makes the check of [`Self::check_admission`] while a refusal still leaves the token unused.
+    async fn check_before_registering(&self) -> Result<(), Failure> {
+        if self.can_admit_others() {
+            return Ok(());
+        }
+
+        let mut backoff = ServiceRetry::default();
+        loop {
+            match self.tokens.is_claimed().await {
+                Ok(false) => return self.check_admission(self.read_size().await?),
+                // Another host is the founder, and its options decide who may join.
+                Ok(true) => return Ok(()),
+                Err(error) if error.is_temporary() && !self.has_peers() => {
+                    self.pause_or_fail(&mut backoff, error).await?;
+                }
+                // The registration reports the error, or joins by `-peers`.
+                Err(_) => return Ok(()),
+            }
+        }
+    }
+
+    /// Refuses to found a cluster of `size` members that would serve alone, because no other host could join it.
+    fn check_admission(&self, size: Option<u64>) -> Result<(), Failure> {
+        match size {
+            Some(size @ 2..) if !self.can_admit_others() => Err(Failure::Options(format!(
+                "the discovery token {} is for {size} members, but the others could not join this host, because a token that \
+                 is short or in a keys API is no secret. On every host, append the same #KEY of 16 or more random characters to \
+                 the URL, or set -peer-secret-file; etcdctl secret new makes either. No cluster was founded",
+                self.tokens.url().to_redacted()
+            ))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns whether a cluster that this host founds would admit another host with the same options.
+    fn can_admit_others(&self) -> bool {
+        let config = self.config;
+        let has_secret = !self.access.known_secrets().is_empty();
+
+        // A cluster with etcd 3's options accepts none of these.
+        let has_weaker_proof = !config.peer_allowed_names.is_empty()
+            || config.cluster_size.is_some() && self.has_peers()
+            || is_loopback(&self.spec.peer_url) && is_loopback(&self.spec.client_url);
+        has_secret || config.peer_open_join || has_weaker_proof && !config.is_etcd3
+    }
+
+    fn has_peers(&self) -> bool {
+        self.config.peers.iter().any(|peer| !self.spec.is_at(peer))
+    }
+
     async fn register(&self) -> Result<Registered, Failure> {
-        let has_peers = self.config.peers.iter().any(|peer| !self.spec.is_at(peer));
+        let has_peers = self.has_peers();
         let mut backoff = ServiceRetry::default();
         loop {
             match self.tokens.register(&self.spec).await {

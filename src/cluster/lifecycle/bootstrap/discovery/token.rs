@@ -283,6 +283,15 @@ impl TokenDirectory {
         Ok(others)
     }
 
+    /// Returns whether a host has claimed the token, in order to found its cluster.
+    ///
+    /// # Errors
+    ///
+    /// `TokenError`.
+    pub(super) async fn is_claimed(&self) -> Result<bool, TokenError> {
+        Ok(self.read("/_state").await?.is_some())
+    }
+
     /// Read the number of members that the cluster is to have, if it is set.
     ///
     /// # Errors

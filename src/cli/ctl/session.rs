@@ -163,11 +163,13 @@ impl Session {
                 Err(error) if is_harmless(&error).await => members,
                 Err(error) => {
                     let peers = urls(&global.members, ", ");
-                    let mut exit = unreachable::explain(&peers, &error, &global.tls).await;
+                    let is_in_site = global.site.is_some();
+                    let mut exit =
+                        unreachable::explain(&peers, &error, &global.tls, is_in_site).await;
                     if self.lacks_v2(&error).await {
                         exit.message += "\nhint: the server has only the v3 API; use 'etcdctl v3', or for import --api v3";
                     }
-                    if global.site.is_some() && self.has_met_unknown_ca() {
+                    if is_in_site && self.has_met_unknown_ca() {
                         exit.message += "\nhint: if the fleet's secret was replaced, run etcdctl site login --secret-file with the new one, or get a new etcd.ca";
                     }
                     return Err(exit);

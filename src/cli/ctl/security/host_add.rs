@@ -1,7 +1,7 @@
 //! `etcdctl host add`: the files of a client of managed TLS.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use serde_json::json;
 use x509_parser::pem::parse_x509_pem;
 
 use oxetcd_base::access::ROOT;
-use oxetcd_base::access::hosts::{HostRefusal, KeyId};
+use oxetcd_base::access::hosts::HostRefusal;
 use oxetcd_base::cluster::join_token::P256Key;
 use oxetcd_base::util::user_file;
 use oxetcd_lifecycle::membership::enrolment::{HostList, Issued, ListedHost, NewClient};
@@ -20,14 +20,12 @@ use oxetcd_system::host::stderr;
 use oxetcd_system::net::managed::{HostKey, read_public_key};
 
 use super::certificates::{CA, CERTIFICATE, KEY};
+use super::replaced_keys::{self, ReplacedKey, is_key_of, is_revoked};
 use super::{auth, browser, host_api};
 use crate::session::Session;
 use crate::{Exit, args, private_directory};
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
-
-/// The file that keeps a replaced key, which may be enrolled in another cluster.
-const OLD_KEY: &str = "etcd.key.old";
 
 /// The directory of a client.
 struct Files<'a> {
@@ -44,6 +42,8 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
     if ttl.is_some() && list.tokens.is_none() {
         return Err(host_api::outdated("--ttl"));
     }
+    files.mark_revoked(&list)?;
+
     let has_key = files.key.is_some() || list.get(name).is_none();
     if matches.get_flag("browser") && !has_key && role.is_none() {
         return Err(Exit::usage(format!(
@@ -52,13 +52,23 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
     }
     let Issued { certificate, ca } = match (list.get(name), role) {
         (Some(known), _) => {
-            let key = choose_key(known, &files, role.is_some())?.map(|key| key.to_string());
+            let replaced = files.find_replaced(&list, |host| host.name == name);
+            let key = match &replaced {
+                Some((_, replaced)) => Some(replaced.public),
+                None => choose_key(known, &files, role.is_some())?,
+            };
+
+            let key = key.map(|key| key.to_string());
             let role = role.unwrap_or(&known.role).to_owned();
-            renew(session, name, NewClient { role, key, ttl }).await?
+            let issued = renew(session, name, NewClient { role, key, ttl }).await?;
+            if let Some((_, replaced)) = &replaced {
+                files.take_back(replaced, name, &list)?;
+            }
+            issued
         }
         (None, Some(role)) => {
             check_unused(&list, &files)?;
-            enrol(session, name, role.to_owned(), ttl, &files).await?
+            enrol(session, &list, name, role.to_owned(), ttl, &files).await?
         }
         (None, None) => {
             return Err(Exit::usage(format!(
@@ -85,7 +95,7 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
     auth::print_done(session, &done)
 }
 
-/// Renews the administrator whose key is in `directory`, or else enrols a new key there. Returns the client's name.
+/// Renews the administrator whose present or replaced key is in `directory`, or else enrols a new key there. Returns the client's name.
 ///
 /// `default_name` applies only to a new key, so that a renamed laptop keeps its enrolment.
 pub(crate) async fn add_administrator(
@@ -97,19 +107,31 @@ pub(crate) async fn add_administrator(
 ) -> Result<String, Exit> {
     let files = Files::open(directory)?;
     let list = host_api::list(session).await?;
-    let current = list.hosts.iter().find(|host| {
-        host.role == ROOT && !host.revoked && files.key.is_some_and(|key| is_key_of(host, &key))
+    files.mark_revoked(&list)?;
+
+    let is_wanted = |host: &ListedHost| {
+        host.role == ROOT && !host.revoked && given_name.is_none_or(|name| name == host.name)
+    };
+    let current = files.key.and_then(|key| {
+        let mut hosts = list.hosts.iter();
+        hosts.find(|host| is_wanted(host) && is_key_of(host, &key))
     });
-    let current_name = current.map(|host| host.name.as_str());
-    let name = given_name.or(current_name).unwrap_or(default_name);
+    let replaced = files.find_replaced(&list, is_wanted);
+    let known = current.or(replaced.as_ref().map(|(host, _)| *host));
+    let name = known.map_or(given_name.unwrap_or(default_name), |host| &host.name);
 
     let role = ROOT.to_owned();
     let ttl = Some(ttl);
-    let issued: Issued = if current_name == Some(name) {
+    let issued: Issued = if current.is_some() {
         let key = files.key.map(|key| key.to_string());
         renew(session, name, NewClient { role, key, ttl }).await?
+    } else if let Some((_, replaced)) = &replaced {
+        let key = Some(replaced.public.to_string());
+        let issued = renew(session, name, NewClient { role, key, ttl }).await?;
+        files.take_back(replaced, name, &list)?;
+        issued
     } else if list.get(name).is_none() {
-        enrol(session, name, role, ttl, &files).await?
+        enrol(session, &list, name, role, ttl, &files).await?
     } else {
         return Err(Exit::refused(format!(
             "{name} is revoked, or enrolled with another key or role: choose another --name"
@@ -196,13 +218,10 @@ fn check_unused(list: &HostList, files: &Files<'_>) -> Result<(), Exit> {
     }
 }
 
-fn is_key_of(host: &ListedHost, key: &P256Key) -> bool {
-    host.key_digest == Some(KeyId::from(key).to_hex())
-}
-
 /// Enrols a new key: one that is in the directory may have been copied. The key is on disk before it is enrolled.
 async fn enrol(
     session: &Session,
+    list: &HostList,
     name: &str,
     role: String,
     ttl: Option<u64>,
@@ -210,9 +229,8 @@ async fn enrol(
 ) -> Result<Issued, Exit> {
     let (directory, had_directory) = (files.directory, files.directory.exists());
     let key = HostKey::generate().map_err(Exit::from_local)?;
-    if files.key.is_some() {
-        files.rename(KEY, OLD_KEY)?;
-    }
+    let earlier = replaced_keys::set_aside(directory, list);
+    let earlier = earlier.map_err(|error| failed(directory, &error))?;
     files.write(KEY, &key.to_pem())?;
     let key = Some(key.public().to_string());
     let client = Some(json!(NewClient { role, key, ttl }));
@@ -222,18 +240,18 @@ async fn enrol(
     let is_refused = answer
         .as_ref()
         .is_ok_and(|answer| CLIENT_ERRORS.contains(&answer.status));
-    if is_refused && files.key.is_some() {
-        files.rename(OLD_KEY, KEY)?;
+    if is_refused && let Some(earlier) = &earlier {
+        fs::rename(earlier, directory.join(KEY)).map_err(|error| failed(earlier, &error))?;
     } else if is_refused {
         let _ = fs::remove_file(directory.join(KEY));
         if !had_directory {
             let _ = fs::remove_dir(directory);
         }
-    } else if files.key.is_some() {
+    } else if let Some(earlier) = &earlier {
         let _ = fs::remove_file(directory.join(browser::PASSWORD));
         stderr::line(format_args!(
             "warning: {name} was not enrolled, so it has a new key; the earlier one is now {}",
-            directory.join(OLD_KEY).display()
+            earlier.display()
         ));
     }
     auth::parse(&host_api::expect(answer?)?)
@@ -242,14 +260,7 @@ async fn enrol(
 impl<'a> Files<'a> {
     fn open(directory: &'a Path) -> Result<Self, Exit> {
         let path = directory.join(KEY);
-        let key = match user_file::read(&path, user_file::SIZE_MAX) {
-            Ok(pem) => HostKey::from_pem(&pem)
-                .map(|key| Some(key.public()))
-                .ok_or_else(|| io::Error::other("not a P-256 key in PKCS#8; use another --dir")),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        };
-        let key = key.map_err(|error| failed(&path, &error))?;
+        let key = replaced_keys::read_public(&path).map_err(|error| failed(&path, &error))?;
         Ok(Self { directory, key })
     }
 
@@ -265,9 +276,43 @@ impl<'a> Files<'a> {
         written.map(drop).map_err(|error| failed(&path, &error))
     }
 
-    fn rename(&self, from: &str, to: &str) -> Result<(), Exit> {
-        let [from, to] = [from, to].map(|file| self.directory.join(file));
-        fs::rename(&from, to).map_err(|error| failed(&from, &error))
+    fn mark_revoked(&self, list: &HostList) -> Result<(), Exit> {
+        replaced_keys::mark_revoked(self.directory, list)
+            .map_err(|error| failed(self.directory, &error))
+    }
+
+    /// Finds a wanted client of `list` that has a replaced key, if the cluster does not know the present key.
+    ///
+    /// If it has revoked the present key, the whole directory may have been copied, so no other key of it is used either.
+    fn find_replaced<'l>(
+        &self,
+        list: &'l HostList,
+        is_wanted: impl Fn(&ListedHost) -> bool,
+    ) -> Option<(&'l ListedHost, ReplacedKey)> {
+        let is_known =
+            |key| is_revoked(list, &key) || list.hosts.iter().any(|host| is_key_of(host, &key));
+        if self.key.is_some_and(is_known) {
+            return None;
+        }
+
+        replaced_keys::list(self.directory)
+            .into_iter()
+            .find_map(|replaced| {
+                let mut valid = list.hosts.iter().filter(|host| !host.revoked);
+                let host =
+                    valid.find(|host| is_wanted(host) && is_key_of(host, &replaced.public))?;
+                Some((host, replaced))
+            })
+    }
+
+    fn take_back(&self, replaced: &ReplacedKey, name: &str, list: &HostList) -> Result<(), Exit> {
+        let taken = replaced.take_back(self.directory, list);
+        taken.map_err(|error| failed(self.directory, &error))?;
+        stderr::line(format_args!(
+            "this cluster knows {name} by an earlier key, which is now {} again",
+            self.directory.join(KEY).display()
+        ));
+        Ok(())
     }
 }
 

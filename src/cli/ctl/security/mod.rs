@@ -6,6 +6,7 @@ pub(super) mod certificates;
 pub(super) mod host_add;
 pub(super) mod host_api;
 pub(super) mod host_print;
+mod replaced_keys;
 pub(super) mod role;
 mod role_ranges;
 pub(super) mod secret;

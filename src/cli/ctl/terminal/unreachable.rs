@@ -26,17 +26,28 @@ struct Reason {
 }
 
 /// The exit of a command that got no list of members: the line of 0.4, then one line for each member.
-pub(crate) async fn explain(peers: &str, error: &Error, tls: &Connector) -> Exit {
+pub(crate) async fn explain(peers: &str, error: &Error, tls: &Connector, is_in_site: bool) -> Exit {
     let message = format!("Cannot sync with the cluster using peers {peers}");
-    add_reasons(message, error, tls).await
+    add_reasons(message, error, tls, is_in_site).await
 }
 
 /// Returns the exit of a command that found no member by a v3 call.
-pub(crate) async fn explain_v3(error: &Error, tls: &Connector) -> Exit {
-    add_reasons(String::from("no endpoint can be reached"), error, tls).await
+pub(crate) async fn explain_v3(error: &Error, tls: &Connector, is_in_site: bool) -> Exit {
+    add_reasons(
+        String::from("no endpoint can be reached"),
+        error,
+        tls,
+        is_in_site,
+    )
+    .await
 }
 
-async fn add_reasons(mut message: String, error: &Error, tls: &Connector) -> Exit {
+async fn add_reasons(
+    mut message: String,
+    error: &Error,
+    tls: &Connector,
+    is_in_site: bool,
+) -> Exit {
     let tried = match error {
         Error::NoMember(tried) => tried.as_slice(),
         Error::NoResponse { .. } | Error::Api(_) | Error::InvalidResponse { .. } => &[],
@@ -48,7 +59,7 @@ async fn add_reasons(mut message: String, error: &Error, tls: &Connector) -> Exi
     }
     let mut is_certificate = !tried.is_empty();
     for (member, cause) in tried {
-        let reason = find_reason(member, cause, tls).await;
+        let reason = find_reason(member, cause, tls, is_in_site).await;
         message.push_str(&format!("\n{}: {}", member.url(), reason.text));
         is_certificate &= reason.is_certificate;
     }
@@ -59,7 +70,7 @@ async fn add_reasons(mut message: String, error: &Error, tls: &Connector) -> Exi
     }
 }
 
-async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason {
+async fn find_reason(member: &Address, cause: &Cause, tls: &Connector, is_in_site: bool) -> Reason {
     let plain = |text: String| Reason {
         text,
         is_certificate: false,
@@ -84,6 +95,10 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector) -> Reason
         Cause::Connection(error) | Cause::Interrupted(error) if member.tls => {
             describe_tls(member, tls.failures.last(member), error)
         }
+        Cause::NoMembers(403) if member.tls && is_in_site => plain(
+            "access is refused (status 403); your certificate is expired, revoked, or unknown after a restore or rebuild: run etcdctl site login"
+                .to_owned(),
+        ),
         Cause::NoMembers(403) if member.tls => plain(
             "access is refused (status 403); with managed TLS, the certificate is missing, expired or revoked: get one with etcdctl host add"
                 .to_owned(),

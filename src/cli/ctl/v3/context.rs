@@ -122,7 +122,9 @@ impl Context {
             let is_final = is_final(&error);
             let is_late = Instant::now() + RETRY_AFTER >= deadline;
             if is_final || is_late && !is_endless {
-                let mut failure = Failure::from(unreachable::explain_v3(&error, &global.tls).await);
+                let exit =
+                    unreachable::explain_v3(&error, &global.tls, global.site.is_some()).await;
+                let mut failure = Failure::from(exit);
                 if !is_final {
                     failure.may_lack_quorum = true;
                     failure.reason = format!("{DEADLINE_EXCEEDED}\n{}", failure.reason);

@@ -70,6 +70,9 @@ pub struct HostList {
     /// The ids of the CAs whose secrets were dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped_cas: Vec<String>,
+    /// The digests of the keys whose hosts were revoked and then forgotten, in hex. Members before 0.8.0 send none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoked_keys: Vec<String>,
 }
 
 /// An enrolled host.

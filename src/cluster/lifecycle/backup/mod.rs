@@ -16,12 +16,19 @@ use oxetcd_client::Node;
 use oxetcd_replication::wal::{InvalidSnapshot, SNAPSHOT_VERSION, SnapshotMeta};
 use oxetcd_store::image::{ImageError, Outline};
 use oxetcd_store::{Listing, Path as Key, Store};
+use oxetcd_system::config::{Defaults, OWN_FOLDER};
 use oxetcd_system::host::Failure;
 
 use crate::bootstrap::{self, RestoreInputs};
 use crate::upstream::etcd3::Origin;
 pub use file::{Input, open};
 pub use v3::V3Summary;
+
+/// The peer URL of a member that runs with our defaults.
+const OWN_PEER_URL: &str = "http://127.0.0.1:7001";
+
+/// The peer URL of a member that runs with the defaults of etcd 3.
+const ETCD3_PEER_URL: &str = "http://localhost:2380";
 
 /// A backup that was read and checked as a whole.
 pub struct Backup {
@@ -205,19 +212,40 @@ impl Backup {
         let spec = MemberSpec {
             name: name.to_owned(),
             client_url: "http://127.0.0.1:4001".to_owned(),
-            peer_url: listed
-                .map_or("http://127.0.0.1:7001", String::as_str)
-                .to_owned(),
+            peer_url: listed.map_or(OWN_PEER_URL, String::as_str).to_owned(),
         };
         let is_of_etcd = self.origin.is_some();
-        bootstrap::restore_from(
+        let cluster = bootstrap::restore_from(
             data_dir,
             spec,
             self.store.clone(),
             &self.meta,
             is_of_etcd,
             joint,
-        )
+        )?;
+
+        // Outside a directory of etcd, our defaults apply without a file.
+        if let Some(defaults) = self.find_defaults()
+            && (defaults == Defaults::Etcd3 || data_dir.ends_with(OWN_FOLDER))
+        {
+            let written = defaults.write(data_dir);
+            written.map_err(|error| format!("cannot write to {}: {error}", data_dir.display()))?;
+        }
+        Ok(cluster)
+    }
+
+    /// Returns the defaults with which its members ran, if it shows them.
+    fn find_defaults(&self) -> Option<Defaults> {
+        let has_member_at = |url| self.store.members().any(|member| member.peer_url == url);
+        if self.origin.is_some() {
+            None
+        } else if !self.store.is_etcd3() || has_member_at(OWN_PEER_URL) {
+            Some(Defaults::Own)
+        } else if has_member_at(ETCD3_PEER_URL) {
+            Some(Defaults::Etcd3)
+        } else {
+            None
+        }
     }
 }
 

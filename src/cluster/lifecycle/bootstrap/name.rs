@@ -7,7 +7,7 @@ use oxetcd_fleet::rollout::Cause;
 use oxetcd_fleet::rollout::semaphore::{DIRECTORY, Note};
 use oxetcd_replication::wal::{DataDir, Founding};
 use oxetcd_store::Store;
-use oxetcd_system::config::{MemberConfig, is_same_place};
+use oxetcd_system::config::{MemberConfig, OWN_FOLDER, is_same_place};
 use oxetcd_system::host::Failure;
 
 use super::force_new_cluster::replay;
@@ -37,13 +37,15 @@ pub(super) fn choose_name(
     if config.can_keep_name() {
         return Ok(old.clone());
     }
+    // A restore with etcd's flags gives the member etcd's freedom of names, whatever its defaults are.
+    let can_rename = config.is_etcd3 || config.data_dir.ends_with(OWN_FOLDER);
     let keep = |why: &str| {
         warn!("this member keeps the name {old}, and is not renamed to {new}: {why}");
         Ok(old.clone())
     };
     let refuse = |why: &str| {
         // Data that was restored without `--name` starts under any.
-        if config.is_etcd3 && old == "default" && identity.founding == Founding::Forced {
+        if can_rename && old == "default" && identity.founding == Founding::Forced {
             return keep(why);
         }
         Err(Failure::Directory(format!(
@@ -51,7 +53,7 @@ pub(super) fn choose_name(
             directory.path().display()
         )))
     };
-    if !config.is_etcd3 {
+    if !can_rename {
         return refuse("only a member with etcd's options can be renamed");
     }
     let Some(state) = state else {

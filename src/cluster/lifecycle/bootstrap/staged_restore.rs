@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tracing::warn;
 
 use oxetcd_replication::wal::DataDir;
-use oxetcd_system::config::{MemberConfig, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER};
+use oxetcd_system::config::{Defaults, MemberConfig, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER};
 use oxetcd_system::host::Failure;
 use oxetcd_system::host::atomic_file::sync_directory_of;
 
@@ -88,6 +88,15 @@ pub fn install_restore(config: &mut MemberConfig) -> Result<(), Failure> {
         )));
     }
     let _staged_lock = DataDir::lock(&staged)?;
+
+    // Record the defaults now, because the files that they were chosen by are about to move.
+    let defaults = if config.is_etcd3 {
+        Defaults::Etcd3
+    } else {
+        Defaults::Own
+    };
+    defaults.settle(&staged).map_err(failed)?;
+
     if own.exists() {
         let _own_lock = DataDir::lock(&own)?;
         let now = jiff::Timestamp::now().as_millisecond();

@@ -100,6 +100,11 @@ fn is_leftover(entry: DirEntry) -> bool {
         || entry.path().join("snap/db").is_file()
 }
 
+/// Tells whether a data directory has files of etcd, or what is left of them.
+pub(crate) fn has_traces_of_etcd(directory: &Path) -> bool {
+    list(directory).any(is_leftover)
+}
+
 fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLocation {
     let nested = |directory: &Path, is_of_etcd: bool| {
         let staged = directory.join(STAGED_FOLDER);
@@ -116,7 +121,7 @@ fn locate(configured: &Path, wal_dir: Option<&Path>, of_unit: &Path) -> DataLoca
             wal_dir: wal_dir.map_or_else(|| member.join("wal"), Path::to_owned),
         });
         let was_of_etcd =
-            || !is_claimed(directory) && (is_of_etcd || list(directory).any(is_leftover));
+            || !is_claimed(directory) && (is_of_etcd || has_traces_of_etcd(directory));
         let is_nested = etcd_files.is_some() || !member.exists() && (own.is_dir() || was_of_etcd());
         is_nested.then_some(DataLocation {
             own,

@@ -10,6 +10,7 @@ mod action;
 pub mod argv;
 mod data_dir;
 mod data_paths;
+mod defaults;
 pub(crate) mod errors;
 mod obstacles;
 pub(crate) mod origin;
@@ -33,6 +34,7 @@ pub use data_dir::{
     is_of_earlier_release, locate_data,
 };
 pub use data_paths::{list_data_paths, list_discovery_paths};
+pub use defaults::Defaults;
 pub use errors::ConfigError;
 pub use obstacles::read_despite_errors;
 pub use sources::env::hostname;

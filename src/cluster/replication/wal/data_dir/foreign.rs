@@ -73,6 +73,7 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         IGNORE_ETCD,
         super::ETCD3_MARKER,
         super::RESTORED_MARKER,
+        super::DEFAULTS_FILE,
     ];
     let is_etcd = |name: &str| path.join(name).join(MEMBER_FILE).is_dir();
     let mut others = names

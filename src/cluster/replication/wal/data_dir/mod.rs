@@ -10,6 +10,7 @@
 //! successor the new identity of a member whose data is damaged
 //! forced    -force-new-cluster has acted here
 //! etcd3-options  the variables of etcd 3 are read
+//! defaults       after a restore: whether our defaults apply, or those of etcd 3
 //! restored       restored without that file, and not started since
 //! wal/      the log
 //! snap/     the snapshots
@@ -62,6 +63,9 @@ const ETCD3_MARKER: &str = "etcd3-options";
 
 /// The empty file of a directory that was restored without [`ETCD3_MARKER`], until its first start.
 const RESTORED_MARKER: &str = "restored";
+
+/// The file in which a restore names the default options of the member.
+const DEFAULTS_FILE: &str = "defaults";
 
 /// A data directory, locked for this process while this value lives.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::member::MemberConfig;
 use crate::config::data_dir::{DataLocation, UNIT_DATA_DIR, has_snapshot, locate_data};
+use crate::config::defaults::Defaults;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::sources::layer::Layer;
@@ -27,6 +28,16 @@ const DEFAULTS: [(OptionId, &str); 5] = [
     (OptionId::PeerElectionTimeout, "1000"),
     (OptionId::MaxRequestBytes, "1572864"),
     (OptionId::AllowedHosts, "*"),
+];
+
+/// The options by which a configuration shows that it was written for oxetcd.
+const OWN_ADDRESSES: [OptionId; 6] = [
+    OptionId::Addr,
+    OptionId::BindAddr,
+    OptionId::PeerAddr,
+    OptionId::PeerBindAddr,
+    OptionId::Peers,
+    OptionId::V3Addr,
 ];
 
 /// The options of all sources, while those of etcd 3 are translated.
@@ -58,8 +69,11 @@ impl Translation {
         let (default_name, data_dir) = choose_defaults(&layer, hostname, has_urls);
         let wal_dir = layer.get_etcd("wal-dir", values::parse_path)?;
         let location = locate_data(&data_dir, wal_dir.as_deref());
+        let has_own_address = OWN_ADDRESSES.into_iter().any(|id| layer.has_value(id));
+        let defaults = Defaults::choose(&location, has_own_address);
+
         let mut translation = Self {
-            is_etcd3: has_urls || location.is_nested,
+            is_etcd3: has_urls || defaults == Defaults::Etcd3,
             layer,
             derived: Vec::new(),
             default_name,

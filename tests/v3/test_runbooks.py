@@ -203,6 +203,8 @@ def test_different_restores_do_not_mix(programs, processes, backup):
     for flag in ("--initial-cluster-token", "--bump-revision"):
         site.restore(odd, backup, flag, "7")
         assert f"was restored with another {flag}:" in start_failing(odd)
+    site.restore(odd, backup, "--drop-expired")
+    assert "was restored with another choice of --drop-expired:" in start_failing(odd)
     site.restore(odd, backup)
     odd.name = "m1"
     assert "was restored for m0, not for m1" in start_failing(odd)

@@ -15,6 +15,7 @@
 //!   and `undo`.
 //! - `fleet_records`: the rollouts and drains, behind one interface for all cluster versions.
 //! - `recovery`: advancing the index and the revision after a restore.
+//! - `expired`: the keys whose TTL has run out since a backup.
 //! - `codec`: the encoding of commands.
 //! - `image`: the encoding and the hash of the whole store.
 //! - `encoding`: the primitives that `codec` and `image` share.
@@ -28,6 +29,7 @@ mod compat;
 pub mod encoding;
 pub mod error;
 pub mod event;
+mod expired;
 mod fleet_records;
 pub mod image;
 mod last_change;
@@ -62,6 +64,7 @@ pub use command::{
 pub use encoding::binary::Malformed;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
+pub use expired::ExpiredKeys;
 pub use fleet_records::FleetRecords;
 pub use load::LoadedNode;
 pub use recovery::BumpError;

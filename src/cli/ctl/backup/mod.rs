@@ -4,6 +4,7 @@ pub(super) mod data_dir;
 pub(crate) mod destination;
 pub(super) mod dump;
 mod etcd_snapshot;
+pub(crate) mod expired;
 pub(super) mod export;
 pub(super) mod import;
 mod keys_format;

@@ -20,6 +20,7 @@ use oxetcd_system::host::{stderr, systemd};
 
 use super::destination::Destination;
 use super::etcd_snapshot;
+use super::expired::{self, DROP_EXPIRED, Expired};
 use crate::dash::is_dash;
 use crate::security::host_print;
 use crate::session::{self, Session};
@@ -92,6 +93,7 @@ pub(crate) fn command() -> Command {
                     )
                     .allow_negative_numbers(true)
                     .value_parser(value_parser!(u64)),
+                    expired::flag(),
                 ]),
         ])
 }
@@ -316,7 +318,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.contains('/') && !name.contains(char::is_control)
 }
 
-/// Restores a backup for the member `name`, with `--bump-revision`. Returns the result as text and as JSON.
+/// Restores a backup for the member `name`, with `--bump-revision` and `--drop-expired`. Returns the result as text and as JSON.
 pub(crate) fn restore_as(
     file: &Path,
     data_dir: &Path,
@@ -329,6 +331,7 @@ pub(crate) fn restore_as(
     }
     let (mut backup, joint) = open(file)?;
     let index = backup.summary().index;
+    let expired = Expired::find(&mut backup, file, matches.get_flag(DROP_EXPIRED));
     let v3 = backup.v3_summary();
     let v3_text = describe_v3(v3);
     if let Some(count) = args::read_number(matches, "bump-revision") {
@@ -356,12 +359,15 @@ pub(crate) fn restore_as(
              a host that registered later counts towards at-once only from its next report",
         );
     }
-    let json = json!({
+    expired.report();
+
+    let mut json = json!({
         "etcdIndex": index,
         "dataDir": data_dir,
         "name": name,
         "clusterId": cluster.to_short(),
     });
+    expired.add_to(&mut json);
     // Several hosts agree on the id when they start.
     let cluster = joint.map_or_else(
         || format!("the new cluster {cluster}"),

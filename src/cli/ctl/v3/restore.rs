@@ -18,6 +18,7 @@ use oxetcd_system::config::values::urls::parse_peer_url;
 use oxetcd_system::config::{OWN_FOLDER, is_same_place};
 use oxetcd_system::host::{LOST_AND_FOUND, stderr, systemd};
 
+use crate::backup::expired::DROP_EXPIRED;
 use crate::backup::snapshot;
 use crate::client_config::{parse_endpoint, split};
 use crate::{Exit, args, private_directory};
@@ -53,7 +54,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
             "data-dir \"{shown}\" not empty: move all of it away, not only its folder member, or choose another"
         )));
     }
-    // A member that starts there reads etcd's variables, as after a takeover.
+    // Use the layout of a takeover, because runbooks of etcd expect a folder `member`, and one of our files has that name.
     let own = data_dir.join(OWN_FOLDER);
     let (text, _) = snapshot::restore_as(file, &own, name, matches, |path| {
         let mut input = snapshot::open(path)?;
@@ -64,6 +65,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
                 snapshot: digest(&mut input).map_err(invalid(path))?,
                 token: digest(&mut token.as_bytes()).map_err(invalid(path))?,
                 bump: args::read_number(matches, "bump-revision").unwrap_or_default(),
+                drops_expired: matches.get_flag(DROP_EXPIRED),
                 members,
             });
             input.rewind().map_err(invalid(path))?;

@@ -120,7 +120,7 @@ impl Store {
     }
 
     /// Removes a lease, and deletes its keys in one revision. Returns the number of keys deleted.
-    fn remove_lease(&mut self, id: LeaseId) -> usize {
+    pub(crate) fn remove_lease(&mut self, id: LeaseId) -> usize {
         let keys: Vec<_> = self.v3.leases.keys(id).cloned().collect();
         let count = keys.len();
         self.v3.write(self.clock, |writer| {

@@ -18,6 +18,9 @@ pub struct RestoreInputs {
     /// The SHA-256 of `--initial-cluster-token`, in hex.
     pub token: String,
     pub bump: u64,
+    /// Whether `--drop-expired` was given. Each host may have dropped other keys, but only the founder's copy is used.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drops_expired: bool,
     /// The peer URL of each member, by name.
     pub members: BTreeMap<String, String>,
 }
@@ -65,6 +68,8 @@ impl RestoreInputs {
             "--initial-cluster-token"
         } else if self.bump != other.bump {
             "--bump-revision"
+        } else if self.drops_expired != other.drops_expired {
+            "choice of --drop-expired"
         } else {
             return None;
         };

@@ -1,0 +1,58 @@
+//! Finds and removes what has expired while a store lay in a backup.
+//!
+//! The cluster's clock stands still there, so a restore would give each key the rest of its TTL again. This is not part of
+//! applying the log: it changes a store before a new cluster is founded with it.
+
+use bytes::Bytes;
+
+use super::mvcc::LeaseId;
+use super::{ClusterTime, Path, Store, reserved};
+
+/// The keys whose deadline has passed, each kind in the order of its keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExpiredKeys {
+    /// The v2 keys and directories with a TTL. The content of a directory expires with it, and is not listed.
+    pub v2: Vec<Path>,
+    /// The v3 keys with a lease.
+    pub v3: Vec<Bytes>,
+}
+
+impl Store {
+    /// Lists the clients' keys that expire by `now`.
+    pub fn list_expired(&self, now: ClusterTime) -> ExpiredKeys {
+        let leases = self.list_expired_leases(now).into_iter();
+        let mut v3 = Vec::from_iter(leases.flat_map(|id| self.leases().keys(id).cloned()));
+        v3.sort();
+
+        ExpiredKeys {
+            v2: self.list_expired_nodes(now),
+            v3,
+        }
+    }
+
+    /// Removes the clients' keys and leases that expire by `now`. It creates no v2 events, so it must precede a recovery.
+    pub fn drop_expired(&mut self, now: ClusterTime) {
+        for path in self.list_expired_nodes(now) {
+            // It may have gone with its directory.
+            if self.contains(&path) {
+                self.tree.remove(&path);
+            }
+        }
+        for id in self.list_expired_leases(now) {
+            self.remove_lease(id);
+        }
+    }
+
+    fn list_expired_nodes(&self, now: ClusterTime) -> Vec<Path> {
+        let expired = self.tree.nodes().iter().filter(|(path, node)| {
+            node.deadline.is_some_and(|deadline| deadline <= now) && !reserved::is_internal(path)
+        });
+        expired.map(|(path, _)| path.clone()).collect()
+    }
+
+    fn list_expired_leases(&self, now: ClusterTime) -> Vec<LeaseId> {
+        let leases = self.leases().all();
+        let expired = leases.filter(|(_, lease)| lease.deadline <= now);
+        expired.map(|(id, _)| id).collect()
+    }
+}

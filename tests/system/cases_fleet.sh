@@ -12,7 +12,7 @@ fleet_serves() {
 }
 
 # The hosts share this folder. The job locks the file `job` in it, and logs its start or an overlap to `log`.
-fleet_shared() { echo "$HOSTS_STATE/h1/shared"; }
+fleet_shared() { echo "$HOSTS_STATE/h6/shared"; }
 fleet_job_host() { tail -n 1 "$(fleet_shared)/log"; }
 fleet_job_runs_on() { [ "$(fleet_job_host)" = "$1" ] && host_run "$1" pgrep -fx 'sleep infinity' >/dev/null; }
 

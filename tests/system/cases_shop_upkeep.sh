@@ -24,6 +24,7 @@ scenario_shop_upkeep() {
   shop_guide backup/upload "$backup"
   guide h1 backup/restore >/dev/null
   shop_guide backup/join
+  shop_guide backup/login
   # doctor reports one slow write for up to 120 s.
   within 150 shop_guide backup/check
 

@@ -23,8 +23,8 @@ use crate::wal::snapshot;
 /// - [`StorageError::Io`]: the disk failed.
 pub(crate) fn check_access(path: &Path) -> Result<(), StorageError> {
     let uid = nix::unistd::geteuid().as_raw();
-    for folder in ["", segment::FOLDER, snapshot::FOLDER] {
-        let folder = path.join(folder);
+    for folder_name in ["", segment::FOLDER, snapshot::FOLDER] {
+        let folder = path.join(folder_name);
         if is_closed_to(&folder, uid) {
             return Err(StorageError::not_ours(path, &folder));
         }
@@ -37,7 +37,12 @@ pub(crate) fn check_access(path: &Path) -> Result<(), StorageError> {
             let file = entry
                 .map_err(|error| StorageError::system(path, &folder, "read", error))?
                 .path();
-            let is_ours = folder != path || file.file_name().is_some_and(is_our_file);
+            let name = file.file_name().unwrap_or_default();
+            let is_ours = match folder_name {
+                "" => is_our_file(name),
+                snapshot::FOLDER => is_our_snapshot(name),
+                _ => true,
+            };
             if is_ours && file.is_file() {
                 OpenOptions::new()
                     .read(true)
@@ -48,6 +53,12 @@ pub(crate) fn check_access(path: &Path) -> Result<(), StorageError> {
         }
     }
     Ok(())
+}
+
+/// Returns whether a name begins with an index, unlike that of a backup which an operator has saved among the snapshots.
+fn is_our_snapshot(name: &std::ffi::OsStr) -> bool {
+    let parts = name.to_str().and_then(|name| name.split_once('-'));
+    parts.is_some_and(|(index, _)| u64::from_str_radix(index, 16).is_ok())
 }
 
 fn is_our_file(name: &std::ffi::OsStr) -> bool {

@@ -8,7 +8,7 @@ use oxetcd_system::host::LOST_AND_FOUND;
 
 use super::aside::is_aside;
 use super::lock::LOCK_FILE;
-use super::notes::{NOTE_FILES, TAKEOVER_FILE, TAKEOVER_FILE_NEXT};
+use super::notes::{ENROLMENT_FILE, NOTE_FILES, TAKEOVER_FILE, TAKEOVER_FILE_NEXT};
 use crate::wal::disk::reserve::RESERVE_FILE;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY, KEY_FILE_NEXT};
@@ -79,7 +79,17 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
     let mut others = names
         .iter()
         .filter(|name| !ours.contains(&name.as_str()) && !is_side_file(name) && !is_aside(name));
-    match others.find(|name| !(has(IGNORE_ETCD) && is_etcd(name))) {
+
+    // A worker or a standby has no member file. Like a member, it must still start if somebody has saved a file here.
+    let is_ours = has(LOCK_FILE) && ["members", "standby", ENROLMENT_FILE].into_iter().any(has);
+    let is_tolerated = |name: &str| {
+        if is_etcd(name) {
+            has(IGNORE_ETCD)
+        } else {
+            is_ours
+        }
+    };
+    match others.find(|name| !is_tolerated(name)) {
         Some(other) if is_etcd(other) => foreign(format!(
             "the data of etcd 2 or later in {other:?}; to start without its keys, create the file {IGNORE_ETCD} beside it"
         )),

@@ -88,6 +88,10 @@ fn a_foreign_directory_is_refused_and_not_changed() {
         ),
         (&["photos/", "letter.txt"], "letter.txt"),
         (&["member"], "of another program"),
+        (
+            &["lock", "members", "default/", "default/member/"],
+            "create the file ignore-etcd",
+        ),
     ];
     for (names, said) in cases {
         let place = tempfile::tempdir().expect("a directory");
@@ -107,6 +111,19 @@ fn a_foreign_directory_is_refused_and_not_changed() {
             assert!(sentence.contains(said), "{sentence}");
         }
         assert_eq!(everything(place.path()), before);
+    }
+}
+
+#[test]
+fn a_host_without_a_member_starts_beside_a_saved_file() {
+    for own in ["members", "standby", "enrolment"] {
+        let place = tempfile::tempdir().expect("a directory");
+        for name in ["lock", own, "debug.txt"] {
+            fs::write(place.path().join(name), "something").expect("fresh");
+        }
+
+        DataDir::open(place.path()).expect("it is ours");
+        assert!(place.path().join("debug.txt").exists());
     }
 }
 

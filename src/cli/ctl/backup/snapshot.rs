@@ -329,6 +329,14 @@ pub(crate) fn restore_as(
     if !is_valid_name(name) {
         return Err(Exit::usage(format!("--name: {name:?} is not a valid name")));
     }
+    if let Some(directory) = systemd::find_worker_directory(data_dir) {
+        return Err(Exit::usage(format!(
+            "{} belongs to etcd.service, which is a worker and would not start beside a member's data: restore on a \
+             member or into another directory, or first stop etcd and move the worker's files away",
+            directory.display()
+        )));
+    }
+
     let (mut backup, joint) = open(file)?;
     let index = backup.summary().index;
     let expired = Expired::find(&mut backup, file, matches.get_flag(DROP_EXPIRED));

@@ -17,6 +17,7 @@ use oxetcd_base::util::user_file;
 use oxetcd_lifecycle::membership::enrolment::{HostList, Issued, ListedHost, NewClient};
 use oxetcd_system::host::atomic_file::{self, PRIVATE};
 use oxetcd_system::host::stderr;
+use oxetcd_system::host::systemd::{CREDENTIAL_STORE, read_service_config};
 use oxetcd_system::net::managed::{HostKey, read_public_key};
 
 use super::certificates::{CA, CERTIFICATE, KEY};
@@ -37,6 +38,8 @@ struct Files<'a> {
 /// Enrols a client with a new key, or renews an enrolled one.
 pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> Result<(), Exit> {
     let files = Files::open(Path::new(args::text(matches, "dir").unwrap_or(name)))?;
+    check_not_of_service(files.directory)?;
+
     let (role, ttl) = (args::text(matches, "role"), matches.get_one("ttl").copied());
     let list = host_api::list(session).await?;
     if ttl.is_some() && list.tokens.is_none() {
@@ -203,6 +206,19 @@ fn choose_key(
         )),
         key => Ok(key),
     }
+}
+
+/// Checks that this host's daemon would not take the client's files for its own certificate.
+fn check_not_of_service(directory: &Path) -> Result<(), Exit> {
+    let is_store = directory
+        .canonicalize()
+        .is_ok_and(|path| path == Path::new(CREDENTIAL_STORE));
+    if is_store && read_service_config(&[]).is_some() {
+        return Err(Exit::usage(format!(
+            "etcd.service would take the files in {CREDENTIAL_STORE} for the certificate of its own port: use another --dir"
+        )));
+    }
+    Ok(())
 }
 
 /// Checks that the directory is not that of another client.

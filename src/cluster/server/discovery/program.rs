@@ -1,17 +1,22 @@
 //! The service as a process: signals, the service manager, and reloading its TLS files.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use tracing::{error, info};
 
 use oxetcd_system::config::validate::service::{self, DiscoveryAction};
-use oxetcd_system::config::{DiscoveryConfig, help, list_discovery_paths};
+use oxetcd_system::config::{DiscoveryConfig, TokenStorage, help, list_discovery_paths};
 use oxetcd_system::host::logging::Logging;
+use oxetcd_system::host::owner::switch_to_owner;
 use oxetcd_system::host::{Failure, exit, memory, signals, stderr, systemd};
 use oxetcd_system::net::tls::{self, Acceptor, Connector};
 
 use super::Service;
 use crate::server::daemon;
+
+/// The state directory of `etcd-discovery.service`.
+const SERVICE_DIRECTORY: &str = "/var/lib/etcd-discovery";
 
 /// Runs `etcd-discovery`.
 pub fn main() -> ExitCode {
@@ -54,7 +59,31 @@ pub fn main() -> ExitCode {
 /// The errors of [`Service::start`] and [`Service::run`], and [`Failure::Other`]: the runtime or the signal handlers
 /// cannot be set up.
 pub(crate) fn run_until_signal(config: DiscoveryConfig) -> Result<(), Failure> {
+    if let TokenStorage::Embedded(member) = &config.store {
+        prepare_directory(&member.data_dir)?;
+    }
     daemon::block_on(serve(config))
+}
+
+/// Keeps a run by hand from leaving files with which one of this host's services would not start.
+fn prepare_directory(directory: &Path) -> Result<(), Failure> {
+    if systemd::member_name(directory).is_some() {
+        return Err(Failure::Directory(format!(
+            "{} belongs to etcd.service: choose another -data-dir, or keep the tokens in that cluster with -etcd",
+            directory.display()
+        )));
+    }
+
+    // Stay root for any other directory, because the port or the TLS files may need that.
+    if std::path::absolute(directory).is_ok_and(|path| path.starts_with(SERVICE_DIRECTORY)) {
+        switch_to_owner(directory).map_err(|error| {
+            format!(
+                "cannot run as the owner of {}: {error}",
+                directory.display()
+            )
+        })?;
+    }
+    Ok(())
 }
 
 async fn serve(config: DiscoveryConfig) -> Result<(), Failure> {

@@ -57,6 +57,7 @@ pub(crate) fn run_until_signal(
     systemd::check_environment_files()?;
     systemd::check_credentials()?;
     other_etcd::check(&to_installed(&config.data_dir))?;
+    check_beside_worker(&config)?;
 
     let etcd_data_dir = config.etcd_files.as_ref().map(|files| &files.data_dir);
     match switch_to_owner(etcd_data_dir.unwrap_or(&config.data_dir)) {
@@ -78,6 +79,23 @@ pub(crate) fn run_until_signal(
     let sockets = Sockets::inherited()?;
 
     block_on(serve(config, sockets, logging, read))
+}
+
+/// Refuses to start a member by hand in the data directory of this host's worker, which could then not start again.
+fn check_beside_worker(config: &MemberConfig) -> Result<(), Failure> {
+    let is_service = std::env::var_os("INVOCATION_ID").is_some();
+    if is_service || config.proxy.is_some() || config.force {
+        return Ok(());
+    }
+
+    match systemd::find_worker_directory(&config.data_dir) {
+        Some(directory) => Err(Failure::Directory(format!(
+            "{} belongs to etcd.service, which is a worker and would not start beside a member's data: choose another \
+             -data-dir, or use -force to make this host a member",
+            directory.display()
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Runs a daemon's main task in a new runtime.

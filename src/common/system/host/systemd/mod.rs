@@ -25,7 +25,10 @@ pub use mounts::mount_data_if_requested;
 pub use next_start::{NextStart, PACKAGED_UNIT, UnitFiles};
 pub use preflight::{UnitFault, find_unit_fault, has_unmet_need};
 pub use required_credentials::check_credentials;
-pub use service::{ServiceOptions, check_inspected, inspected_environment, member_name};
+pub use service::{
+    CREDENTIAL_STORE, ServiceOptions, check_inspected, find_worker_directory,
+    inspected_environment, member_name, read_service_config,
+};
 pub use sockets::{SocketError, Sockets};
 
 /// The first word of the status of a member that has a leader. `etcdctl recover` reads it, also from earlier releases.

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::drop_ins;
 use super::environment::Environment;
 use crate::config::sources::daemon_args::DAEMON_ARGS;
 use crate::config::sources::env::Variables;
-use crate::config::{Action, V3_DEFAULT_VARIABLE, locate_data, read_action};
+use crate::config::{Action, MemberConfig, V3_DEFAULT_VARIABLE, locate_data, read_action};
 use crate::host::Failure;
 
 const UNIT: &str = "etcd.service";
-const CREDENTIAL_STORE: &str = "/etc/credstore";
+
+/// The directory in which the service finds its certificates and secrets.
+pub const CREDENTIAL_STORE: &str = "/etc/credstore";
 
 /// The variables that the files of the service set.
 pub struct ServiceOptions {
@@ -90,12 +92,32 @@ pub fn check_inspected(variables: &Variables) -> Result<(), Failure> {
 
 /// Returns the member name of the service, if `data_dir` is its data directory.
 pub fn member_name(data_dir: &Path) -> Option<String> {
-    let (variables, _) = service_environment()?;
-    let Ok(Action::Check { config, .. }) = read_action(["-check".into()], &variables) else {
-        return None;
-    };
+    let config = read_service_config(&[])?;
     let own = locate_data(&std::path::absolute(data_dir).ok()?, None).own;
     (config.data_dir == own).then_some(config.name)
+}
+
+/// Returns the data directory of the service, if the service is a worker that has run and `path` is in that directory.
+pub fn find_worker_directory(path: &Path) -> Option<PathBuf> {
+    let config = read_service_config(&[])?;
+    let is_inside = std::path::absolute(path)
+        .ok()?
+        .starts_with(&config.data_dir);
+    let has_run = ["members", "enrolment"]
+        .iter()
+        .any(|name| config.data_dir.join(name).exists());
+    (config.proxy.is_some() && is_inside && has_run).then_some(config.data_dir)
+}
+
+/// Returns the configuration with which the service starts if its command has these `flags`. Returns none if the host
+/// has no such service, or its options are not valid.
+pub fn read_service_config(flags: &[&str]) -> Option<MemberConfig> {
+    let (variables, _) = service_environment()?;
+    let arguments = flags.iter().chain(&["-check"]).map(Into::into);
+    let Ok(Action::Check { config, .. }) = read_action(arguments, &variables) else {
+        return None;
+    };
+    Some(*config)
 }
 
 fn service_environment() -> Option<(Variables, String)> {

@@ -1,9 +1,9 @@
 //! `etcdctl recover`: guides through the loss of a majority of members, on a host with systemd.
 
+mod service;
+
 use std::io::{self, BufRead, IsTerminal, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::process::{Command as Process, Stdio};
-use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 
@@ -12,6 +12,7 @@ use oxetcd_client::{Client, LocalDaemon, Request};
 use oxetcd_system::host::stderr;
 use oxetcd_system::host::systemd::{FOLLOWER, LEADER};
 
+use self::service::Service;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, args, session};
 
@@ -71,7 +72,12 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
             "this host has no {UNIT}; see \"A lost quorum\" in docs/operate/troubleshooting.md"
         ))
     })?;
-    join.as_ref().map(check_reachable).transpose()?;
+    let service = Service::inspect(command)?;
+    match &join {
+        None => service.check_survivor(&status)?,
+        Some(address) => service.check_joining(address)?,
+    }
+    let was_active = show("ActiveState")? == "active";
 
     let announce = |step: &str, cancelled: &str| {
         output::print(&format!("{step}\n"))?;
@@ -91,12 +97,18 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         &describe_start(join.as_ref()),
         "cancelled; etcd is stopped and its data is unchanged (systemctl start etcd starts it again)",
     )?;
-    start_once(command, &format_flags(join.as_ref())).inspect_err(|_| {
+    if let Err(failure) = start_once(command, &format_flags(join.as_ref())) {
         stderr::line(format_args!(
             "{UNIT}: {}",
             show("StatusText").unwrap_or_default()
         ));
-    })?;
+
+        // Undo step 1 if the daemon has refused step 2, so that a mistaken address costs no member.
+        if was_active && service.is_unchanged() && systemctl(&["start", UNIT]).is_ok() {
+            stderr::line(format_args!("{UNIT} runs again, with the data that it had"));
+        }
+        return Err(failure);
+    }
 
     output::print(&format!(
         "{}: {}\n{}",
@@ -126,18 +138,6 @@ fn format_flags(join: Option<&Address>) -> String {
         // The discovery token stays: it may be the proof. etcd checks the proof before it sets the data aside.
         Some(address) => format!("-force -peers={address}"),
     }
-}
-
-/// Checks that something listens at `address`, so that a mistyped one costs no data.
-fn check_reachable(address: &Address) -> Result<(), Exit> {
-    let connect = |to| TcpStream::connect_timeout(&to, Duration::from_secs(5)).is_ok();
-    let resolved = (address.host.as_str(), address.port).to_socket_addrs();
-    if resolved.is_ok_and(|mut all| all.any(connect)) {
-        return Ok(());
-    }
-    Err(Exit::usage(format!(
-        "--join: cannot connect to {address}; nothing was changed (expected the peer address of the recovered member)"
-    )))
 }
 
 fn describe_next(join: Option<&Address>) -> String {

@@ -12,7 +12,7 @@ use serde_json::json;
 use oxetcd_base::api::Api;
 use oxetcd_template::quote::is_name;
 
-use super::{api_option, create_directory, read_api};
+use super::{api_option, create_directory, host_hooks, read_api};
 use crate::mode::Mode;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, args};
@@ -75,6 +75,9 @@ wait: {min: 1, max: 10}
 # command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
 "#;
 
+/// The file that the example writes.
+const DEST: &str = "/etc/NAME.conf";
+
 pub(crate) fn command() -> Command {
     Command::new("new")
         .about("Create a hook file from a commented example.")
@@ -118,6 +121,10 @@ pub(crate) fn run(
         Exit::usage(message)
     };
 
+    if !path.exists() {
+        host_hooks::check_example(directory, name, Path::new(&DEST.replace("NAME", name)))?;
+    }
+
     create_directory(directory).map_err(failed)?;
     let mut file = OpenOptions::new()
         .write(true)
@@ -141,6 +148,7 @@ mod tests {
         let hook = oxetcd_hookfile::schema::file::parse(&TEXT.replace("NAME", "proxy"))
             .expect("it is valid");
         assert!(hook.is_by_state());
+        assert!(hook.has_dest(Path::new(&DEST.replace("NAME", "proxy"))));
         assert_eq!(
             oxetcd_hookfile::units::list_named_units(&hook),
             ["proxy.service"]

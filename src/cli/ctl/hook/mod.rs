@@ -12,6 +12,7 @@ pub(super) mod hook_retry;
 pub(super) mod hook_service;
 pub(super) mod hook_status;
 mod hook_write;
+mod host_hooks;
 mod key_hooks;
 pub(super) mod render;
 
@@ -230,13 +231,9 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let state = state.map_or(Path::new(STATE_DIRECTORY), PathBuf::as_path);
 
             let hooks = open_all(matches, state)?;
-            hook_write::run(
-                global,
-                matches,
-                &hooks,
-                &names_or_all(&hooks, matches)?,
-                state,
-            )
+            let names = names_or_all(&hooks, matches)?;
+            host_hooks::check_own_state(matches, &names, state)?;
+            hook_write::run(global, matches, &hooks, &names, state)
         }
         _ => Err(Exit::usage(
             "hook: expected accept, check, convert, list, metrics, new, retry, run, schema, status or write",
@@ -382,6 +379,7 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
     }
 
     let state = state_directory(matches);
+    host_hooks::check_own_state(matches, &names_or_all(&hooks, matches)?, &state)?;
     create_directory(&state).map_err(|error| {
         Exit::usage(format!(
             "cannot create {}: {error}; choose another directory with --state-dir",

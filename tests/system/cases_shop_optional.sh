@@ -200,8 +200,6 @@ scenario_shop_new_secret() { # optional
   shop_make_host h5
   command install -D -m 600 "$(host_disk h6)/root/.ssh/id_ed25519.pub" "$(host_disk h5)/root/.ssh/authorized_keys"
   host_boot h5
-  # The MAC address of an earlier h5 can stay cached for longer than ssh waits.
-  for host in h1 h2 h3 h6; do host_run "$host" ip neighbour flush all; done
   echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
   shop_guide first-site/join 'site join=site join --host h5'
   within 60 shop_run 'etcdctl host show h5'

@@ -345,8 +345,6 @@ stack_cut_power() {
     ip netns del "$HOSTS_BRIDGE-$host"
     host_plug "$host"
   done
-  ip neighbour flush dev "$HOSTS_BRIDGE"
-  host_run h6 ip neighbour flush dev eth0
 }
 
 # The database's host boots last.

@@ -174,6 +174,11 @@ host_plug() {
   ip -n "$port" link set eth0 up
   # Otherwise a new port does not forward for some time.
   bridge link set dev "$port" state 3 2>/dev/null || true
+
+  # The MAC address of a predecessor can stay cached for longer than a connection waits. Another host may be ending meanwhile.
+  local other
+  ip neighbour flush dev "$HOSTS_BRIDGE"
+  for other in "/run/netns/$HOSTS_BRIDGE"-*; do ip -n "${other##*/}" neighbour flush all 2>/dev/null || true; done
 }
 
 # host_groups NAME: print its control groups; two systems in one group would stop each other's services.

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 
 use oxetcd_site::plan::{Action, Plan};
+use oxetcd_system::host::stderr;
 
 use super::comparison::Comparison;
 use super::print::format_plan;
@@ -48,10 +49,13 @@ pub(super) fn check_first(comparison: &Comparison, name: &str) -> Result<(), Exi
     )))
 }
 
-/// Asks for consent if the command runs on a terminal.
+/// Asks for consent if the command runs on a terminal, and otherwise says that it does not.
 pub(super) async fn ask(site: &str, comparison: &Comparison, output: Output) -> Result<(), Exit> {
     let shows_stdout = io::stdout().is_terminal();
     if !shows_stdout && !io::stdin().is_terminal() && !io::stderr().is_terminal() {
+        if output != Output::Json {
+            stderr::line("There is no terminal, so nobody was asked; applying as with --yes.");
+        }
         return Ok(());
     }
 

@@ -15,14 +15,10 @@ ssh_add_user() {
 
 # ssh_install_host HOST [BASE]: boot a bare host, in place of any that had its name.
 ssh_install_host() {
-  local folder
   host_end "$1"
   shop_make_host "$@"
   host_boot "$1"
   ssh_add_user "$1"
-
-  # The other hosts may have cached the MAC address of its predecessor.
-  for folder in "$HOSTS_STATE"/h?; do host_run "${folder##*/}" ip neighbour flush all; done
 }
 
 # ssh_join STATUS [ARGUMENT]...: print the output of the command, and check its status. Its process ID is in ~/pid.
@@ -40,6 +36,14 @@ ssh_repack() {
 
 # ssh_misdirect FILE: give the members in a site file the client port 4999, on which nothing listens.
 ssh_misdirect() { shop_edit "$1" '/^members:/s/\([0-9]\)\([,}]\)/\1:4999\2/g'; }
+
+# ssh_alias NAME [HOST]: let the laptop's `ssh NAME` reach this host, or no longer any other.
+ssh_alias() {
+  local file
+  file=$(host_disk h6)/root/.ssh/config
+  sed -i "/^Host $1$/,+1d" "$file"
+  [ -z "${2-}" ] || printf 'Host %s\nHostName %s\n' "$1" "$(host_address "$2")" >>"$file"
+}
 
 # ssh_print_state HOST...: print all that a needless installation, join or login would alter.
 ssh_print_state() {
@@ -126,6 +130,87 @@ scenario_ssh_rebuilt_hosts() {
 
   host_reboot h2
   within 90 shop_run 'etcdctl status shop; etcdctl cluster-health'
+  ssh_check_no_change
+}
+
+# The alias of a new host leads to one that serves, as after copying a block in ~/.ssh/config.
+scenario_ssh_mistaken_alias() {
+  local before options said mismatch='^h5: .ssh h5. reaches the machine that has joined as h4; check h5 in ~/.ssh/config'
+  ssh_repack trial 's/^Version: .*/&+trial/'
+  echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
+  before=$(ssh_print_state h1 h4)
+  shop_start_load
+
+  ssh_alias h5 h4
+  for options in '' --dry-run ../trial.deb; do
+    says "$(ssh_join 4 --host h5 "$options")" 'no host was changed' "$mismatch"
+  done
+  says "$(ssh_join 4)" '^h5: .*same machine as for h4; check ~/.ssh/config'
+
+  # The site's file no longer has the old name, but the machine still runs its service.
+  shop_edit site.yaml 's/\[h4\]/[h7]/'
+  says "$(ssh_join 4 --host h5)" "$mismatch"
+  shop_edit site.yaml 's/\[h7\]/[h4]/'
+
+  ssh_alias h5 h1
+  for options in '' --change-site; do
+    said=$(ssh_join 4 --host h5 "$options")
+    says "$said" "${mismatch/h4/h1}"
+    ! grep -E 'mv |move ' <<<"$said" || fail "it advises moving a member's data"
+  done
+  is "$before" ssh_print_state h1 h4
+
+  # The machine is also recognized if its cloud-config was edited, or moved away.
+  ssh_alias h5 h4
+  host_run h4 'cp -p /etc/credstore/etcd.cloud-config /root; echo "# mine" >>/etc/credstore/etcd.cloud-config'
+  says "$(ssh_join 4 --host h5 ../trial.deb)" "$mismatch"
+  host_run h4 rm /etc/credstore/etcd.cloud-config
+  says "$(ssh_join 4 --host h5)" "$mismatch"
+  host_run h4 mv /root/etcd.cloud-config /etc/credstore
+
+  shop_check_no_outage
+  ssh_alias h5
+  shop_edit site.yaml /spare:/d
+}
+
+# The steps of docs/operate/hosts.md rename a worker. --change-site does so without them.
+scenario_ssh_renamed_worker() {
+  ssh_install_host h5
+  echo '  spare: {hosts: [h5], services: [shop], vars: {version: spare}}' >>"$(shop_path site.yaml)"
+  ssh_join 0 --host h5 ../oxetcd_new.deb >/dev/null
+  says "$(print_failure 0 shop_run 'echo n | etcdctl apply')" 'nobody was asked'
+
+  shop_edit site.yaml /spare:/d
+  print_failure 0 shop_run 'etcdctl apply' >/dev/null
+  echo '  spare: {hosts: [h7], services: [shop], vars: {version: spare}}' >>"$(shop_path site.yaml)"
+  ssh_alias h7 h5
+  says "$(ssh_join 0 --host h7)" '^h7 +changed +join as a worker, give up the name h5'
+  print_failure 0 shop_run 'etcdctl apply; etcdctl host forget h5' >/dev/null
+  says "$(host_run h6 curl http://h5:8000/)" 'spare on h7'
+
+  shop_edit site.yaml 's/\[h7\]/[h8]/'
+  ssh_alias h8 h5
+  says "$(ssh_join 4 --host h8)" 'has joined as h7.*--host h8 --change-site'
+  says "$(ssh_join 0 --host h8 --change-site)" '^h8 +changed .*give up the name h7'
+
+  shop_edit site.yaml /spare:/d
+  host_end h5
+  within 90 shop_run 'etcdctl host forget h7'
+  within 90 shop_run 'etcdctl host forget h8'
+  print_failure 0 shop_run 'etcdctl apply' >/dev/null
+  within 30 shop_serves h4 h2 h3
+}
+
+# The site's cloud-config replaces an edited one, whose hook therefore ends.
+scenario_ssh_replaced_hooks() {
+  host_run h2 'cp /etc/credstore/etcd.cloud-config /root/own.yaml
+    echo "  exec-watch: [{name: mine, key: /mine, command: [/bin/true]}]" >>/root/own.yaml
+    etcd-cloudinit --join /root/own.yaml' 2>/dev/null
+  within 60 shop_run 'etcdctl host show h2 | grep -w mine'
+
+  host_run h2 rm /etc/credstore/etcd.cloud-config
+  says "$(ssh_join 0 --timeout 60 --host h2)" '^h2 +changed'
+  host_run h2 test ! -e /etc/etcd/hooks.d/mine.yaml
   ssh_check_no_change
 }
 
@@ -240,8 +325,10 @@ scenario_ssh_other_secret() {
 
 # A login that fails after a member has changed must not look like a refusal, which changes nothing.
 scenario_ssh_failed_login() {
+  shop_run 'etcdctl host add bob --role production.plan --dir ~/bob' >/dev/null
   ssh_install_host h1
-  says "$(ssh_join 5 --name h4 ../oxetcd_new.deb)" 'stopped at the login: h4 '
+  says "$(ssh_join 1 --name h4 ../oxetcd_new.deb)" 'h4 is a host of the site'
+  says "$(ssh_join 5 --name bob ../oxetcd_new.deb)" 'stopped at the login: bob '
   says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +unchanged'
 }
 

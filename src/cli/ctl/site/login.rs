@@ -71,6 +71,13 @@ impl<'a> Login<'a> {
         let given_name = args::text(matches, "name");
         check_name(given_name.unwrap_or(&name_client(&header.name)))
             .map_err(|refusal| Exit::usage(format!("--name: {refusal}")))?;
+        if let Some(name) = given_name
+            && (header.hosts.contains(name) || header.members.contains_key(name))
+        {
+            return Err(Exit::usage(format!(
+                "--name: {name} is a host of the site, which needs that name for itself; choose another name for this client"
+            )));
+        }
 
         let holder = Holder::open(global, header, &secret)?;
         Ok(Self {

@@ -114,7 +114,8 @@ pub(super) fn format_for_host(
 pub(super) fn is_generated(document: &str) -> bool {
     let is_known =
         |line: &str| line.is_empty() || GENERATED_LINES.iter().any(|start| line.starts_with(start));
-    let has_credential = document.contains(" secret: ") || find_token(document).is_some();
+    let has_credential =
+        find_option(document, "secret").is_some() || find_token(document).is_some();
     has_credential && document.lines().map(str::trim).all(is_known)
 }
 
@@ -146,11 +147,20 @@ pub(super) fn has_other_secret(document: &str, secret: &Secret) -> bool {
         return !token.is_signed_by(secret);
     }
 
-    document
-        .lines()
-        .filter_map(|line| line.trim().strip_prefix("secret:"))
-        .filter_map(|value| Secret::parse(value.trim().trim_matches('"')))
-        .any(|kept| kept != *secret)
+    let kept = find_option(document, "secret").and_then(|text| Secret::parse(&text));
+    kept.is_some_and(|kept| kept != *secret)
+}
+
+/// Returns the host's name as it is written in `document`.
+pub(super) fn find_name(document: &str) -> Option<String> {
+    find_option(document, "name")
+}
+
+/// Returns the value of an option in `coreos.etcd`.
+fn find_option(document: &str, name: &str) -> Option<String> {
+    let (root, _) = read_first(document).ok()?;
+    let value = root.get("coreos")?.get("etcd")?.get(name)?;
+    value.scalar().map(str::to_owned)
 }
 
 /// Returns the roles that a site needs, including those of its groups.
@@ -329,6 +339,7 @@ mod tests {
             assert!(!is_generated(&format!("{content}  hooks: []\n")));
             let sites: &[&str] = if host == "h1" { &["production"] } else { &[] };
             assert_eq!(list_sites(content), sites);
+            assert_eq!(find_name(content).as_deref(), Some(host));
             assert!(!has_other_secret(content, &secret));
             assert!(has_other_secret(content, &Secret::from_token("other")));
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use oxetcd_base::access::site_layout::{parse_hook_key, parse_instance_key};
 use oxetcd_base::util::plural::join_names;
-use oxetcd_fleet::report::Level;
 use oxetcd_fleet::report::view::{Check, Host, Presence, Role};
+use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
 use oxetcd_fleet::services::view::{ListedService, ServiceHost};
 
 use super::inspection::InspectedHost;
@@ -23,6 +24,16 @@ pub(super) struct Cluster {
     unreached: Vec<String>,
     /// The site's services. The list is empty until [`Self::read_services`] fills it.
     services: Vec<ListedService>,
+}
+
+/// The conditions under which a host counts as healthy.
+pub(super) struct Expectation<'a> {
+    /// The site that the host must have opted in to.
+    pub(super) site: Option<&'a str>,
+    /// The host's report before the change. The hooks and services that were healthy then must still be.
+    pub(super) before: Option<&'a Host>,
+    /// Whether the change replaces a cloud-config of the operator, and thereby removes its hooks and announcers.
+    pub(super) replaces_own_document: bool,
 }
 
 impl Cluster {
@@ -70,7 +81,17 @@ impl Cluster {
         self.find_reporting(&host.name)
     }
 
-    pub(super) fn has_leader(&self) -> bool {
+    /// Returns whether `host` takes part in the cluster. Either side's word counts, because one slow read must not make
+    /// running members restart together.
+    pub(super) fn is_running(&self, host: &InspectedHost) -> bool {
+        host.has_quorum || (self.has_leader() && self.find_own_report(host).is_some())
+    }
+
+    pub(super) fn has_responded(&self) -> bool {
+        !self.hosts.is_empty()
+    }
+
+    fn has_leader(&self) -> bool {
         self.hosts.iter().any(|host| host.role == Role::Leader)
     }
 
@@ -120,13 +141,17 @@ impl Cluster {
         ))
     }
 
-    /// Fails unless `name` reports, has opted in to `site` if one is given, and still runs all that was healthy `before`.
+    /// Fails unless `name` reports, and is as `expected`.
     pub(super) fn check_health(
         &self,
         name: &str,
-        site: Option<&str>,
-        before: Option<&Host>,
+        expected: &Expectation<'_>,
     ) -> Result<(), String> {
+        let Expectation {
+            site,
+            before,
+            replaces_own_document,
+        } = *expected;
         let host = self
             .find_reporting(name)
             .ok_or("it does not report to the cluster; see systemctl status etcd there")?;
@@ -151,6 +176,12 @@ impl Cluster {
                     Some((_, item)) => item.state.as_str(),
                     None => "missing",
                 };
+
+            // The last report of a removed hook or announcer stays for some time.
+            let has_ended = matches!(state, "missing" | NOT_RUNNING);
+            if has_ended && replaces_own_document && !is_from_site(earlier) {
+                continue;
+            }
             return Err(format!(
                 "the {} {} was healthy, and is now {state}; see etcdctl host show {name}",
                 kind.name(),
@@ -159,4 +190,10 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Returns whether `item` is the hook or the announcer of a site's service.
+fn is_from_site(item: &Item) -> bool {
+    item.source.as_deref().and_then(parse_hook_key).is_some()
+        || item.key.as_deref().and_then(parse_instance_key).is_some()
 }

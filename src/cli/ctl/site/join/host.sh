@@ -1,7 +1,7 @@
 # The steps of `etcdctl site join` on one host. They run as root.
 #
 # ssh.rs sends this file on standard input, followed by the variables, the name of one step, and the package.
-# A step prints its facts on standard output, and the cause of a failure on standard error.
+# A step prints its facts, and the cause of a failure. It must return, because the caller then confirms its end.
 #
 # shellcheck shell=sh disable=SC2154 # The caller sets the variables that each step names.
 set -eu
@@ -18,11 +18,18 @@ work=/var/cache/oxetcd-join
 fact() { printf '\noxetcd-join %s %s\n' "$1" "${2-}"; }
 fail() { printf '%s\n' "$@" >&2; exit 1; }
 
-# run PROBLEM COMMAND...: run a command with its output in files, so that a lost connection cannot end it halfway.
-run() {
+# obstacle LINE...: report a reason for which the host cannot be joined. The check goes on, so that one run finds all of them.
+obstacle() { fact obstacle "$(printf '%s\n' "$@" | base64 -w 0)"; }
+
+# try COMMAND...: run a command with its output in files, so that a lost connection cannot end it halfway.
+try() { "$@" >"$work/out" 2>"$work/err"; }
+print_output() { tail -q -n 8 "$work/out" "$work/err"; }
+
+# check PROBLEM COMMAND...: try a command, and report its failure as an obstacle.
+check() {
     problem=$1
     shift
-    "$@" >"$work/out" 2>"$work/err" || fail "$problem" "$(tail -q -n 8 "$work/out" "$work/err")"
+    try "$@" || { obstacle "$problem" "$(print_output)"; return 1; }
 }
 
 # Wait for the step of an interrupted run, and make an empty directory for this one.
@@ -30,6 +37,7 @@ begin() {
     [ -d /run/systemd/system ] || fail "systemd does not run on this host"
     (umask 077 && : >>/run/oxetcd-join.lock)
     exec 9</run/oxetcd-join.lock
+    flock -n 9 || fact progress "waiting up to 600 s for another etcdctl site join"
     flock -w 600 9 || fail "another etcdctl site join has been working on this host for 10 minutes"
 
     trap 'rm -rf "$work"' EXIT
@@ -49,13 +57,17 @@ has_quorum() {
     timeout 5 etcdctl --peers unix:///run/etcd/client.sock get --consistent / 2>&1 | grep -q 'is a directory'
 }
 
-# Each format has the same six functions. `describe` prints the package's name, version and architecture.
+# Each format has the same functions. `describe` prints the package's name, version and architecture.
 
 deb_architecture() { dpkg -s systemd >/dev/null 2>&1 && dpkg --print-architecture; }
 # shellcheck disable=SC2016 # dpkg-deb expands the fields.
 deb_describe() { dpkg-deb --show --showformat '${Package} ${Version} ${Architecture}\n' "$package"; }
 deb_is_older() { dpkg --compare-versions "$1" lt "$2"; }
 deb_unpack() { dpkg-deb --extract "$package" .; }
+deb_remover() { echo apt-get remove; }
+
+# dpkg may have recorded a file of /usr/lib under /lib.
+deb_owner() { dpkg-query --search "$1" "${1#/usr}" 2>/dev/null | sed -n '/diversion /!s/[:,].*//p'; }
 
 # Print the installed version, and `incomplete` after it if its installation was cut off.
 deb_installed() {
@@ -63,20 +75,29 @@ deb_installed() {
         sed -E '/ (not-installed|config-files)$/d; s/ installed$//; s/ .*/ incomplete/'
 }
 
+# With an argument, only simulate. apt then prints the packages that it would remove.
 deb_install() {
     # apt refuses to work until dpkg has finished an interrupted installation.
     if deb_installed | grep -q incomplete; then
         dpkg ${1:+--simulate} --force-confold --install "$package"
-    else
-        apt-get install ${1:+--simulate} -qq --no-remove --no-install-recommends --allow-downgrades \
-            -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold -o APT::Sandbox::User=root "$package"
+        return
     fi
+
+    # oxetcd takes over from its client package. No other package is ever removed.
+    mode=--no-remove
+    if dpkg-query -W -f '${db:Status-Status}' oxetcd-client 2>/dev/null | grep -qx installed; then mode=--yes; fi
+    [ -z "${1-}" ] || mode=--simulate
+    apt-get install "$mode" -qq --no-install-recommends --allow-downgrades \
+        -o DPkg::Lock::Timeout=0 -o Dpkg::Options::=--force-confold -o APT::Sandbox::User=root "$package"
 }
 
 rpm_architecture() { rpm -q systemd >/dev/null 2>&1 && uname -m; }
 rpm_describe() { rpm -qp --queryformat '%{NAME} %{EVR} %{ARCH}\n' "$package"; }
 rpm_is_older() { [ "$(rpm --eval "%{lua:print(rpm.vercmp('$1', '$2'))}")" = -1 ]; }
 rpm_install() { rpm --upgrade ${1:+--test} --oldpackage --replacepkgs "$package"; }
+
+rpm_remover() { echo dnf remove; }
+rpm_owner() { if rpm -qf "$1" >/dev/null 2>&1; then rpm -qf --queryformat '%{NAME}\n' "$1"; fi; }
 
 rpm_unpack() {
     if command -v cpio; then rpm2cpio "$package" | cpio -id; else rpm2archive - <"$package" | tar -xz; fi
@@ -87,57 +108,126 @@ rpm_installed() { rpm -qa --queryformat '%{EVR} ' oxetcd | sed 's/ $//; s/ .*/ i
 
 # Check that the package is for this host. If it must be installed, unpack it, and set `root` to its files.
 check_package() {
-    architecture=$("${format}_architecture") || { fact misfit "this host does not use .$format packages"; exit; }
+    architecture=$("${format}_architecture") || { fact misfit "this host does not use .$format packages"; return; }
     receive_package
-    run "the package is damaged:" "${format}_describe"
+    check "the package is damaged:" "${format}_describe" || return 0
     read -r name version built_for <"$work/out"
-    [ "$name" = oxetcd ] || fail "the package is $name, and not oxetcd"
+    [ "$name" = oxetcd ] || { obstacle "the package is $name, and not oxetcd"; return; }
     if [ "$built_for" != "$architecture" ]; then
         fact misfit "it is for the architecture $built_for, but this host has $architecture"
-        exit
+        return
     fi
+    fact fits
 
     installed=$("${format}_installed")
     [ "$installed" != "$version" ] || return 0
     if [ -n "$installed" ] && [ "$allows_older" = false ] && "${format}_is_older" "$version" "${installed% *}"; then
-        fail "oxetcd $installed is installed, which is newer than $version; to go back, pass --allow-older"
+        obstacle "oxetcd $installed is installed, which is newer than $version; to go back, pass --allow-older"
     fi
     fact replaced "$installed"
     fact version "$version"
 
-    root=$work/root
-    mkdir "$root"
-    (cd "$root" && run "cannot unpack the package in $work:" "${format}_unpack")
+    mkdir "$work/root"
+    if (cd "$work/root" && check "cannot unpack the package in $work:" "${format}_unpack"); then root=$work/root; fi
 }
 
+# Sets `has_other_data`.
 check_other_etcd() {
+    has_other_data=false
     if [ -e "$kept_document" ] || [ -e /var/lib/etcd/ignore-etcd ]; then return; fi
 
     remedy="stop that etcd and move its data away, or see docs/migrate/from-etcd.md in the manual"
     for directory in /var/lib/etcd /var/lib/etcd/*; do
-        [ ! -d "$directory/member" ] || fail "$directory holds data of another etcd; $remedy"
+        [ -d "$directory/member" ] || continue
+        obstacle "$directory holds data of another etcd; $remedy"
+        has_other_data=true
     done
-    if "$root/usr/libexec/oxetcd/other-etcd" data; then
-        fail "the data-dir in this host's configuration holds data of another etcd; $remedy"
+
+    finder=$root/usr/libexec/oxetcd/other-etcd
+    [ -x "$finder" ] || return 0
+    if [ "$has_other_data" = false ] && "$finder" data; then
+        obstacle "the data-dir in this host's configuration holds data of another etcd; $remedy"
+        has_other_data=true
     fi
-    if unit=$("$root/usr/libexec/oxetcd/other-etcd" unit); then fail "$unit runs another etcd; remove that file"; fi
+    if unit=$("$finder" unit); then obstacle "$unit runs another etcd; remove that file"; fi
+}
+
+# check_other_programs PACKAGE...: report these packages, and whatever else has the files of oxetcd.
+check_other_programs() {
+    kind=rpm
+    if deb_architecture >/dev/null; then kind=deb; fi
+
+    for file in /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/lib/systemd/system/etcd.service; do
+        [ -e "$file" ] || continue
+        owner=$("${kind}_owner" "$file")
+        [ -n "$owner" ] || obstacle "$file belongs to another installation of etcd; remove that file"
+        set -- "$@" "$owner"
+    done
+
+    rivals=$(printf '%s\n' "$@" | grep -vxE '(oxetcd|oxetcd-client)?' | sort -u | paste -s -d ' ')
+    [ -z "$rivals" ] || obstacle "it has packages that conflict with oxetcd; remove them with: $("${kind}_remover") $rivals"
 }
 
 check_installation() {
     systemd=$(systemctl --version | sed -n '1s/^systemd \([0-9]*\).*/\1/p')
-    [ "$systemd" -ge 247 ] || fail "oxetcd needs systemd 247 or later, and this host has $systemd"
-    for file in /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/lib/systemd/system/etcd.service; do
-        if [ -z "$installed" ] && [ -e "$file" ]; then fail "$file belongs to another installation of etcd; remove that first"; fi
-    done
+    [ "$systemd" -ge 247 ] || obstacle "oxetcd needs systemd 247 or later, and this host has $systemd"
 
-    run "the package cannot be installed:" "${format}_install" simulated
+    check "the package cannot be installed:" "${format}_install" simulated || true
+    removed=$(sed -n 's/^Remv \([^ :]*\).*/\1/p' "$work/out")
+    # shellcheck disable=SC2086 # Each word is a package.
+    if [ -z "$installed" ] || [ -n "$removed" ]; then check_other_programs $removed; fi
+
     if [ -n "$installed" ] && systemctl --quiet is-active etcd.service; then
-        run "oxetcd $version refuses the options of this host:" "$root/usr/bin/etcd" -check
+        check "oxetcd $version refuses the options of this host:" "$root/usr/bin/etcd" -check || true
     fi
 }
 
 # printf is built into the shell, so the document's secret is in no command line.
-apply_document() { printf %s "$document" | "${root-}/usr/bin/etcd-cloudinit" --join - "$@"; }
+apply_document() {
+    [ "$changes_site" = false ] || set -- "$@" --change-site
+    printf %s "$document" | "${root-}/usr/bin/etcd-cloudinit" --join - "$@"
+}
+
+# Do what the next boot will do with the kept document. Status 3 means that a part is skipped, which does not stop etcd.
+preview_kept_document() {
+    "$root/usr/bin/etcd-cloudinit" --from-file "$kept_document" --sections coreos --detect-addresses --dry-run || [ $? = 3 ]
+}
+
+# Let etcd-cloudinit compare the document with what the host is now.
+check_document() {
+    if [ -n "$document" ]; then
+        check "the host cannot take the site's settings:" apply_document --dry-run || return 0
+        if [ -s "$work/out" ]; then fact outdated; fi
+    elif [ "$keeps_document" = true ] && [ -n "$root" ]; then
+        check "oxetcd $version refuses the edited cloud-config of this host:" preview_kept_document || true
+    fi
+}
+
+# Install the package. Wait for a lock of the package manager here, because apt would not say that it waits.
+install_package() {
+    deadline=$(($(date +%s) + 300))
+    announced=
+    until try "${format}_install"; do
+        lock=$(sed -nE 's/^(E|error|dpkg: error): (.*(Could not get lock|is locked|was locked|transaction lock).*)/\2/p' "$work/err" | head -n 1)
+        if [ -z "$lock" ] || [ "$(date +%s)" -ge "$deadline" ]; then fail "the installation has failed:" "$(print_output)"; fi
+
+        [ "$lock" = "$announced" ] || fact progress "waiting up to $((deadline - $(date +%s))) s for the package manager: $lock"
+        announced=$lock
+        sleep 1
+    done
+}
+
+# try_port HOST PORT: report why none of the host's addresses accepts or refuses a connection.
+try_port() {
+    cause="the name has no address"
+    for address in $(getent ahosts "$1" | sed -n 's/ *STREAM.*//p'); do
+        # shellcheck disable=SC2016 # bash expands them.
+        error=$(timeout "$seconds" bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$address" "$2" 2>&1) && return
+        cause=${error##*: }
+        [ "$cause" != "Connection refused" ] || return 0
+    done
+    fact "blocked:$1:$2" "${cause:-no connection within $seconds s}"
+}
 
 # Needs `is_member`.
 step_inspect() {
@@ -145,35 +235,53 @@ step_inspect() {
     fact machine "$(cat /etc/machine-id) $(cat /proc/sys/kernel/random/boot_id) $(uname -n)"
     fact addresses "$(ip -o address 2>/dev/null | sed -E 's,.* inet6? ([^/ ]*).*,\1,' | tr '\n' ' ')"
     if [ -x /usr/bin/etcd-cloudinit ]; then fact installed; fi
+    if [ -e /var/lib/etcd-hooks/hooks-from.site.json ]; then fact services; fi
     if [ -e "$kept_document" ]; then fact document "$(base64 -w 0 "$kept_document")"; fi
 
-    # Ignore the standalone etcd of a fresh package. A member whose cloud-config was moved away still has the secret.
-    [ -e "$kept_document" ] || [ -e /etc/credstore/etcd.peer-secret ] || return 0
+    # Ignore the standalone etcd of a fresh package. A host whose cloud-config was moved away still has its credential.
+    [ -e "$kept_document" ] || [ -e /etc/credstore/etcd.peer-secret ] || [ -e /etc/credstore/etcd.join-token ] || return 0
+    fact name "$(systemctl show -P Environment etcd.service | tr ' ' '\n' | sed -n 's/^ETCD_NAME=//p')"
     if [ "$is_member" = true ] && has_quorum; then fact quorum; fi
 }
 
-# Needs `format`, `size`, `allows_older` and `document`. An empty `format` or `document` leaves that part of the host alone.
+# Needs `format`, `size`, `allows_older`, `document`, `keeps_document` and `changes_site`. An empty `format` or `document`
+# leaves that part of the host alone.
 step_check() {
     begin
     root=
     [ -z "$format" ] || check_package
-    [ -x "$root/usr/bin/etcd-cloudinit" ] || fail "oxetcd is not installed; give its .deb or .rpm as an argument"
     check_other_etcd
-    [ -z "$root" ] || check_installation
-    [ -n "$document" ] || return 0
 
-    run "the host cannot take the site's settings:" apply_document --dry-run
-    if [ -s "$work/out" ]; then fact outdated; fi
+    if [ -n "$root" ]; then
+        check_installation
+    elif [ ! -x /usr/bin/etcd-cloudinit ]; then
+        [ -n "$format" ] || obstacle "oxetcd is not installed; give its .deb or .rpm as an argument"
+        check_other_programs
+        return
+    fi
+
+    # etcd-cloudinit would only repeat the obstacle of other data.
+    [ "$has_other_data" = true ] || check_document
 }
 
-# Needs `format`, `size` and `document`.
+# Needs `seconds`, and `targets` with a host and a port on each line.
+step_reach() {
+    # Only bash can open a connection without further packages.
+    command -v bash >/dev/null || return 0
+    printf '%s\n' "$targets" | {
+        while read -r host port; do try_port "$host" "$port" & done
+        wait
+    }
+}
+
+# Needs `format`, `size`, `document` and `changes_site`.
 step_change() {
     begin
     if [ -n "$format" ]; then
         receive_package
-        run "the installation has failed:" "${format}_install"
+        install_package
     fi
-    [ -z "$document" ] || run "the host did not take the site's settings:" apply_document
+    [ -z "$document" ] || try apply_document || fail "the host did not take the site's settings:" "$(print_output)"
 }
 
 is_ready() {

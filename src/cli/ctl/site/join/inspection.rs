@@ -2,10 +2,11 @@
 
 use std::net::Ipv4Addr;
 
-use data_encoding::BASE64;
+use oxetcd_base::cluster::Address;
 
 use super::ssh::{Ssh, SshError};
-use crate::site::user_data::list_sites;
+use crate::session::Session;
+use crate::site::user_data::{find_name, list_sites};
 
 pub(super) const DOCUMENT_PATH: &str = "/etc/credstore/etcd.cloud-config";
 
@@ -20,6 +21,10 @@ pub(super) struct InspectedHost {
     pub(super) is_installed: bool,
     /// The cloud-config that an earlier join has kept.
     pub(super) document: Option<String>,
+    /// The name under which the machine has joined, if that is not `name`.
+    pub(super) earlier_name: Option<String>,
+    /// Whether the host has services of any site.
+    pub(super) has_services: bool,
     /// The sites whose roles `document` creates. Only that of a member has any.
     pub(super) sites: Vec<String>,
     /// Whether the host has joined as a member, and serves linearizable reads.
@@ -29,14 +34,15 @@ pub(super) struct InspectedHost {
 
 impl InspectedHost {
     pub(super) async fn read(
+        session: &Session,
         name: &str,
         is_member: bool,
         user: Option<&str>,
         sudo_password: &mut Option<String>,
     ) -> Result<Self, SshError> {
-        let mut ssh = Ssh::new(name, user).await?;
+        let mut ssh = Ssh::new(session, name, user).await?;
         let variables = [("is_member", is_member.to_string())];
-        let mut facts = match ssh.run("inspect", &variables, None).await {
+        let facts = match ssh.run("inspect", &variables, None).await {
             Err(error) if error.needs_password() => {
                 ssh.authenticate(sudo_password).await?;
                 ssh.run("inspect", &variables, None).await?
@@ -44,20 +50,28 @@ impl InspectedHost {
             result => result?,
         };
 
-        let document = facts
-            .get("document")
-            .map(|encoded| BASE64.decode(encoded.as_bytes()).unwrap_or_default())
-            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let addresses = facts.remove("addresses").unwrap_or_default();
+        let document = facts.list_texts("document").pop();
+        let joined_as = match document.as_deref().map(find_name) {
+            Some(Some(written)) if !written.contains(['$', '%']) => Some(written),
+            // A variable such as `$hostname` has been replaced in the options of the unit.
+            Some(Some(written)) if written.contains('$') => facts.get("name").map(str::to_owned),
+            None => facts.get("name").map(str::to_owned),
+            // Only the data has the name.
+            Some(_) => None,
+        };
+
+        let addresses = facts.get("addresses").unwrap_or_default();
         Ok(Self {
             name: name.to_owned(),
             ssh,
             is_member,
-            machine: facts.remove("machine").unwrap_or_default(),
-            is_installed: facts.contains_key("installed"),
+            machine: facts.get("machine").unwrap_or_default().to_owned(),
+            is_installed: facts.has("installed"),
+            earlier_name: joined_as.filter(|joined| !joined.is_empty() && joined != name),
+            has_services: facts.has("services"),
             sites: document.as_deref().map(list_sites).unwrap_or_default(),
             document,
-            has_quorum: facts.contains_key("quorum"),
+            has_quorum: facts.has("quorum"),
             addresses: addresses
                 .split(' ')
                 .flat_map(str::parse::<Ipv4Addr>)
@@ -67,7 +81,18 @@ impl InspectedHost {
     }
 
     /// Fails if `wanted` is a private address that the host lacks. A public one may reach the host through NAT.
-    pub(super) fn check_address(&self, wanted: &str) -> Result<(), String> {
+    pub(super) fn check_address(&self, wanted: &Address) -> Result<(), String> {
+        // Trust an address that the host already uses, whatever leads there.
+        let quoted = format!(" addr: \"{wanted}\"");
+        if self
+            .document
+            .as_ref()
+            .is_some_and(|kept| kept.contains(&quoted))
+        {
+            return Ok(());
+        }
+
+        let wanted = &wanted.host;
         let is_missing =
             |address: Ipv4Addr| address.is_private() && !self.addresses.contains(&address);
         if self.addresses.is_empty() || !wanted.parse().is_ok_and(is_missing) {

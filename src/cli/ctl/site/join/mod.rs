@@ -1,14 +1,19 @@
 //! `etcdctl site join`: installs or upgrades the package on a site's hosts, joins them, and logs in.
 //!
-//! The command keeps no record, so a rerun continues from what it finds. `inspection` reads each host, `ownership` sets
-//! other sites' members aside, `plan` checks what the rest need, and `sequence` makes the changes while `cluster` judges
-//! their health. `ssh` runs the steps of `host.sh`.
+//! The command keeps no record, so a rerun continues from what it finds. `inspection` reads each host, `naming` refuses
+//! a mistaken machine, and `ownership` sets other sites' members aside. `plan` checks what the rest need, and `ports` that
+//! they reach each other. `sequence` makes the changes while `cluster` judges their health. `ssh` runs the steps of
+//! `host.sh` over one `connection` for each host.
 
 mod cluster;
+mod connection;
 mod inspection;
+mod naming;
 mod ownership;
 mod package;
 mod plan;
+mod ports;
+mod prompts;
 mod sequence;
 mod ssh;
 
@@ -17,6 +22,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command, ValueHint};
+use futures_util::future::join_all;
 use serde_json::{Map, json};
 
 use oxetcd_agent::lock::{CODE_SIGNALLED, Signals};
@@ -24,6 +30,7 @@ use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::report::view::Role;
 use oxetcd_site::{Header, read_header};
+use oxetcd_system::limits::raise_open_files;
 
 use super::credentials::{connect_options, secret_file_option};
 use super::holder::{Standing, check_is_current, refuse_secret};
@@ -39,6 +46,7 @@ use inspection::InspectedHost;
 use ownership::Ownership;
 use package::Package;
 use plan::{HostPlan, Planner};
+use ports::PortCheck;
 use sequence::Sequence;
 
 /// The default time for a host to become healthy. A reinstalled worker gets its name back only after 60 s.
@@ -49,10 +57,10 @@ Examples:
   etcdctl site join ../oxetcd_*.deb
   etcdctl site join --host h5 --ssh-user admin ../oxetcd-*.rpm
 
-It runs `ssh HOST` with each name in the site, so ~/.ssh/config applies. Any user but root needs sudo, whose password \
+It runs `ssh HOST` once for each name in the site, so ~/.ssh/config applies. Any user but root needs sudo, whose password \
 is read from the terminal or from stdin. It needs the fleet's secret, and a connection to a member's client port.
 
-It checks all hosts before it changes any, and exits with 4 if one is refused. Running hosts then change one at a time. \
+It checks all hosts and their ports before it changes any, and exits with 4 if it finds obstacles. Running hosts then change one at a time. \
 It stops with 5 at the first host that is not healthy again within --timeout (default: 120 s), or if the login fails. \
 A rerun continues, and leaves finished hosts alone.";
 
@@ -88,6 +96,8 @@ pub(crate) fn command() -> Command {
             hosts_option("exclude", "Leave this host out. Can be repeated."),
             args::option("ssh-user", "USER", "User on the hosts (default: the one that ssh chooses)."),
             args::switch("allow-older", "Accept a package that is older than the installed one."),
+            args::switch("change-site", "Rename the host, or take it from its site, although it runs that site's services.")
+                .requires("host"),
             args::switch("dry-run", "Check the hosts, and print what would change."),
             name_option(),
             secret_file_option(),
@@ -118,14 +128,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         patience,
     };
 
+    // Each host's connection keeps a few files open.
+    raise_open_files();
     session::block_on(global.total_timeout, async {
         // Catch signals only after the inspection, so that they still end its prompt for a password.
         let (hosts, problems) = join.inspect(&names).await;
-        tokio::select! {
+        let result = tokio::select! {
             biased;
             Some(exit) = wait_for_interruption() => Err(exit),
             result = join.check_and_change(&hosts, problems) => result,
-        }
+        };
+
+        join_all(hosts.iter().map(|host| host.ssh.close())).await;
+        result
     })
 }
 
@@ -171,7 +186,9 @@ impl Join<'_> {
         for &name in names {
             print_progress(self.session(), &format!("{name}: connecting"));
             let is_member = self.login.header.members.contains_key(name);
-            match InspectedHost::read(name, is_member, user, &mut sudo_password).await {
+            match InspectedHost::read(self.session(), name, is_member, user, &mut sudo_password)
+                .await
+            {
                 Ok(host) => match hosts.iter().find(|other| other.machine == host.machine) {
                     Some(other) => problems.push(format!(
                         "{name}: ssh reaches the same machine as for {}; check ~/.ssh/config",
@@ -191,13 +208,17 @@ impl Join<'_> {
         mut problems: Vec<String>,
     ) -> Result<(), Exit> {
         let is_dry_run = self.matches.get_flag("dry-run");
+        let changes_site = self.matches.get_flag("change-site");
         let standing = self.login.holder.ask_members().await;
         let cluster = match standing {
             Standing::Accepted if is_dry_run => self.fetch_with_services().await?,
             Standing::Accepted => Cluster::fetch(self.session()).await?,
             Standing::Unknown => Cluster::default(),
             Standing::Dropped | Standing::Foreign => {
-                return Err(refuse_secret(standing, &self.login.credentials));
+                let refusal = refuse_secret(standing, &self.login.credentials);
+                return Err(problems
+                    .iter()
+                    .fold(refusal, |exit, problem| exit.with_note(problem)));
             }
         };
         let planner = Planner {
@@ -206,6 +227,7 @@ impl Join<'_> {
             cluster: &cluster,
             packages: &self.packages,
             allows_older: self.matches.get_flag("allow-older"),
+            changes_site,
         };
 
         let site = self.login.header.name.as_str();
@@ -217,9 +239,14 @@ impl Join<'_> {
             Ownership::read(site, hosts, is_running.then(|| self.session())).await?
         };
 
-        let mut plans = Vec::new();
+        let mut own_hosts = Vec::new();
         let mut left_out = Vec::new();
         for host in hosts {
+            // Look no further at a mistaken machine, because all other advice would be for the wrong one.
+            if let Some(refusal) = naming::find_refusal(self.login.header, host, changes_site) {
+                problems.push(label_with_host(&host.name, refusal));
+                continue;
+            }
             if let Some(claim) = ownership.find_claim(host) {
                 let is_asked_for = has_named_hosts || self.login.header.hosts.contains(&host.name);
                 if let Some(refusal) = claim.find_refusal(&host.name, is_asked_for, &cluster) {
@@ -234,15 +261,27 @@ impl Join<'_> {
                 }
                 continue;
             }
+            own_hosts.push(host);
+        }
 
+        let mut plans = Vec::new();
+        for host in &own_hosts {
             print_progress(self.session(), &format!("{}: checking", host.name));
             match planner.plan(host).await {
                 Ok(plan) => plans.push(plan),
-                Err(cause) => problems.push(label_with_host(&host.name, cause)),
+                Err(obstacles) => problems.extend(
+                    obstacles
+                        .iter()
+                        .map(|obstacle| label_with_host(&host.name, obstacle)),
+                ),
             }
         }
+
+        let ports = PortCheck::new(self.session(), self.login.header, &cluster, &own_hosts);
+        problems.extend(ports.list_obstacles().await);
         if !problems.is_empty() {
-            problems.sort();
+            // Sort by the host alone, so that its problems keep their order.
+            problems.sort_by_cached_key(|problem| problem.split(':').next().map(str::to_owned));
             return Err(Exit::refused(format!(
                 "no host was changed; correct these problems, or leave a host out with --exclude:\n{}",
                 problems.join("\n")
@@ -256,6 +295,7 @@ impl Join<'_> {
             session: self.session(),
             header: self.login.header,
             patience: self.patience,
+            changes_site,
         };
         sequence.start_members(&plans).await?;
         let login = self.log_in().await.map_err(|exit| {

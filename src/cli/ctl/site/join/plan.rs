@@ -5,8 +5,9 @@ use oxetcd_site::{Header, parse_member_address};
 
 use super::cluster::Cluster;
 use super::inspection::{DOCUMENT_PATH, InspectedHost};
+use super::naming::describe_mismatch;
 use super::package::Package;
-use super::ssh::Facts;
+use super::ssh::{Facts, SshError};
 use crate::site::user_data::{find_token, format_for_host, has_other_secret, is_generated};
 
 pub(super) struct Planner<'a> {
@@ -15,6 +16,7 @@ pub(super) struct Planner<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) packages: &'a [Package],
     pub(super) allows_older: bool,
+    pub(super) changes_site: bool,
 }
 
 pub(super) struct HostPlan<'a> {
@@ -34,65 +36,91 @@ pub(super) struct Installation<'a> {
     replaced: Option<String>,
 }
 
-impl<'a> Planner<'a> {
-    pub(super) async fn plan(&self, host: &'a InspectedHost) -> Result<HostPlan<'a>, String> {
-        self.check_member(host)?;
-        let document = self.choose_document(host)?;
+/// The result of the step `check` with one package.
+struct Check<'a> {
+    package: Option<&'a Package>,
+    facts: Facts,
+}
 
-        // Ask the cluster too, so that one slow read cannot make running members restart together.
-        let is_seen = self.cluster.has_leader() && self.cluster.find_own_report(host).is_some();
-        let is_running = host.has_quorum || is_seen;
+impl<'a> Planner<'a> {
+    /// Returns the plan for `host`, or else all its obstacles.
+    pub(super) async fn plan(&self, host: &'a InspectedHost) -> Result<HostPlan<'a>, Vec<String>> {
+        let mut obstacles = self.check_member(host);
+        let chosen = self.choose_document(host);
+        let keeps_document = matches!(chosen, Ok(None));
+        let document = chosen.unwrap_or_else(|obstacle| {
+            obstacles.push(obstacle);
+            None
+        });
 
         // A single member accepts a longer list only once the new members have joined, which they do before its turn.
-        let is_growing = is_running
+        // So check all but that list now.
+        let is_running = self.cluster.is_running(host);
+        let is_growing = document.is_some()
+            && host.is_member
+            && is_running
             && self.cluster.list_voters() == [host.name.as_str()]
             && self.header.members.len() > 1;
-        let checked = if is_growing { None } else { document.clone() };
-        let (package, mut facts) = self.check_on_host(host, checked).await?;
+        let checked = if is_growing {
+            self.format_for_single(&host.name)
+        } else {
+            document.clone()
+        };
 
-        let replaced = facts
-            .remove("replaced")
-            .filter(|version| !version.is_empty());
-        let installation = package
-            .zip(facts.remove("version"))
-            .map(|(package, version)| Installation {
-                package,
-                version,
-                replaced,
-            });
-        let needs_join = document.is_some() && (is_growing || facts.contains_key("outdated"));
+        let variables = [
+            ("document", checked.unwrap_or_default()),
+            ("keeps_document", keeps_document.to_string()),
+            ("allows_older", self.allows_older.to_string()),
+            ("changes_site", self.changes_site.to_string()),
+        ];
+        let checks = self.check_on_host(host, &variables).await;
+        let checks = checks.unwrap_or_else(|error| {
+            obstacles.push(error.to_string());
+            Vec::new()
+        });
+        let check = choose_check(checks, &mut obstacles);
 
+        let Some(Check { package, facts }) = check.filter(|_| obstacles.is_empty()) else {
+            let mismatch = host
+                .earlier_name
+                .iter()
+                .map(|earlier| describe_mismatch(&host.name, earlier));
+            return Err(mismatch.chain(obstacles).collect());
+        };
+
+        let replaced = facts.get("replaced").filter(|version| !version.is_empty());
+        let installation =
+            package
+                .zip(facts.get("version"))
+                .map(|(package, version)| Installation {
+                    package,
+                    version: version.to_owned(),
+                    replaced: replaced.map(str::to_owned),
+                });
         Ok(HostPlan {
             host,
             installation,
+            needs_join: is_growing || facts.has("outdated"),
             document,
-            needs_join,
             is_absent_member: host.is_member && !is_running,
         })
     }
 
-    fn check_member(&self, host: &InspectedHost) -> Result<(), String> {
+    /// Lists the obstacles that only a member can have.
+    fn check_member(&self, host: &InspectedHost) -> Vec<String> {
         let written = self.header.members.get(&host.name);
         let Some(address) = written.and_then(|text| parse_member_address(text).ok()) else {
-            return Ok(());
+            return Vec::new();
         };
 
-        // Trust an address that the host already uses, whatever leads there.
-        let quoted = format!(" addr: \"{address}\"");
-        if !host
-            .document
-            .as_ref()
-            .is_some_and(|kept| kept.contains(&quoted))
-        {
-            host.check_address(&address.host)?;
-        }
+        let mut obstacles = Vec::from_iter(host.check_address(&address).err());
         if host.has_quorum && self.cluster.role(&host.name).is_none() {
-            return Err(format!(
+            obstacles.push(format!(
                 "it runs in a cluster, but no member that responds with this fleet's secret knows it; check its name, \
                  and that you can reach {address} from here. If it has never joined a site, stop its etcd"
             ));
         }
-        Ok(())
+        obstacles
     }
 
     fn choose_document(&self, host: &InspectedHost) -> Result<Option<String>, String> {
@@ -123,6 +151,13 @@ impl<'a> Planner<'a> {
         document.map(Some).map_err(|exit| exit.reason().to_owned())
     }
 
+    /// Returns the document that the member `name` would get if it stayed the only one.
+    fn format_for_single(&self, name: &str) -> Option<String> {
+        let mut header = self.header.clone();
+        header.members.retain(|member, _| member == name);
+        format_for_host(&header, self.secret, name, None).ok()
+    }
+
     fn is_member_named_in(&self, document: &str) -> bool {
         let written = self.header.members.values();
         written
@@ -130,43 +165,70 @@ impl<'a> Planner<'a> {
             .any(|address| document.contains(&format!("\"{address}\"")))
     }
 
-    /// Returns the one package that fits the host, if any were given, and the result of the check with it.
+    /// Runs the step `check` with each package, or once without any.
     async fn check_on_host(
         &self,
         host: &InspectedHost,
-        document: Option<String>,
-    ) -> Result<(Option<&'a Package>, Facts), String> {
-        let variables = [
-            ("document", document.unwrap_or_default()),
-            ("allows_older", self.allows_older.to_string()),
-        ];
-        if self.packages.is_empty() {
-            let checked = host.ssh.run("check", &variables, None).await;
-            return Ok((None, checked.map_err(|error| error.to_string())?));
+        variables: &[(&str, String)],
+    ) -> Result<Vec<Check<'a>>, SshError> {
+        let mut packages = Vec::from_iter(self.packages.iter().map(Some));
+        if packages.is_empty() {
+            packages.push(None);
         }
 
-        let mut fitting = None;
-        let mut misfits = Vec::new();
-        for package in self.packages {
-            let checked = host.ssh.run("check", &variables, Some(package)).await;
-            let facts = checked.map_err(|error| error.to_string())?;
-            if let Some(cause) = facts.get("misfit") {
-                misfits.push(format!("{}: {cause}", package.path));
-            } else if let Some((other, _)) = fitting.replace((package, facts)) {
-                return Err(format!(
-                    "both {} and {} fit; give only one of them",
-                    other.path, package.path
-                ));
-            }
+        let mut checks = Vec::new();
+        for package in packages {
+            let facts = host.ssh.run("check", variables, package).await?;
+            checks.push(Check { package, facts });
         }
+        Ok(checks)
+    }
+}
 
-        let (package, facts) = fitting.ok_or_else(|| {
+/// Returns the check of the one package that fits the host, and adds the `obstacles` that the host has reported.
+fn choose_check<'a>(checks: Vec<Check<'a>>, obstacles: &mut Vec<String>) -> Option<Check<'a>> {
+    let (misfits, mut others): (Vec<_>, Vec<_>) = checks
+        .into_iter()
+        .partition(|check| check.facts.has("misfit"));
+
+    let fitting = Vec::from_iter(others.iter().filter(|check| check.facts.has("fits")));
+    if let [first, second, ..] = fitting[..] {
+        obstacles.push(format!(
+            "both {} and {} fit; give only one of them",
+            first.path(),
+            second.path()
+        ));
+    }
+    if others.is_empty() && !misfits.is_empty() {
+        let causes = misfits.iter().map(|check| {
             format!(
-                "no package fits; add one for this host:\n{}",
-                misfits.join("\n")
+                "{}: {}",
+                check.path(),
+                check.facts.get("misfit").unwrap_or_default()
             )
-        })?;
-        Ok((Some(package), facts))
+        });
+        obstacles.push(format!(
+            "no package fits; add one for this host:\n{}",
+            Vec::from_iter(causes).join("\n")
+        ));
+    }
+
+    // Prefer the verdict of the package that would be installed. Without one, the host's own obstacles still count.
+    let relevant = if others.is_empty() { &misfits } else { &others };
+    for obstacle in relevant
+        .iter()
+        .flat_map(|check| check.facts.list_texts("obstacle"))
+    {
+        if !obstacles.contains(&obstacle) {
+            obstacles.push(obstacle);
+        }
+    }
+    others.pop()
+}
+
+impl Check<'_> {
+    fn path(&self) -> &str {
+        self.package.map_or("", |package| &package.path)
     }
 }
 
@@ -199,6 +261,12 @@ impl HostPlan<'_> {
                 "worker"
             };
             steps.push(format!("join as a {role}"));
+            steps.extend(
+                self.host
+                    .earlier_name
+                    .iter()
+                    .map(|earlier| format!("give up the name {earlier}")),
+            );
         }
         steps.join(", ")
     }

@@ -9,7 +9,7 @@ use oxetcd_fleet::report::table::SILENCE;
 use oxetcd_fleet::report::view::{Host, Role};
 use oxetcd_site::Header;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Expectation};
 use super::label_with_host;
 use super::plan::HostPlan;
 use crate::Exit;
@@ -26,6 +26,7 @@ pub(super) struct Sequence<'a> {
     pub(super) header: &'a Header,
     /// The time that a host gets to become healthy.
     pub(super) patience: Duration,
+    pub(super) changes_site: bool,
 }
 
 impl Sequence<'_> {
@@ -102,7 +103,10 @@ impl Sequence<'_> {
             .installation
             .as_ref()
             .map(|installation| installation.package);
-        let variables = [("document", plan.document.clone().unwrap_or_default())];
+        let variables = [
+            ("document", plan.document.clone().unwrap_or_default()),
+            ("changes_site", self.changes_site.to_string()),
+        ];
 
         let changed = plan.host.ssh.run("change", &variables, package).await;
         changed.map(drop).map_err(|error| stop_at(plan, error))
@@ -128,14 +132,18 @@ impl Sequence<'_> {
     ) -> Result<(), Exit> {
         let name = &plan.host.name;
         let opts_in = plan.needs_join && self.header.hosts.contains(name);
-        let site = opts_in.then_some(self.header.name.as_str());
+        let expected = Expectation {
+            site: opts_in.then_some(self.header.name.as_str()),
+            before,
+            replaces_own_document: plan.needs_join && plan.host.document.is_none(),
+        };
         let deadline = Instant::now() + self.patience;
         let mut healthy_since = None;
         let mut has_announced_wait = !plan.is_empty();
 
         loop {
             let health = match Cluster::fetch(self.session).await {
-                Ok(cluster) => cluster.check_health(name, site, before),
+                Ok(cluster) => cluster.check_health(name, &expected),
                 Err(exit) => Err(exit.reason().to_owned()),
             };
 

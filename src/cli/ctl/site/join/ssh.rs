@@ -1,28 +1,20 @@
-//! Runs the steps of `host.sh` as root on a host, through the system's `ssh`.
+//! Runs the steps of `host.sh` as root on a host, all over one SSH connection.
 //!
 //! The script, its variables, the package and the password of sudo all travel on standard input.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::io::{self, IsTerminal};
-use std::process::Stdio;
 
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use data_encoding::BASE64;
 
+use super::connection::{Connection, ConnectionError, FACT_PREFIX, Target};
+use super::label_with_host;
 use super::package::Package;
+use crate::rollout::print_progress;
+use crate::session::Session;
 use crate::terminal::password;
 
 const SCRIPT: &str = include_str!("host.sh");
-const FACT_PREFIX: &str = "oxetcd-join ";
-
-/// The exit status of ssh for its own errors.
-const CONNECTION_FAILED: i32 = 255;
-
-/// Time limits for a host that does not respond. Each applies only if `ssh -G` prints the line for "unset".
-const DEFAULT_LIMITS: [(&str, &str); 2] = [
-    ("connecttimeout none", "-oConnectTimeout=20"),
-    ("serveraliveinterval 0", "-oServerAliveInterval=20"),
-];
 
 const AS_ROOT: &str =
     r#"sh -c 'test "$(id -u)" = 0 || set -- env LC_ALL=C sudo -n "$@"; exec "$@"' sh"#;
@@ -30,21 +22,26 @@ const AS_ROOT: &str =
 /// With `-k`, sudo always reads the password, which therefore never reaches the shell.
 const AS_ROOT_WITH_PASSWORD: &str = "sudo -k -S -p ''";
 
-/// The findings of a step, by name. They may contain secrets.
-pub(super) type Facts = BTreeMap<String, String>;
+/// The findings of a step, each with a name. They may contain secrets.
+pub(super) struct Facts(Vec<(String, String)>);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SshError {
-    #[error("cannot run ssh: {0}; install the client of OpenSSH")]
-    Start(#[from] io::Error),
-    #[error(
-        "the SSH connection has failed; check `ssh {destination}`, and set the address and the user in ~/.ssh/config:\n{output}"
-    )]
-    Connection { destination: String, output: String },
+    #[error(transparent)]
+    Connection(#[from] ConnectionError),
     #[error(
         "cannot become root; log in as root or as a user of sudo, with --ssh-user or in ~/.ssh/config:\n{0}"
     )]
     NotRoot(String),
+    #[error(
+        "cannot become root, because sudo has the setting requiretty, and a terminal cannot carry the package; add \
+         `Defaults:{user} !requiretty` with visudo, or log in as root"
+    )]
+    RequiresTerminal { user: String },
+    #[error(
+        "the step `{0}` has not confirmed its end; check that sudo passes its input on, with `echo id | sudo sh`"
+    )]
+    Unconfirmed(&'static str),
     #[error("{0}")]
     Step(String),
 }
@@ -58,30 +55,26 @@ impl SshError {
 }
 
 pub(super) struct Ssh {
-    destination: String,
-    options: Vec<&'static str>,
+    host: String,
+    session: Session,
+    target: Target,
+    /// The connection, while no step uses it.
+    idle: Cell<Option<Connection>>,
     sudo_password: Option<String>,
 }
 
 impl Ssh {
-    pub(super) async fn new(host: &str, user: Option<&str>) -> Result<Self, SshError> {
-        let destination = user.map_or_else(|| host.to_owned(), |user| format!("{user}@{host}"));
-        let printed = Command::new("ssh")
-            .args(["-G", "--", &destination])
-            .stdin(Stdio::null())
-            .output()
-            .await?;
-        let configuration = String::from_utf8_lossy(&printed.stdout);
-
-        let mut options = vec!["-T", "-oRemoteCommand=none"];
-        for (unset, option) in DEFAULT_LIMITS {
-            if configuration.lines().any(|line| line == unset) {
-                options.push(option);
-            }
-        }
+    /// Prepares the connection, which the first step opens. The progress of the steps is printed as `session` says.
+    pub(super) async fn new(
+        session: &Session,
+        host: &str,
+        user: Option<&str>,
+    ) -> Result<Self, SshError> {
         Ok(Self {
-            destination,
-            options,
+            host: host.to_owned(),
+            session: session.clone(),
+            target: Target::read(host, user).await?,
+            idle: Cell::new(None),
             sudo_password: None,
         })
     }
@@ -95,10 +88,10 @@ impl Ssh {
             }
         }
 
-        let entered = password::ask(&format!("Password of sudo on {}: ", self.destination))
-            .map_err(|exit| {
-                SshError::NotRoot(format!("sudo needs a password: {}", exit.reason()))
-            })?;
+        let prompt = format!("Password of sudo on {}: ", self.target.destination);
+        let entered = password::ask(&prompt).map_err(|exit| {
+            SshError::NotRoot(format!("sudo needs a password: {}", exit.reason()))
+        })?;
         self.try_password(last.insert(entered)).await
     }
 
@@ -111,7 +104,7 @@ impl Ssh {
     /// Runs the function `step_STEP` with these variables.
     pub(super) async fn run(
         &self,
-        step: &str,
+        step: &'static str,
         variables: &[(&str, String)],
         package: Option<&Package>,
     ) -> Result<Facts, SshError> {
@@ -124,8 +117,20 @@ impl Ssh {
         for (name, value) in variables {
             script += &format!("{name}='{}'\n", value.replace('\'', r"'\''"));
         }
-        script += &format!("step_{step}\n");
-        self.execute(&script, content).await
+        script += &format!("step_{step}\nfact done {step}\n");
+
+        // Do not rely on the exit status alone, because a script that has not arrived succeeds too.
+        let facts = self.execute(&script, content).await?;
+        if facts.get("done") != Some(step) {
+            return Err(SshError::Unconfirmed(step));
+        }
+        Ok(facts)
+    }
+
+    pub(super) async fn close(&self) {
+        if let Some(connection) = self.idle.take() {
+            connection.close().await;
+        }
     }
 
     async fn execute(&self, script: &str, input: &[u8]) -> Result<Facts, SshError> {
@@ -139,46 +144,58 @@ impl Ssh {
             r#"{as_root} sh -c 'echo; echo {FACT_PREFIX}root yes; eval "$(dd bs=1 count={} 2>/dev/null)"'"#,
             script.len()
         );
-        let mut child = Command::new("ssh")
-            .args(&self.options)
-            .args(["--", &self.destination, &command])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()?;
+        let report = |text: &str| print_progress(&self.session, &label_with_host(&self.host, text));
+        let mut connection = self.take_connection().await?;
+        let response = connection
+            .run(&command, [head.as_bytes(), input], &report)
+            .await?;
+        self.idle.set(Some(connection));
 
-        // Ignore a failed write, because the exit status says why the host has stopped reading.
-        let mut stdin = child.stdin.take().expect("stdin is a pipe");
-        let writing = async move {
-            stdin.write_all(head.as_bytes()).await?;
-            stdin.write_all(input).await
-        };
-        let (_, ended) = tokio::join!(writing, child.wait_with_output());
-        let ended = ended?;
-
-        let facts = parse_facts(&String::from_utf8_lossy(&ended.stdout));
-        let output = match String::from_utf8_lossy(&ended.stderr).trim() {
-            "" => format!("ssh has ended with {}", ended.status),
-            text => text.replace('\r', ""),
-        };
-        match ended.status.code() {
-            Some(CONNECTION_FAILED) | None => Err(SshError::Connection {
-                destination: self.destination.clone(),
-                output,
-            }),
-            Some(_) if !facts.contains_key("root") => Err(SshError::NotRoot(output)),
-            Some(0) => Ok(facts),
-            Some(_) => Err(SshError::Step(output)),
+        let facts = Facts(response.facts);
+        let output = response.output.join("\n");
+        if facts.has("root") && response.is_success {
+            Ok(facts)
+        } else if facts.has("root") && output.is_empty() {
+            Err(SshError::Step(String::from(
+                "a step has failed without a message; see the journal of this host",
+            )))
+        } else if facts.has("root") {
+            Err(SshError::Step(output))
+        } else if output.contains("must have a tty") {
+            let user = self.target.user.clone();
+            Err(SshError::RequiresTerminal { user })
+        } else {
+            Err(SshError::NotRoot(output))
         }
+    }
+
+    /// Returns the idle connection, or else a new one. A server may close a connection while other hosts have their turn.
+    async fn take_connection(&self) -> Result<Connection, ConnectionError> {
+        if let Some(mut connection) = self.idle.take()
+            && connection.is_open()
+        {
+            return Ok(connection);
+        }
+        Connection::open(&self.target).await
     }
 }
 
-fn parse_facts(output: &str) -> Facts {
-    let pairs = output
-        .lines()
-        .filter_map(|line| line.strip_prefix(FACT_PREFIX)?.split_once(' '));
-    pairs
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
+impl Facts {
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        let found = self.0.iter().find(|(other, _)| other == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// Lists the values of a fact that may have several lines, and is therefore sent in Base64.
+    pub(super) fn list_texts(&self, name: &str) -> Vec<String> {
+        let named = self.0.iter().filter(|(other, _)| other == name);
+        named
+            .map(|(_, encoded)| BASE64.decode(encoded.as_bytes()).unwrap_or_default())
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .collect()
+    }
 }

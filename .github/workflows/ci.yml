@@ -25,7 +25,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install
@@ -39,7 +39,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: |
@@ -55,7 +55,7 @@ jobs:
     outputs:
       runs: ${{ steps.select.outputs.runs }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - id: select
@@ -80,7 +80,7 @@ jobs:
       matrix:
         run: ${{ fromJSON(needs.select.outputs.runs) }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The step `upgrade` builds the previous release.
           fetch-depth: 0
@@ -89,7 +89,7 @@ jobs:
           git config --global --add safe.directory '*'
           rustup toolchain install
           apt-get update -q
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: .ci/run --install "$RUN"

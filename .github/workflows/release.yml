@@ -23,7 +23,7 @@ jobs:
       matrix:
         architecture: [amd64, arm64]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Check that the tag is the version
@@ -52,7 +52,7 @@ jobs:
         run: |
           mkdir release
           awk '{ print $2 }' SHA256SUMS | xargs cp -t release SHA256SUMS
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: target/package/release
@@ -65,7 +65,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           path: builds
       # Both builds have the files that belong to no architecture. If those differ, the check fails.
@@ -91,7 +91,7 @@ jobs:
       id-token: write
       pages: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: |
@@ -117,7 +117,7 @@ jobs:
         env:
           KEY: ${{ vars.REPOSITORY_KEY }}
           SECRET_KEY: ${{ secrets.REPOSITORY_SECRET_KEY }}
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: repository
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5

@@ -30,9 +30,10 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
+      - run: .ci/run test
       # The test of a site maps its user to root in a user namespace, which Ubuntu restricts.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/run test install
+      - run: .ci/run test-site install
 
   # Checks all targets with the oldest Rust that Cargo.toml promises.
   oldest-rust:

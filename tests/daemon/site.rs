@@ -1,4 +1,4 @@
-//! A site from its plan to a failed change, without root. `tests/fleet/` has the other cases, which need root.
+//! A site from its plan to a failed change, which `.ci/run test-site` runs. `tests/fleet/` has the other cases, which need root.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -141,6 +141,7 @@ fn start_host(cluster: &Cluster, host: &Path) -> (Cluster, Watcher) {
 }
 
 #[test]
+#[ignore = "needs root or user namespaces"]
 fn a_site_is_planned_and_applied_and_a_bad_change_is_undone() {
     let (cluster, checkout) = start_site();
     let host = make_private_folder(cluster.directory().join("host"));

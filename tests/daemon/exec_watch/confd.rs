@@ -178,3 +178,105 @@ fn a_value_adds_no_line_to_a_converted_template() {
         );
     }
 }
+
+/// Writes an installation of confd with these settings, and a resource that ranges over `/up`.
+fn write_installation(site: &Site, settings: &str) {
+    site.shell("mkdir -p confd/conf.d/web confd/templates");
+    site.write("confd/confd.toml", settings);
+    site.write("confd/templates/t", "{{range getvs `/up/*`}}{{.}};{{end}}");
+    let resource = format!(
+        "[template]\nsrc = 't'\ndest = {:?}\nkeys = ['/up']\nprefix = '/test'\nreload_cmd = 'true'",
+        site.path("up")
+    );
+    site.write("confd/conf.d/web/up.toml", &resource);
+}
+
+#[test]
+fn a_resource_gets_the_settings_of_its_installation() {
+    let site = Site::new(&[]);
+    let convert = |flags: &str| {
+        site.shell(&format!(
+            "cd confd/conf.d/web; etcdctl hook convert up.toml {flags}"
+        ))
+    };
+
+    for (settings, flags, start, has_command) in [
+        ("", "", "key: /test/up\n", true),
+        ("Prefix = 'prod'", "", "key: /prod/up\n", true),
+        ("prefix = '/prod'", "--prefix /own", "key: /own/up\n", true),
+        ("backend = 'etcdv3'", "", "api: v3\nkey: /test/up\n", true),
+        ("backend = 'consul'", "--api v3", "api: v3\n", true),
+        ("sync-only = true", "", "key: /test/up\n", false),
+    ] {
+        write_installation(&site, settings);
+        let ran = convert(flags);
+        assert!(ran.code == Some(0) && ran.out.starts_with(start), "{ran:?}");
+        assert_eq!(ran.out.contains("\ncommand:"), has_command, "{ran:?}");
+    }
+
+    for (settings, cause) in [("backend = 'consul'", "consul"), ("prefix = 1", "prefix")] {
+        write_installation(&site, settings);
+        let ran = convert("");
+        assert!(ran.code == Some(1) && ran.out.is_empty(), "{ran:?}");
+        assert!(
+            ran.err.contains("confd.toml: error") && ran.err.contains(cause),
+            "{ran:?}"
+        );
+    }
+}
+
+#[test]
+fn an_installation_becomes_hooks_with_their_connection() {
+    let site = Site::new(&[("/prod/up/a", "1"), ("/prod/up/b", "2"), ("/up/c", "3")]);
+    let member = site.0.scene.cluster.members[0].client;
+    let settings = format!("prefix = '/prod'\nnodes = ['http://{member}']\nlog-level = 'info'");
+    write_installation(&site, &settings);
+    site.write(
+        "confd/conf.d/broken.toml",
+        "[template]\nsrc = 'none'\ndest = '/b'",
+    );
+
+    // A second run changes nothing.
+    for path in ["confd", "confd/confd.toml", "confd/conf.d"] {
+        let ran = site.shell(&format!("etcdctl hook convert {path} --to new"));
+        assert_eq!(ran.out, "new/client.conf\nnew/hooks.d/web-up.yaml\n");
+        assert!(
+            ran.err.contains("`log-level` has no counterpart"),
+            "{ran:?}"
+        );
+        assert!(
+            ran.code == Some(1) && ran.err.ends_with("by hand: broken.toml\n"),
+            "{ran:?}"
+        );
+    }
+
+    let preview = "hook run --once --dir new/hooks.d --state-dir state";
+    let ran = site.shell(&format!("\"$0\" --config new/client.conf {preview}"));
+    assert!(ran.out.contains("\n+1;2;\n"), "{ran:?}");
+}
+
+#[test]
+fn a_conversion_replaces_no_file_and_redirects_no_other_hook() {
+    let site = Site::new(&[]);
+    write_installation(
+        &site,
+        "basic_auth = true\nusername = 'u'\npassword = 'secret'",
+    );
+    let list = || site.shell("find new -type f | sort | xargs").out;
+
+    for existing in ["hooks.d/web-up.yaml", "client.conf", "hooks.d/other.yaml"] {
+        site.shell(&format!(
+            "rm -rf new; mkdir -p new/hooks.d; touch new/{existing}"
+        ));
+        let ran = site.shell("etcdctl hook convert confd --to new");
+        assert!(ran.code == Some(1) && ran.err.contains(existing), "{ran:?}");
+        assert_eq!(list(), format!("new/{existing}\n"));
+    }
+
+    site.ctl("hook convert confd --to new --hooks-only");
+    assert_eq!(list(), "new/hooks.d/other.yaml new/hooks.d/web-up.yaml\n");
+
+    site.ctl("hook convert confd --to empty");
+    let password = site.shell("stat -c %a empty/client.password; grep -r secret empty");
+    assert_eq!(password.out, "600\nempty/client.password:secret\n");
+}

@@ -204,7 +204,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     match verb {
         "check" => check(global, matches),
         "accept" => hook_accept::run(global, matches, &state_directory(matches)),
-        "convert" => hook_convert::run(matches),
+        "convert" => hook_convert::run(global, matches),
         "list" => list(global, matches),
         "metrics" => hook_metrics::run(matches, &state_directory(matches)),
         "new" => hook_new::run(global, matches, directory(matches)),

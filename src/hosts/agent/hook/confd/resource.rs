@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use toml::{Table, Value};
+use toml::Value;
 
 use oxetcd_base::api::{Api, DEPTH_MAX};
 use oxetcd_base::util::user_file::{SIZE_MAX, excerpt};
@@ -17,7 +17,7 @@ use oxetcd_template::watched::tree::{Tree, clean, is_within};
 use super::scan::{Piece, scan};
 use super::template::translate;
 use super::writer::quote;
-use super::{REMARKS_MAX, Remark};
+use super::{REMARKS_MAX, Remark, parse_table, to_lowercase};
 
 /// The `[template]` table of a confd resource. Empty strings and negative IDs mean "not set".
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -45,19 +45,8 @@ impl Resource {
     /// Parses a confd template resource from TOML. A non-empty `prefix`, which is confd's global
     /// key prefix, overrides the resource's own prefix.
     pub fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
-        let file = text.parse::<Table>().map_err(|error| {
-            let before = error
-                .span()
-                .and_then(|span| text.get(..span.start))
-                .unwrap_or_default();
-            ResourceError(format!(
-                "line {}: {}",
-                before.matches('\n').count() + 1,
-                excerpt(error.message())
-            ))
-        })?;
-
-        let Some(Value::Table(table)) = to_lowercase(file).remove("template") else {
+        let mut file = parse_table(text).map_err(|error| ResourceError(error.to_string()))?;
+        let Some(Value::Table(table)) = file.remove("template") else {
             return Err(ResourceError(String::from("it has no table [template]")));
         };
         let resource = to_lowercase(table).try_into::<Self>();
@@ -74,6 +63,17 @@ impl Resource {
             prefix
         });
         Ok(resource)
+    }
+
+    /// Returns whether a TOML text has the table of a resource.
+    pub fn is_in(text: &str) -> bool {
+        parse_table(text).is_ok_and(|file| file.contains_key("template"))
+    }
+
+    /// Removes `check_cmd` and `reload_cmd`, as confd's `sync-only` does.
+    pub fn remove_commands(&mut self) {
+        self.check_cmd.clear();
+        self.reload_cmd.clear();
     }
 
     /// Generates a hook file whose inline template is the Go template `text`, translated to Jinja.
@@ -276,14 +276,6 @@ fn format_keys(keys: &[String]) -> String {
         [only] => only.clone(),
         several => format!("[{}]", several.join(", ")),
     }
-}
-
-/// Converts the keys of a table to lower case, because confd matches them case-insensitively.
-fn to_lowercase(table: Table) -> Table {
-    table
-        .into_iter()
-        .map(|(name, value)| (name.to_lowercase(), value))
-        .collect()
 }
 
 /// Quotes `text` as a JSON string that is also a valid YAML scalar.

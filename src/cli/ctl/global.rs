@@ -17,7 +17,7 @@ use oxetcd_system::net::tls::Connector;
 
 use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint};
 use super::mode::{ETCD_VARIABLES, Mode};
-use super::policy::Policy;
+use super::policy::{Policy, SocketUse};
 use super::terminal::password;
 use super::{Exit, Output, args, flag_name};
 
@@ -304,6 +304,14 @@ impl GlobalOptions {
     /// Fails if a setting is invalid, or if a file that it names cannot be read.
     pub(super) fn read(mode: Mode, policy: Policy, matches: &ArgMatches) -> Result<Self, Exit> {
         Self::read_for(mode, policy, false, matches)
+    }
+
+    /// Reads only the endpoints and the certificates, for requests that need no user. Never prompts for a password.
+    pub(crate) fn read_anonymous(mode: Mode, matches: &ArgMatches) -> Result<Self, Exit> {
+        let config = ClientConfig::from_flags(innermost(matches), true, mode, false)?.or_file()?;
+        let endpoints = config.endpoints(SocketUse::IfPresent, mode, false)?;
+        let members = endpoints.into_iter().map(|(_, member)| member);
+        Ok(Self::new(members.collect(), config.connector()?))
     }
 
     /// Reads the options for a command that emulates upstream etcdctl 3. An offline command gets the defaults.

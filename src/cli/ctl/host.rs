@@ -95,7 +95,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 async fn print_list(session: &Session) -> Result<(), Exit> {
     let list = list(session).await?;
     let text = host_print::format_hosts(&list.hosts, &list.revoked_tokens);
-    session.output.print_result(&text, &json!(list))
+    session.output.print_report(&text, &json!(list))
 }
 
 async fn print_ca(session: &Session) -> Result<(), Exit> {

@@ -70,7 +70,7 @@ pub use terminal::output::Output;
 
 use mode::Mode;
 use oxetcd_system::config::{API_VERSION, argv, help};
-use oxetcd_system::host::stderr;
+use oxetcd_system::host::{client_name, stderr};
 use policy::ChoosePolicy;
 use v3::etcd;
 
@@ -219,6 +219,8 @@ const GROUPS: &[Group] = &[
 /// Runs `etcdctl`, prints any error, and returns the exit code. The first argument is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
+    client_name::note_call(&arguments, verbs().map(|verb| verb.name));
+
     let program = arguments.first().map(std::path::Path::new);
     let result = if program.is_some_and(|path| path.ends_with(v3::etcdutl::NAME)) {
         v3::etcdutl::run(&arguments)
@@ -285,7 +287,7 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
 fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit> {
     flag_name::select(is_etcd);
     let Some((name, inner)) = matches.subcommand() else {
-        return Ok(terminal::output::print(
+        return Ok(terminal::output::print_help(
             &command(mode).render_help().to_string(),
         )?);
     };
@@ -391,7 +393,7 @@ impl Parser {
         let (name, _) = command_path(&words);
         let wants_summary = name.is_empty() && arguments.iter().any(|word| word == "-h");
         if wants_summary && error.kind() == ErrorKind::DisplayHelp {
-            terminal::output::print(&manual::screens::format_summary(self.mode))?;
+            terminal::output::print_help(&manual::screens::format_summary(self.mode))?;
             return Err(Exit::success());
         }
 
@@ -518,7 +520,7 @@ fn command(mode: Mode) -> Command {
              keys, and rolls changes of files and services over your hosts.",
         )
         .help_template(manual::screens::format_overview(mode, &groups))
-        .before_help(help::heading("etcdctl"))
+        .before_help(help::heading(client_name::get()))
         .after_help(format!(
             "Flags take one dash or two, anywhere before --.\n\
              etcdctl COMMAND --help, or etcdctl help COMMAND, describes a command.\n\n\
@@ -540,7 +542,7 @@ fn command(mode: Mode) -> Command {
 
 /// Returns the top-level clap command with the global flags, but without subcommands or help texts.
 fn root(mode: Mode) -> Command {
-    Command::new("etcdctl")
+    Command::new(client_name::get())
         // Keep the format of the version line, because scripts parse it.
         .version(format!("version {API_VERSION}"))
         .disable_version_flag(true)
@@ -554,7 +556,7 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
     ) {
-        return terminal::output::print(&text).map_or_else(Exit::from, |()| Exit::success());
+        return terminal::output::print_help(&text).map_or_else(Exit::from, |()| Exit::success());
     }
 
     let text = oxetcd_base::util::redact::message(&text);
@@ -564,7 +566,7 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
             // Print the help and succeed when the subcommand is missing, as upstream etcdctl does.
             let mut etcdctl = build_screens(mode);
             let help = etcdctl.find_subcommand_mut(name).map(Command::render_help);
-            return terminal::output::print(&help.unwrap_or_default().to_string())
+            return terminal::output::print_help(&help.unwrap_or_default().to_string())
                 .map_or_else(Exit::from, |()| Exit::success());
         }
 

@@ -27,6 +27,7 @@ pub mod fleet;
 mod history;
 mod hook_keys;
 mod liveness;
+pub mod other_etcd;
 mod probe;
 mod proxied;
 mod records;

@@ -517,9 +517,11 @@ fn parse_own<T: DeserializeOwned>(response: &Answer, is_hidden: bool) -> Result<
 pub(super) fn parse<T: DeserializeOwned>(response: &Answer) -> Result<T, RecordError> {
     let member = &response.member;
     let unsupported = || {
-        RecordError::Unsupported(format!(
-            "{member} is not oxetcd, or runs a release without rollouts and drains: upgrade it"
-        ))
+        RecordError::Unsupported(if response.is_oxetcd {
+            format!("{member} runs a release without rollouts and drains: upgrade it")
+        } else {
+            format!("{member} is not oxetcd, so it has no rollouts and no records of hosts")
+        })
     };
     let Some(fault) = response.fault() else {
         return serde_json::from_slice(&response.body).map_err(|error| {

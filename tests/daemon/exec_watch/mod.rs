@@ -9,6 +9,7 @@ mod failures;
 mod following;
 mod hooks;
 mod missing_keys;
+mod other_etcd;
 mod proxy;
 mod rendering;
 mod schema;

@@ -17,7 +17,7 @@ use oxetcd_base::cluster::{Address, InvalidAddress};
 use oxetcd_base::util::user_file;
 use oxetcd_client::LocalDaemon;
 use oxetcd_system::config::TlsFiles;
-use oxetcd_system::host::stderr;
+use oxetcd_system::host::{client_name, stderr};
 use oxetcd_system::net::tls::Connector;
 
 use super::args::variable;
@@ -317,8 +317,8 @@ fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool) -> Vec<String
     };
     let mut names = Vec::from_iter(socket.map(|socket| format!("unix://{}", socket.host)));
     names.push(String::from(LOOPBACK));
-    if mode != Mode::Own {
-        // A member with etcd's options has no other port.
+    if mode != Mode::Own || client_name::is_unique() {
+        // etcd has no other port, and neither has a member with etcd's options.
         names.push(String::from(ETCD_LOOPBACK));
     }
     names

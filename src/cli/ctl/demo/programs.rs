@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use oxetcd_system::host::stderr;
+use oxetcd_system::host::{client_name, stderr};
 
 use crate::Exit;
 
@@ -18,6 +18,12 @@ impl Programs {
     /// Returns this program and the `etcd` beside it.
     pub(super) fn find() -> Result<Self, Exit> {
         let etcdctl = env::current_exe().map_err(Exit::cannot("find", "the path of etcdctl"))?;
+        if etcdctl.ends_with(client_name::UNIQUE) {
+            // The program beside that of the package oxetcd-client may be another etcd.
+            return Err(Exit::usage(
+                "the demo needs the daemon, which the package oxetcd-client lacks: run it from the source, or from the package oxetcd",
+            ));
+        }
         let etcd = etcdctl.with_file_name("etcd");
 
         // `cargo run` builds only one program, so the daemon may be missing or outdated.

@@ -68,7 +68,7 @@ pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
 pub(super) async fn list(session: &Session) -> Result<(), Exit> {
     let view = read(session).await?;
     let text = print::format_hosts(&view.hosts);
-    session.output.print_result(&text, &json!(view))
+    session.output.print_report(&text, &json!(view))
 }
 
 /// Prints one host. Returns false if there is none with this name.
@@ -116,7 +116,7 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
     }
     json["failures"] = json!(failures);
 
-    session.output.print_result(&text, &json)?;
+    session.output.print_report(&text, &json)?;
     Ok(true)
 }
 

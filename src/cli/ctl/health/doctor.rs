@@ -95,7 +95,7 @@ pub(super) async fn examine(
 }
 
 fn print(format: Output, findings: &[Finding]) -> Result<(), Exit> {
-    format.print_result(&format_findings(findings), &findings)
+    format.print_report(&format_findings(findings), &findings)
 }
 
 /// Formats a table, with the advice below each finding.

@@ -51,5 +51,5 @@ pub(crate) fn run(
     };
     global
         .output
-        .print_result(&text, &json!({ "names": names }))
+        .print_report(&text, &json!({ "names": names }))
 }

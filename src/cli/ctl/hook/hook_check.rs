@@ -12,6 +12,7 @@ use oxetcd_agent::hook::{
 use oxetcd_agent::services::warn_of_unknown_names;
 use oxetcd_base::api::Api;
 use oxetcd_client::Request;
+use oxetcd_client::other_etcd::OtherEtcd;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::rollout::order::OrderGraph;
 use oxetcd_hookfile::render::ClaimError;
@@ -21,29 +22,40 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::watched::subject::Subject;
 
 use super::hook_service::print_line;
+use super::{key_hooks, other_etcd};
 use crate::review::find_exposed;
 use crate::session::Session;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions};
 
 /// Validates the hook files. If a member is reachable, also renders their templates from the
-/// current keys. With `must_render`, being unable to read the keys is an error.
+/// current keys. With `must_render`, being unable to read the keys is an error. With the `state`
+/// directory, also checks that the host can load its hooks from keys.
 ///
 /// # Errors
 ///
-/// Fails with the errors of all hooks, plus any that the caller has passed in `errors`.
+/// Fails with the errors of all hooks.
 pub(crate) async fn check(
     global: &GlobalOptions,
     hooks: &HookDirectory,
     names: &[String],
     must_render: bool,
-    mut errors: Vec<String>,
+    state: Option<&Path>,
 ) -> Result<(), Exit> {
+    let other_etcd = other_etcd::find(global).await;
+    let mut errors = match state {
+        Some(state) => check_source(hooks, state, other_etcd.as_ref()),
+        None => Vec::new(),
+    };
+
     let mut plans = Vec::new();
     let mut subjects = Vec::new();
     for name in names {
         if let Ok(hook) = hooks.read(name) {
-            warn_of_settings(name, &hook).await;
+            warn_of_settings(name, &hook, other_etcd.is_some()).await;
+            if let Some(server) = &other_etcd {
+                errors.extend(other_etcd::list_errors(server, name, &hook));
+            }
         }
 
         match HookPlan::read(hooks, name, Path::new("")) {
@@ -88,6 +100,11 @@ pub(crate) async fn check(
     }
 
     valid.retain(|plan| plan.has_templates() || plan.at_once.is_some());
+    if other_etcd.is_some_and(|server| !server.has_v2) {
+        // The v2 hooks have their error, and would keep the others from being rendered.
+        valid.retain(|plan| plan.subject.api == Api::V3);
+    }
+
     let mut skipped = Vec::new();
     if !valid.is_empty() {
         skipped = render_each(global, &valid, &mut errors).await;
@@ -109,8 +126,20 @@ pub(crate) async fn check(
     }
 }
 
-async fn warn_of_settings(name: &str, hook: &Hook) {
-    let mut warnings = hook.list_warnings();
+/// Returns the errors that keep this host from loading hooks from keys.
+fn check_source(hooks: &HookDirectory, state: &Path, server: Option<&OtherEtcd>) -> Vec<String> {
+    match server.and_then(|server| other_etcd::check_opt_in(server, hooks.path())) {
+        Some(error) => vec![error],
+        None => key_hooks::check(hooks.path(), state),
+    }
+}
+
+async fn warn_of_settings(name: &str, hook: &Hook, has_other_etcd: bool) {
+    let mut warnings = if has_other_etcd {
+        other_etcd::list_warnings(hook)
+    } else {
+        hook.list_warnings()
+    };
     warnings.extend(list_advice(hook).into_iter().map(|advice| advice.text));
     warnings.extend(warn_of_units(hook).await);
 

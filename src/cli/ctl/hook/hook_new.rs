@@ -10,9 +10,10 @@ use clap::{ArgMatches, Command};
 use serde_json::json;
 
 use oxetcd_base::api::Api;
+use oxetcd_system::host::client_name::adapt_help;
 use oxetcd_template::quote::is_name;
 
-use super::{api_option, create_directory, host_hooks, read_api};
+use super::{api_option, create_directory, host_hooks, other_etcd, read_api};
 use crate::mode::Mode;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, args};
@@ -61,7 +62,7 @@ verify: [systemctl, is-active, --quiet, "NAME.service"]
 verify-timeout: 15
 on-failure: rollback
 
-# Hosts with this hook take turns, and the first failure halts the change for the others.
+# Hosts with this hook take turns, and the first failure halts the change for the others. This needs oxetcd.
 # Remove this and `on-failure` for a load balancer, which must follow /services at once.
 rollout: {at-once: 1}
 # For a service with a quorum:
@@ -85,7 +86,7 @@ pub(crate) fn command() -> Command {
         .args([
             args::required("name", "NAME", "Name of the hook."),
             args::switch("print", "Print the file instead of writing it."),
-            api_option("Keyspace that the hook watches (default: that of etcdctl get).")
+            api_option("Keyspace that the hook watches (default: that of etcdctl get, or v3 on an etcd that has only that).")
                 .hide_default_value(true),
         ])
 }
@@ -103,9 +104,12 @@ pub(crate) fn run(
         return Err(Exit::usage(message));
     }
 
-    let mut text = TEXT.replace("NAME", name);
+    let other_etcd = other_etcd::find_anonymously(global.mode, matches);
+    let mut text = format_example(other_etcd.is_none()).replace("NAME", name);
+
     let is_default = matches.value_source("api") == Some(ValueSource::DefaultValue);
-    if read_api(matches) == Api::V3 || is_default && global.mode == Mode::Etcd {
+    let expects_v3 = global.mode == Mode::Etcd || other_etcd.is_some_and(|server| !server.has_v2);
+    if read_api(matches) == Api::V3 || is_default && expects_v3 {
         text = text.replace("# api: v3", "api: v3");
     }
     if matches.get_flag("print") {
@@ -137,6 +141,13 @@ pub(crate) fn run(
     let json = json!({ "file": path });
     let text = format!("{}\n", path.display());
     global.output.print_result(&text, &json)
+}
+
+/// Returns the example, without its paragraph about `rollout` if the server has no rollouts.
+fn format_example(has_rollouts: bool) -> String {
+    let is_supported = |paragraph: &&str| has_rollouts || !paragraph.contains("\nrollout:");
+    let paragraphs = Vec::from_iter(TEXT.split("\n\n").filter(is_supported));
+    adapt_help(&paragraphs.join("\n\n")).into_owned()
 }
 
 #[cfg(test)]

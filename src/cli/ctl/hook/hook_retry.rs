@@ -26,5 +26,5 @@ pub(crate) fn run(
     request_retry(directory, name).map_err(|error| Exit::usage(format!("hook retry: {error}")))?;
     let text = format!("{name} will try its keys again; see etcdctl hook status\n");
     let json = json!({ "name": name });
-    global.output.print_result(&text, &json)
+    global.output.print_report(&text, &json)
 }

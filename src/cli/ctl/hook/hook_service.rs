@@ -1,6 +1,5 @@
 //! The connection setup, signal handling and logging that `exec-watch` and `hook run` share.
 
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use oxetcd_agent::hook::{ReadError, RunError, Shutdown};
 use oxetcd_base::cluster::Address;
 use oxetcd_base::yaml::report::escape_controls;
 use oxetcd_client::Client;
+use oxetcd_system::host::stderr;
 
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions};
@@ -95,8 +95,7 @@ pub(crate) fn print_line(hook: Option<&str>, text: &str) {
     // Escape control characters, because the text may quote keys and values.
     let text = escape_controls(text);
     let hook = hook.map(|name| format!("{name}: ")).unwrap_or_default();
-    // Ignore errors, because there is nowhere to report a closed stderr.
-    let _ = writeln!(std::io::stderr(), "etcdctl: {hook}{text}");
+    stderr::line(format_args!("etcdctl: {hook}{text}"));
 }
 
 impl From<ReadError> for Exit {

@@ -31,7 +31,7 @@ pub(crate) fn run(global: &GlobalOptions, directory: &Path) -> Result<(), Exit> 
         text += &format!("\nbackups: {backup}\n");
     }
     let json = to_json(&hooks, backup, now);
-    global.output.print_result(&text, &json)
+    global.output.print_report(&text, &json)
 }
 
 /// Reads the hook statuses in the state `directory`. Also returns the backup status, if it exists and is readable.

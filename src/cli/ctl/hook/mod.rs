@@ -14,6 +14,7 @@ pub(super) mod hook_status;
 mod hook_write;
 mod host_hooks;
 mod key_hooks;
+mod other_etcd;
 pub(super) mod render;
 
 use std::fs::DirBuilder;
@@ -255,13 +256,9 @@ fn check(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         (None, _) => {
             let state = state_directory(matches);
             let hooks = open_all(matches, &state)?;
-            let errors = if names.is_empty() {
-                key_hooks::check(hooks.path(), &state)
-            } else {
-                Vec::new()
-            };
+            let state = names.is_empty().then_some(state.as_path());
             let names = names_or_all(&hooks, matches)?;
-            let checking = hook_check::check(global, &hooks, &names, must_render, errors);
+            let checking = hook_check::check(global, &hooks, &names, must_render, state);
             session::block_on(None, checking)
         }
     }
@@ -271,8 +268,7 @@ fn check_paths(global: &GlobalOptions, paths: &[&String], must_render: bool) -> 
     let mut errors = Vec::new();
     for path in paths {
         let checked = draft::open(Path::new(path)).and_then(|hooks| {
-            let checking =
-                hook_check::check(global, &hooks, hooks.names(), must_render, Vec::new());
+            let checking = hook_check::check(global, &hooks, hooks.names(), must_render, None);
             session::block_on(None, checking)
         });
         errors.extend(checked.err().map(|exit| exit.message));

@@ -3,19 +3,22 @@
 use clap::{ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 
+use oxetcd_system::host::client_name;
+
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, args};
 
 /// The command line.
 pub(crate) fn command() -> Command {
+    let name = client_name::get();
     Command::new("completion")
         .about("Print the completion script for a shell.")
-        .after_help(
+        .after_help(format!(
             "Examples:\n  \
              source <(etcdctl completion bash)\n  \
-             etcdctl completion zsh > /usr/share/zsh/vendor-completions/_etcdctl\n  \
-             etcdctl completion fish > ~/.config/fish/completions/etcdctl.fish",
-        )
+             etcdctl completion zsh > /usr/share/zsh/vendor-completions/_{name}\n  \
+             etcdctl completion fish > ~/.config/fish/completions/{name}.fish",
+        ))
         .arg(
             args::required("shell", "SHELL", "Shell to print the script for.")
                 .value_parser(value_parser!(Shell)),
@@ -31,7 +34,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     clap_complete::generate(
         *shell,
         &mut crate::command(global.mode),
-        "etcdctl",
+        client_name::get(),
         &mut text,
     );
     output::print(&String::from_utf8_lossy(&text))?;

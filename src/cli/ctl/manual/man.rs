@@ -13,6 +13,7 @@ use clap_mangen::roff::{Roff, bold, italic, roman};
 
 use oxetcd_system::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec};
 use oxetcd_system::config::{API_VERSION, VERSION};
+use oxetcd_system::host::client_name;
 
 use super::description::describe;
 use super::{man_files, markdown};
@@ -75,7 +76,7 @@ fn write_all(directory: &Path) -> io::Result<usize> {
         count += write_command(&program, &man1)?;
     }
     for (name, page) in man_files::pages() {
-        fs::write(man5.join(format!("{name}.5")), page)?;
+        write_page(&man5.join(format!("{name}.5")), page.as_ref())?;
         count += 1;
     }
     Ok(count)
@@ -84,7 +85,7 @@ fn write_all(directory: &Path) -> io::Result<usize> {
 /// Write a page for the command and for each of its visible subcommands.
 fn write_command(command: &Command, directory: &Path) -> io::Result<usize> {
     let name = command.get_display_name().unwrap_or(command.get_name());
-    fs::write(directory.join(format!("{name}.1")), format_page(command)?)?;
+    write_page(&directory.join(format!("{name}.1")), &format_page(command)?)?;
     let visible = command
         .get_subcommands()
         .filter(|inner| !inner.is_hide_set() && inner.get_name() != "help");
@@ -93,6 +94,11 @@ fn write_command(command: &Command, directory: &Path) -> io::Result<usize> {
         count += write_command(inner, directory)?;
     }
     Ok(count)
+}
+
+fn write_page(path: &Path, page: &[u8]) -> io::Result<()> {
+    let text = String::from_utf8_lossy(page);
+    fs::write(path, client_name::adapt_help(&text).as_bytes())
 }
 
 fn format_page(command: &Command) -> io::Result<Vec<u8>> {
@@ -133,7 +139,7 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
         man.render_options_section(&mut page)?;
     }
     let mut rest = Roff::new();
-    if name == "etcdctl" {
+    if name == client_name::get() {
         write_groups(&mut rest);
     } else if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
@@ -161,7 +167,10 @@ fn write_groups(page: &mut Roff) {
         page.control("SS", [heading]);
         for command in commands.iter().filter(|command| !command.is_hide_set()) {
             page.control("TP", []);
-            page.text([bold(format!("etcdctl-{command}")), roman("(1)")]);
+            page.text([
+                bold(format!("{}-{command}", client_name::get())),
+                roman("(1)"),
+            ]);
             page.text([roman(
                 command
                     .get_about()

@@ -3,6 +3,7 @@
 use clap::Command;
 
 use oxetcd_system::config::help;
+use oxetcd_system::host::client_name;
 
 use crate::global;
 use crate::mode::Mode;
@@ -59,7 +60,7 @@ pub(crate) fn format_summary(mode: Mode) -> String {
          For keys: {commands}\n\
          Options: --site, {options}, --debug, --version\n\
          etcdctl --help lists all commands and options; COMMAND --help describes one.\n",
-        help::heading("etcdctl"),
+        help::heading(client_name::get()),
         format_daily_work(mode)
     )
 }

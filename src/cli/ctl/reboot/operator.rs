@@ -54,7 +54,7 @@ pub(super) async fn print_status(session: &Session) -> Result<(), Exit> {
             .map(|(host, reason)| json!({"host": host, "reason": reason}))
             .collect();
     }
-    session.output.print_result(&text, &json)
+    session.output.print_report(&text, &json)
 }
 
 /// Lists the hosts whose reboots are queued, each with the cause of its wait.

@@ -143,7 +143,7 @@ impl KeysReport {
         if !self.keys.overview.has_shared_queue {
             stderr::line(format_args!("etcdctl: warning: {}", explain::OLD_CLUSTER));
         }
-        session.output.print_result(&text, &json)
+        session.output.print_report(&text, &json)
     }
 
     async fn list_causes(&self, session: &Session, has_host_list: bool) -> Vec<String> {

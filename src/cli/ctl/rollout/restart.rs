@@ -172,7 +172,7 @@ async fn conclude(
 
     // Prefer the failure to an error of printing, because a broken pipe would give status 0.
     let lines = Vec::from_iter(restarted.iter().map(|host| format!("{host}: restarted\n")));
-    let printed = session.output.print_result(&lines.concat(), &json);
+    let printed = session.output.print_report(&lines.concat(), &json);
     result?;
     printed
 }

@@ -36,7 +36,7 @@ pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Ex
         "reboots": overview.reboots,
         "instances": overview.instances,
     });
-    session.output.print_result(&parts.join("\n"), &json)
+    session.output.print_report(&parts.join("\n"), &json)
 }
 
 /// Formats the rollout problems of host `name`: halts, faults, what blocks the host, and which hosts it blocks.

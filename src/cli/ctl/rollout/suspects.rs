@@ -8,6 +8,7 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
 use oxetcd_fleet::rollout::{ListedHalt, ListedRollout, Suspect};
 use oxetcd_fleet::site_names::{name_keys, split_commit};
+use oxetcd_system::host::client_name;
 
 use crate::session::Session;
 use crate::site_names::{abbreviate_commit, find_site};
@@ -138,6 +139,7 @@ fn describe_change(change: &HistoryEntry) -> Vec<String> {
         summary += &format!(" ({})", abbreviate_commit(commit));
     }
     if let Some(subject) = message.lines().next() {
+        client_name::note_user_text(subject);
         summary += &format!(": {subject}");
     }
     if let Some(site) = find_site(change) {

@@ -272,7 +272,7 @@ fn print(global: &GlobalOptions, files: &Files, has_dates: bool) -> Result<(), E
         }
         all.push(one);
     }
-    global.output.print_result(&lines.concat(), &all)
+    global.output.print_report(&lines.concat(), &all)
 }
 
 fn describe(outcome: &Outcome) -> &'static str {

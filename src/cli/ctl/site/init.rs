@@ -84,7 +84,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
          {secret_file} gives full control of the cluster. Copy it to your password manager.\n"
     );
     let json = json!({ "site": name, "siteFile": site_file, "secretFile": secret_file });
-    global.output.print_result(&text, &json)
+    global.output.print_report(&text, &json)
 }
 
 /// Returns the secret for a new site. A saved secret needs consent, because it controls another site of this name.

@@ -299,7 +299,7 @@ impl Replacement<'_> {
              Then run etcdctl site replace-secret, to drop the old secret.\n"
         );
         let json = json!({ "isComplete": false, "ca": self.ca, "secretFile": file });
-        self.session.output.print_result(&text, &json)
+        self.session.output.print_report(&text, &json)
     }
 
     /// Waits for the running workers, and says what is left to do.
@@ -341,7 +341,7 @@ impl Replacement<'_> {
             "isComplete": true, "ca": self.ca, "secretFile": file,
             "absentWorkers": workers, "otherClients": clients, "standbys": standbys,
         });
-        self.session.output.print_result(&text, &json)?;
+        self.session.output.print_report(&text, &json)?;
 
         let newcomers = now.list_new_since(&self.trusted);
         if newcomers.is_empty() {

@@ -11,6 +11,7 @@ use oxetcd_fleet::report::Level;
 use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
 use oxetcd_site::{Header, find_site_file, read_name_and_members};
+use oxetcd_system::host::client_name::adapt_message;
 
 use super::comparison::check_cluster;
 use super::credentials::connect_options;
@@ -96,7 +97,7 @@ impl SiteScreen {
         }
 
         let text = format_view(site, &view);
-        let text = session.output.format_result(&text, &view);
+        let text = session.output.format_result(&adapt_message(&text), &view);
         let has_problem = view.services.iter().any(is_faulty);
         Ok((
             text,

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use oxetcd_base::util::escape::escape_controls;
 use oxetcd_client::{Answer, Event};
+use oxetcd_system::host::client_name::{adapt_help, adapt_message};
 
 use crate::exit_code::Exit;
 
@@ -61,6 +62,11 @@ impl Output {
         Ok(print(&self.format_result(text, json))?)
     }
 
+    /// Prints a result whose text may advise commands, as [`Self::print_result`] does.
+    pub(crate) fn print_report(self, text: &str, json: &impl Serialize) -> Result<(), Exit> {
+        self.print_result(&adapt_message(text), json)
+    }
+
     /// Returns the output of [`Self::print_result`].
     pub(crate) fn format_result(self, text: &str, json: &impl Serialize) -> String {
         match self {
@@ -90,6 +96,11 @@ impl Output {
 /// Stdout cannot be written.
 pub(crate) fn print(text: &str) -> io::Result<()> {
     print_bytes(text.as_bytes())
+}
+
+/// Prints a text of the program's own, such as its help, with the name by which the program was called.
+pub(crate) fn print_help(text: &str) -> io::Result<()> {
+    print(&adapt_help(text))
 }
 
 /// Prints bytes to stdout. A terminal gets control characters, and bytes that are not UTF-8, as `\xNN`.

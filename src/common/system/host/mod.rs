@@ -2,6 +2,7 @@
 //!
 //! - [`atomic_file`]: atomic replacement of files.
 //! - [`block_device`]: whether a disk responds.
+//! - [`client_name`]: `etcdctl` or `oxetcdctl`, in messages.
 //! - [`exit`]: why a program fails, its exit status, and what a panic does.
 //! - [`logging`]: log messages, to stderr or to the journal. [`log_limit`]: how often one is repeated.
 //! - [`memory`]: returning freed memory to the system. `memory_limit`: the memory of the host or cgroup.
@@ -15,6 +16,7 @@
 
 pub mod atomic_file;
 pub mod block_device;
+pub mod client_name;
 pub mod exit;
 pub mod extended_attributes;
 pub mod log_limit;

@@ -6,14 +6,15 @@
 use std::fmt::Display;
 use std::io::Write;
 
+use super::client_name::adapt_message;
+
 /// Print a line.
 pub fn line(text: impl Display) {
-    // See above.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    print(format_args!("{text}\n"));
 }
 
 /// Print text without a line break at its end.
 pub fn print(text: impl Display) {
     // See above.
-    let _ = write!(std::io::stderr(), "{text}");
+    let _ = std::io::stderr().write_all(adapt_message(&text.to_string()).as_bytes());
 }

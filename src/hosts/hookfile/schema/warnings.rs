@@ -23,6 +23,15 @@ impl Hook {
         warnings.map(|warning| warning.text).collect()
     }
 
+    /// Returns all warnings about the hook on a server that has no rollouts, so that none advises `rollout`.
+    pub fn list_warnings_without_rollouts(&self) -> Vec<String> {
+        let mut warnings = self.list_warnings();
+        let with_rollouts = self.warn_of_missing_guards(true);
+        warnings.retain(|text| Some(text) != with_rollouts.as_ref());
+        warnings.extend(self.warn_of_missing_guards(false));
+        warnings
+    }
+
     /// Returns the warnings that a host reports to the cluster, where `doctor` finds them.
     pub fn list_reported_warnings(&self) -> Vec<String> {
         let mut warnings = self.list_warnings();
@@ -44,7 +53,7 @@ impl Hook {
         for &text in &self.warnings {
             add(None, "key", Some(text.to_owned()));
         }
-        add(None, "verify", self.warn_of_missing_guards());
+        add(None, "verify", self.warn_of_missing_guards(true));
         add(None, "after", self.warn_of_waiting_balancer());
         add(None, "min-healthy", self.warn_of_useless_minimum());
 
@@ -113,7 +122,7 @@ impl Hook {
     }
 
     /// Warns if a failure of `verify` would not keep a bad change from the other hosts, or remove it.
-    fn warn_of_missing_guards(&self) -> Option<String> {
+    fn warn_of_missing_guards(&self, has_rollouts: bool) -> Option<String> {
         self.verify.as_ref()?;
 
         // A balancer must follow its backends at once, and must not return to an older list of them.
@@ -122,7 +131,8 @@ impl Hook {
         }
 
         let lacks_rollback = !self.rolls_back && self.has_files();
-        let (harm, remedy) = match (self.at_once.is_none(), lacks_rollback) {
+        let lacks_rollout = has_rollouts && self.at_once.is_none();
+        let (harm, remedy) = match (lacks_rollout, lacks_rollback) {
             (true, true) => (
                 "reaches all hosts at once, and stays there",
                 "`rollout: {at-once: 1}` and `on-failure: rollback`",

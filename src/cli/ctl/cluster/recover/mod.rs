@@ -110,7 +110,7 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         return Err(failure);
     }
 
-    output::print(&format!(
+    output::print_help(&format!(
         "{}: {}\n{}",
         UNIT,
         show("StatusText")?,

@@ -379,7 +379,7 @@ impl Join<'_> {
         }
         self.global
             .output
-            .print_result(&text, &json!({ "hosts": hosts, "login": login }))
+            .print_report(&text, &json!({ "hosts": hosts, "login": login }))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod ports;
 mod removed;
+mod setting_warnings;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,12 +16,12 @@ use oxetcd_client::Client;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_fleet::report::Notices;
-use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::directory::{HookDirectory, PrintLine};
 use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_rollout::host::deployer::{Stop, Succession};
 
 use self::removed::{declare_paths, report_removed};
+use self::setting_warnings::log_warnings;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
@@ -361,10 +362,7 @@ impl Service {
 
         self.refused.remove(name);
         self.removals.note_defined(name, &hook);
-        let advice = list_advice(&hook).into_iter().map(|advice| advice.text);
-        for warning in hook.list_warnings().into_iter().chain(advice) {
-            self.notify.log(Some(name), &format!("warning: {warning}"));
-        }
+        log_warnings(name, &hook, &self.connection.client, &self.notify);
 
         let key = plan.subject().label();
         self.notify.update(name, |status| {

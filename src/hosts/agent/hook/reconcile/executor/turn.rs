@@ -232,6 +232,9 @@ impl TurnContext {
                         if error.fault() == Fault::Refused {
                             deployer.refused();
                         }
+                        if error.is_unsupported() && !client.is_at_oxetcd() {
+                            return format!("{error}; remove `rollout`");
+                        }
                         error.to_string()
                     }),
                     Err(_) => Err(String::from(

@@ -1,0 +1,69 @@
+//! The limits of hooks on a server that is etcd itself.
+
+use std::path::Path;
+use std::time::Duration;
+
+use clap::ArgMatches;
+use tokio::time::timeout;
+
+use oxetcd_base::api::Api;
+use oxetcd_client::other_etcd::{OtherEtcd, find_other_etcd};
+use oxetcd_fleet::hook_keys::SOURCE_NAME;
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::opt_in::read_opt_in;
+
+use crate::GlobalOptions;
+use crate::mode::Mode;
+use crate::session::{self, Session};
+
+/// The longest wait for a server, in a command that also works without one.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the server if it responds, and is not oxetcd.
+pub(super) async fn find(global: &GlobalOptions) -> Option<OtherEtcd> {
+    let client = Session::new(global).client;
+    timeout(TIMEOUT, find_other_etcd(&client)).await.ok()?
+}
+
+/// Does the same as [`find`] for a command that needs no client configuration. Returns `None` if that is invalid.
+pub(super) fn find_anonymously(mode: Mode, matches: &ArgMatches) -> Option<OtherEtcd> {
+    let global = GlobalOptions::read_anonymous(mode, matches).ok()?;
+    session::runtime().ok()?.block_on(find(&global))
+}
+
+/// Returns an error for each setting of a hook with which it cannot run on that server.
+pub(super) fn list_errors(server: &OtherEtcd, name: &str, hook: &Hook) -> Vec<String> {
+    let member = &server.member;
+    let mut errors = Vec::new();
+    if hook.at_once.is_some() {
+        errors.push(format!(
+            "{name}: error: `rollout` needs oxetcd, but {member} is etcd; remove `rollout`"
+        ));
+    }
+    if hook.api == Api::V2 && !server.has_v2 {
+        errors.push(format!(
+            "{name}: error: it watches v2 keys, but the etcd at {member} serves only v3; add `api: v3`"
+        ));
+    }
+    errors
+}
+
+/// Returns the warnings about a hook that runs on that server.
+pub(super) fn list_warnings(hook: &Hook) -> Vec<String> {
+    let mut warnings = hook.list_warnings_without_rollouts();
+    if !hook.after.is_empty() {
+        warnings.push(String::from(
+            "`after` waits only for the hooks of this host, because the server is not oxetcd",
+        ));
+    }
+    warnings
+}
+
+/// Returns an error if the hook directory opts in to hooks from keys.
+pub(super) fn check_opt_in(server: &OtherEtcd, directory: &Path) -> Option<String> {
+    read_opt_in(directory).ok()??;
+    Some(format!(
+        "{SOURCE_NAME}: error: hooks from keys and sites need oxetcd, but {} is etcd; remove that file",
+        server.member
+    ))
+}

@@ -1,0 +1,92 @@
+//! Hooks beside an etcd that is not oxetcd, and the program under its name `oxetcdctl`.
+
+use std::os::unix::fs::symlink;
+
+use super::site::{Ran, Site};
+use crate::mock_discovery::Mock;
+
+const HOOK: &str = "key: /a\nonce: true\ncommand: 'true'\nverify: 'true'\n";
+
+/// Starts a server that responds as etcd 3.4.23 does to the paths outside its gateway.
+fn start_etcd() -> Mock {
+    Mock::start(|asked| {
+        Some(if asked.line.starts_with("GET /version") {
+            let version = r#"{"etcdserver":"3.4.23","etcdcluster":"3.4.0"}"#;
+            (200, version.to_owned())
+        } else {
+            (404, String::from("404 page not found\n"))
+        })
+    })
+}
+
+fn run_at(site: &Site, etcd: &Mock, line: &str) -> Ran {
+    site.shell(&format!("\"$0\" -C {} {line}", etcd.address))
+}
+
+#[test]
+fn a_setting_that_needs_oxetcd_fails_the_check_on_etcd() {
+    let (site, etcd) = (Site::new(&[]), start_etcd());
+    let check = "hook check --dir hooks.d --state-dir state";
+
+    for (settings, advice) in [
+        ("api: v3\nrollout: {at-once: 1}", "remove `rollout`"),
+        ("", "add `api: v3`"),
+    ] {
+        site.write("hooks.d/h.yaml", &format!("{HOOK}{settings}"));
+        site.ctl(check);
+        let ran = run_at(&site, &etcd, check);
+        assert!(ran.code == Some(1) && ran.err.contains(advice), "{ran:?}");
+    }
+
+    site.write("hooks.d/h.yaml", &format!("{HOOK}api: v3"));
+    site.write("hooks.d/hooks-from", "prefixes: [/hooks]\n");
+    let ran = run_at(&site, &etcd, check);
+    assert!(
+        ran.code == Some(1) && ran.err.contains("need oxetcd"),
+        "{ran:?}"
+    );
+}
+
+#[test]
+fn only_oxetcd_gets_the_advice_to_add_a_rollout() {
+    let (site, etcd) = (Site::new(&[]), start_etcd());
+    site.write("hooks.d/h.yaml", &format!("{HOOK}api: v3"));
+
+    for line in ["hook check hooks.d/h.yaml", "hook new web --print"] {
+        let ran = site.shell(&format!("etcdctl {line}"));
+        assert!((ran.out + &ran.err).contains("rollout: {at-once: 1}"));
+
+        let ran = run_at(&site, &etcd, line);
+        assert_eq!(ran.code, Some(0), "{ran:?}");
+        assert!(!format!("{ran:?}").contains("rollout"), "{ran:?}");
+    }
+    let example = run_at(&site, &etcd, "hook new web --print").out;
+    assert!(example.contains("\napi: v3\n"), "{example}");
+}
+
+#[test]
+fn messages_name_the_program_as_it_was_called_and_results_stay_as_they_are() {
+    let site = Site::new(&[("/note", "run etcdctl doctor")]);
+    symlink(env!("CARGO_BIN_EXE_etcdctl"), site.path("oxetcdctl")).expect("a link");
+    site.write("hooks.d/h.yaml", "key: /a\ncommand: etcdctl get /a\n");
+    let member = site.0.scene.cluster.members[0].client;
+    let run = |line: &str| site.shell(&format!("./oxetcdctl -C {member} {line}"));
+
+    let help = run("hook check --help").out;
+    assert!(
+        help.contains("Example: oxetcdctl hook check proxy"),
+        "{help}"
+    );
+    assert!(!help.contains(" etcdctl"), "{help}");
+    let advice = run("rollback").err;
+    assert!(advice.contains("use 'oxetcdctl undo ID'"), "{advice}");
+
+    assert_eq!(run("get /note").out, "run etcdctl doctor\n");
+    let list = run("hook list --dir hooks.d --state-dir state").out;
+    assert!(
+        list.contains("etcdctl get /a") && !list.contains("oxetcdctl"),
+        "{list}"
+    );
+    let error = run("get '/see etcdctl get'").err;
+    assert!(error.contains("(/see etcdctl get)"), "{error}");
+}

@@ -191,8 +191,8 @@ step_cloudinit() { counted tests/system/cloudinit "$release/etcd-cloudinit"; }
 define lintian full release 'git rpm squashfs-tools lintian' "the packages in their published form, with the distributions' checks"
 step_lintian() {
   counted packaging/build --formats deb,rpm,sysext --programs "$release" --output "$work/published"
-  counted lintian --fail-on error,warning "$work"/published/*.deb
-  counted rpm -K --nosignature "$work"/published/oxetcd-*.rpm
+  counted lintian --fail-on error,warning "$work"/published/{,client/}*.deb
+  counted rpm -K --nosignature "$work"/published/{,client/}oxetcd-*.rpm
 }
 
 define packages full 'root release' "$package_tools chromium libnss3-tools prometheus apt-utils gpg gpg-agent e2fsprogs rsync dnf createrepo-c" \
@@ -218,7 +218,7 @@ define systemd-247 full 'root release' "$package_tools" 'a site on the oldest su
 step_systemd_247() { run_booted "$release" older_systemd; }
 
 define debian-13 full 'root release' "$package_tools" 'the package, credentials and units on Debian 13'
-step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package protection credentials quick_start boot; }
+step_debian_13() { HOSTS_SUITE=trixie run_booted "$release" units package protection credentials quick_start boot client; }
 
 define arm64 full 'root release' "$package_tools gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user" 'a cross-built arm64 member under emulation'
 step_arm64() { counted tests/system/arm64 --programs "$release"; }

@@ -51,7 +51,9 @@ jobs:
         working-directory: target/package
         run: |
           mkdir release
-          awk '{ print $2 }' SHA256SUMS | xargs cp -t release SHA256SUMS
+          awk '{ print $2 }' SHA256SUMS | xargs cp -t release
+          cp client/oxetcd-client* release
+          cat SHA256SUMS client/SHA256SUMS >release/SHA256SUMS
       - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}

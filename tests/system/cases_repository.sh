@@ -53,7 +53,7 @@ case_repository() {
   ln -s "$PWD/packaging" "$home/packaging"
   publisher_guide repository/key "gpg=gpg --batch --passphrase ''" >/dev/null
   publisher_guide repository/create "target/package=$(realpath "${SYSTEM_DEB%/*}")" >/dev/null
-  is "Package: oxetcd" grep ^Package: "$home/repository/apt/Packages"
+  is $'Package: oxetcd\nPackage: oxetcd-client' sort <(grep ^Package: "$home/repository/apt/Packages")
   repository_upload
 
   host_make h1
@@ -71,6 +71,10 @@ case_repository() {
   is first host_run h1 curl -s http://127.0.0.1:7001/name
   guide h1 repository/change >/dev/null
   within 20 grep -x hello "$disk/etc/motd"
+
+  # nginx resolves /./ in a URL, but a bucket does not.
+  says "$(<"$(host_disk h2)/var/log/nginx/access.log")" 'GET /oxetcd/apt/InRelease' 'GET /oxetcd/apt/oxetcd_'
+  is 0 print_failure 1 grep -cE 'GET [^ ]*/\.?/' "$(host_disk h2)/var/log/nginx/access.log"
 }
 
 # apt refuses an altered index and an altered package, and then upgrades to the genuine one.
@@ -80,6 +84,8 @@ scenario_repository_upgrade() {
   old=$(print_version h1)
   before=$(print_property h1 etcd InvocationID)
   repository_release deb "${old%-1}.1"
+  # The host has the source line of the manual of 0.7.0.
+  host_run h1 "sed -i 's, /\$, ./,' /etc/apt/sources.list.d/oxetcd.list && grep -q ' [.]/$' /etc/apt/sources.list.d/oxetcd.list"
 
   sed -i 's/^Date: .*/&\nDescription: altered/' "$served/InRelease"
   says "$(print_failure 100 host_run h1 apt-get update --error-on=any)" BADSIG
@@ -186,6 +192,53 @@ scenario_repository_upkeep() { # optional
   rm "$home/repository/apt/oxetcd_99-1_riscv64.deb"
   repository_add >/dev/null
   is 0 print_failure 1 grep -c riscv64 "$home/repository/apt/Packages"
+}
+
+# print_fingerprint NAME: print that of a publisher's key.
+print_fingerprint() { as_publisher gpg --list-keys --with-colons "=$1" | awk -F: '$1 == "fpr" { print $10; exit }'; }
+
+# check_key_is STATUS NAME [PATTERN]...: publish with a key, and check the status and the messages. apt must accept what is published.
+check_key_is() {
+  local folder
+  folder=$(host_disk h2)/srv/$2
+  says "$(print_failure "$1" repository_add --key "=$2" --output "$folder" "$(repository_home)/empty.deb")" "${@:3}"
+  if [ "$1" != 0 ]; then
+    test ! -e "$folder"
+    return
+  fi
+
+  echo "deb [signed-by=/srv/$2/oxetcd.asc] file:/srv/$2/apt /" >"$(host_disk h2)/etc/apt/sources.list"
+  chroot "$(host_disk h2)" apt-get -qq update --error-on=any
+}
+
+# Debian 13's apt refuses these keys, although gpg signs with them.
+case_repository_keys() { # optional
+  local name gpg=(as_publisher gpg --quiet --batch --passphrase '') sha1=(--cert-digest-algo SHA1 --allow-weak-key-signatures)
+  HOSTS_SUITE=trixie host_make h2
+  mkdir -m 700 "$(repository_home)"{,/.gnupg}
+  write_empty_deb "$(repository_home)/empty.deb" 1-1 all
+
+  for name in rsa1024 dsa2048 brainpoolP256r1 secp256k1; do
+    "${gpg[@]}" --quick-generate-key "$name" "$name" sign never
+    check_key_is 1 "$name" "of the kind $name"
+  done
+
+  "${gpg[@]}" "${sha1[@]}" --faked-system-time 20240101T000000 --quick-generate-key old rsa2048 sign never
+  check_key_is 1 old 'certified with SHA-1.*--quick-set-expire'
+  "${gpg[@]}" --cert-digest-algo SHA256 --quick-set-expire "$(print_fingerprint old)" never
+  check_key_is 0 old 'from February 2030'
+
+  # Only a subkey that signs matters.
+  "${gpg[@]}" "${sha1[@]}" --quick-add-key "$(print_fingerprint old)" rsa2048 encr never
+  check_key_is 0 old
+  "${gpg[@]}" "${sha1[@]}" --faked-system-time 20250101T000000 --quick-add-key "$(print_fingerprint old)" rsa2048 sign never
+  rm -r "$(host_disk h2)/srv/old"
+  check_key_is 1 old 'certified with SHA-1.*--quick-add-key'
+
+  "${gpg[@]}" --quick-generate-key rotated ed25519 sign never
+  check_key_is 0 rotated
+  "${gpg[@]}" --quick-add-key "$(print_fingerprint rotated)" ed25519 sign 1y
+  check_key_is 0 rotated "expires on $(date -I --date '365 days')" 'until they get the new'
 }
 
 # claim_systemd VERSION: change the version of systemd in the dpkg database of h1.

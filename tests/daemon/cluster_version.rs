@@ -37,21 +37,21 @@ pub fn start_at_version_1(arguments: &[&str]) -> Cluster {
 #[test]
 fn a_new_cluster_has_the_latest_version_and_says_so_in_its_snapshot_file() {
     let cluster = Cluster::start(1);
-    assert_eq!(run(&cluster, "etcdctl cluster-version"), "8\n");
+    assert_eq!(run(&cluster, "etcdctl cluster-version"), "9\n");
     let snapshot = cluster
         .directory()
         .join("m0.etcd/snap/0000000000000001-0000000000000001.snap");
     assert!(
         std::fs::read(snapshot)
             .expect("a file")
-            .starts_with(b"oxetcd.s\x08\0\0\0")
+            .starts_with(b"oxetcd.s\x09\0\0\0")
     );
 }
 
 #[test]
 fn the_version_is_raised_only_when_every_member_confirms() {
     let mut cluster = start_at_version_1(&[QUICK_ELECTIONS]);
-    assert_eq!(run(&cluster, "etcdctl status").matches(" 1/8").count(), 3);
+    assert_eq!(run(&cluster, "etcdctl status").matches(" 1/9").count(), 3);
     cluster.members[2].kill();
     let refused = cluster.members[0]
         .put("/v2/cluster-version", "")
@@ -66,17 +66,17 @@ fn the_version_is_raised_only_when_every_member_confirms() {
     cluster.wait_until_formed();
     let follower = &cluster.members[(cluster.wait_for_leader(0) + 1) % 3];
     let raised = follower.put("/v2/cluster-version", "").expect("a response");
-    assert_eq!(raised.json()["version"], 8, "{raised:?}");
-    assert_eq!(run(&cluster, "etcdctl cluster-version raise"), "8\n");
+    assert_eq!(raised.json()["version"], 9, "{raised:?}");
+    assert_eq!(run(&cluster, "etcdctl cluster-version raise"), "9\n");
 
     // A restart and a recovery both replay the raise from the log.
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members.iter_mut().for_each(Member::start);
-    (0..3).for_each(|number| cluster.wait_for(number, |member| has_version(member, 8)));
+    (0..3).for_each(|number| cluster.wait_for(number, |member| has_version(member, 9)));
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[0].add_argument("-force-new-cluster");
     cluster.members[0].start();
-    cluster.wait_for(0, |member| has_version(member, 8));
+    cluster.wait_for(0, |member| has_version(member, 9));
 }
 
 #[test]

@@ -358,7 +358,7 @@ fn v3_addresses_are_announced_after_the_cluster_version_is_raised() {
     }
     assert!(doctor(client.0).contains("which keeps the v3 API off"));
     at(client.0, "role get root", 0, "Role: root");
-    at(client.0, "cluster-version raise", 0, "8");
+    at(client.0, "cluster-version raise", 0, "9");
     cluster.wait_for(1, |_| {
         let list = client.call("cluster/member/list", &json!({})).to_string();
         let mut members = cluster.members.iter();

@@ -6,7 +6,9 @@ from pathlib import Path
 
 from cluster import TIMEOUT, wait_for
 
-NEWEST_CLUSTER_VERSION = 8
+NEWEST_CLUSTER_VERSION = 9
+SINGLE_KEY_VERSION = 9
+SET_AS_CHANGE = ["set", "/upgraded", "yes", "-m", "after the raise"]
 
 
 def rolling_upgrade(run):
@@ -20,6 +22,9 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
     if can_raise:
         expect_refusal(run, third, old)
+    if old < SINGLE_KEY_VERSION:
+        for member in first, third:
+            expect_single_key_refused(run, member)
 
     switch(run, third, run.programs)
     if can_raise:
@@ -36,6 +41,7 @@ def rolling_upgrade(run):
     raised = etcdctl(run, "cluster-version", "raise")
     assert raised.stdout == f"{new}\n", raised.stderr
     wait_for(lambda: etcdctl(run, "status").stdout.count(f" {new}/{new}") == 3, f"all members have version {new}")
+    assert "1 added" in etcdctl(run, *SET_AS_CHANGE).stdout, "the key was written before the raise, or not at all"
     if can_raise:
         expect_old_program_kept_out(run, third, old)
 
@@ -90,7 +96,12 @@ def expect_refusal(run, member, old):
     assert f"{member.name} supports only cluster version {old}" in refused.stderr, refused
 
 
-def etcdctl(run, *arguments):
-    address = f"127.0.0.1:{run.cluster.members[0].client_port}"
+def expect_single_key_refused(run, member):
+    refused = etcdctl(run, *SET_AS_CHANGE, member=member)
+    assert refused.returncode == 4 and f"need cluster version {SINGLE_KEY_VERSION}" in refused.stderr, refused
+
+
+def etcdctl(run, *arguments, member=None):
+    address = f"127.0.0.1:{(member or run.cluster.members[0]).client_port}"
     command = [f"{run.programs}/etcdctl", "--no-sync", "-C", address, *arguments]
     return subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)

@@ -271,7 +271,7 @@ def test_the_history_begins_with_the_raise(programs, processes):
     member.ctl("cluster-version", "raise")
     member.ctl("role", "add", "late")
     assert [f"{one['by']} {one['action']} {one['subject']}" for one in list_changes(member)] == [
-        "root@n1 cluster-version raise to 8",
+        "root@n1 cluster-version raise to 9",
         "root@n1 role add late",
     ]
 

@@ -81,10 +81,10 @@ def put_both(member, key):
     member.ctl("v3", "put", key, "1")
 
 
-@pytest.mark.parametrize("cluster_version", [4, 8])
+@pytest.mark.parametrize("cluster_version", [4, 9])
 def test_a_path_is_granted_and_revoked_in_both_keyspaces(programs, processes, cluster_version):
     fleet, member = start(programs, processes, {"reader": STORED_ROLES["reader"]}, BACKUP)
-    if cluster_version == 8:
+    if cluster_version == 9:
         member.ctl("cluster-version", "raise")
     reader, config = Client(fleet, "c", "reader"), {"read": ["/config/*"]}
     v2, v3 = reader.watch("/config/")

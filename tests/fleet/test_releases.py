@@ -27,7 +27,7 @@ RELEASES = {
     "0.5.0": Release("c5af890b", "127.33.0.7", 7),
     "0.6.0": Release("02434693", "127.33.0.8", 8),
 }
-NEWEST_CLUSTER_VERSION = 8
+NEWEST_CLUSTER_VERSION = 9
 
 
 def narrow(actual, recorded):

@@ -31,19 +31,20 @@ case_quick_start() {
   within 20 is_active h1 etcd
   guide h1 readme/user-data
   guide h1 readme/configure >/dev/null
-  is hello host_run h1 etcdctl set /message hello
+  host_run h1 systemctl start etcd-discovery
+  # Check the log first, because the README's bad value is meant to leave warnings.
+  within 20 host_run h1 grep -x Welcome /etc/motd
+  is "" print_alarms h1
+
+  guide h1 readme/set >/dev/null
   is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
   is hello host_run h1 runuser -u nobody etcdctl get /message
-  within 20 host_run h1 grep -x hello /etc/motd
 
   accepts h1 "$(host_address h1)" 7001 || fail "the peer port is closed"
   for port in 2379 4001 7001; do
     ! accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is open at the public address"
   done
   is "" print_exposure h1
-
-  host_run h1 systemctl start etcd-discovery
-  is "" print_alarms h1
 }
 
 # Without bind addresses, the start and doctor name each open port until access control protects it.

@@ -9,7 +9,7 @@ use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_client::{HistoryError, clean_key};
 use oxetcd_fleet::history::{
-    ChangeRefusal, HistoryEntry, HistoryPage, HistoryQuery, KeyDiff, TrackedPrefix,
+    HistoryEntry, HistoryPage, HistoryQuery, KeyDiff, TrackedKey, TrackedPrefix,
 };
 use oxetcd_fleet::rollout::{AutomaticUndo, ChangeOutcome};
 use oxetcd_fleet::site_names::{name_key, name_keys, split_commit};
@@ -37,7 +37,7 @@ const LIMIT_DEFAULT: usize = 100;
     name = "history",
     about = "Show who changed keys or administered the cluster, and when.",
     after_help = "Examples:\n  etcdctl history shop\n  etcdctl history /config/app\n  etcdctl history --show 14\n\n\
-                  Keys are recorded below tracked prefixes; apply tracks its own. Only root sees administration."
+                  Keys are recorded below tracked prefixes; apply tracks its own, and set with --wait or -m its key. Only root sees administration."
 )]
 struct HistoryArgs {
     #[arg(
@@ -64,10 +64,14 @@ struct HistoryArgs {
         long,
         value_name = "PREFIX",
         group = "mode",
-        help = "Stop recording below this prefix, and drop its recorded values."
+        help = "Stop recording this key or below this prefix, and drop its recorded values."
     )]
     untrack: Option<String>,
-    #[arg(long, group = "mode", help = "List the tracked prefixes.")]
+    #[arg(
+        long,
+        group = "mode",
+        help = "List the tracked prefixes and single keys."
+    )]
     tracked: bool,
     #[arg(
         long,
@@ -152,13 +156,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             };
 
             if args.tracked {
-                let text: String = page
-                    .tracked
-                    .iter()
-                    .map(|prefix| label(prefix) + "\n")
-                    .collect();
-                let json = json!({ "tracked": page.tracked });
-                return session.output.print_result(&text, &json);
+                return list_tracked(session, &page);
             }
             list(session, &page, key, site)
         }
@@ -170,14 +168,26 @@ impl From<HistoryError> for Exit {
         match error {
             HistoryError::Request(error) => error.into(),
             HistoryError::Refused(refusal) => {
-                let is_denied = matches!(
-                    refusal,
-                    ChangeRefusal::Denied(_) | ChangeRefusal::UndoDenied(_)
-                );
-                Self::refused(to_safe(&refusal.to_string())).unauthorized_if(is_denied)
+                Self::refused(to_safe(&refusal.to_string())).unauthorized_if(refusal.is_denial())
             }
         }
     }
+}
+
+fn list_tracked(session: &Session, page: &HistoryPage) -> Result<(), Exit> {
+    let mut text = String::new();
+    for prefix in &page.tracked {
+        text += &format!("{}\n", label(prefix));
+    }
+    for TrackedKey { api, key } in &page.tracked_keys {
+        text += &format!("{} (single key)\n", to_safe(&api.label(key)));
+    }
+
+    let mut json = json!({ "tracked": page.tracked });
+    if !page.tracked_keys.is_empty() {
+        json["trackedKeys"] = json!(page.tracked_keys);
+    }
+    session.output.print_result(&text, &json)
 }
 
 async fn track(session: &Session, api: Api, prefix: &str, is_tracked: bool) -> Result<(), Exit> {

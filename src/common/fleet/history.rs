@@ -33,6 +33,10 @@ pub const SITE_BYTES_MAX: usize = 16 << 20;
 /// The cluster version from which an apply may have [`SITE_BYTES_MAX`].
 pub const LARGE_SITES: ClusterVersion = ClusterVersion::V8;
 
+/// The refusal of a change of a [single key](WantedKeys::single_key) below cluster version 9.
+pub const SINGLE_KEY_UNSUPPORTED: &str = "--wait, --undo-on-failure and -m need cluster version 9 for a single key, so nothing was changed: \
+     upgrade all members, then run etcdctl cluster-version raise";
+
 pub const MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The maximum length in bytes of the file name that `etcdctl apply` records with a change.
@@ -49,7 +53,7 @@ pub struct WantedKeys {
     #[serde(default)]
     pub api: Api,
     /// The key prefixes that the applied file manages, without a trailing slash. For example, `/s`
-    /// covers the keys below `/s/`.
+    /// covers the keys below `/s/`. Empty for a [single key](Self::single_key).
     pub prefixes: Vec<String>,
     /// The keys to write, each as its full name (including the prefix) and its value, in any order.
     pub keys: Vec<(String, ByteString)>,
@@ -132,6 +136,25 @@ pub struct ApplyRequest {
     /// The host that tries the change before the other healthy hosts. Needs cluster version 7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<String>,
+}
+
+impl WantedKeys {
+    /// Returns the key of a change that has one key and no prefix, as `etcdctl set --wait` sends it.
+    /// Such a change owns nothing, and leaves all other keys alone. It needs cluster version 9.
+    pub fn single_key(&self) -> Option<&str> {
+        match self.keys.as_slice() {
+            [(key, _)] if self.prefixes.is_empty() => Some(key),
+            _ => None,
+        }
+    }
+
+    /// Lists the paths at or below which the change writes: its prefixes, or its single key.
+    pub fn list_roots(&self) -> Vec<String> {
+        match self.single_key() {
+            Some(key) => vec![key.to_owned()],
+            None => self.prefixes.clone(),
+        }
+    }
 }
 
 impl KeyDiff {
@@ -258,6 +281,9 @@ pub struct HistoryPage {
     /// The prefixes whose changes the history records. A prefix is listed if the caller may read
     /// it, or if it contains the queried key.
     pub tracked: Vec<TrackedPrefix>,
+    /// The keys outside those prefixes whose changes the history records, as far as the caller may read them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tracked_keys: Vec<TrackedKey>,
     /// The caller's identity, in the format of [`HistoryEntry::by`].
     pub caller: String,
     /// Whether the queried key is secret. Absent unless the query names a keyspace and a key that
@@ -284,6 +310,13 @@ pub struct TrackedPrefix {
     pub prefix: String,
 }
 
+/// A key that the history tracks by itself, because it was applied without a prefix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrackedKey {
+    pub api: Api,
+    pub key: String,
+}
+
 /// The reason why a request such as an apply or an undo was refused. A refused request changes no
 /// keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -305,6 +338,8 @@ pub enum ChangeRefusal {
         "permission denied: the caller's role must read, and for a change also write, all keys below {0}"
     )]
     Denied(String),
+    #[error("permission denied: the caller's role must both read and write {0}")]
+    KeyDenied(String),
     #[error("permission denied: the caller's role must read and write all keys of change {0}")]
     UndoDenied(u64),
     #[error("{0}")]
@@ -344,6 +379,16 @@ fn list_first(keys: &[String], count: &usize) -> String {
     match count.saturating_sub(keys.len()) {
         0 => keys.join(", "),
         more => format!("{} and {more} more", keys.join(", ")),
+    }
+}
+
+impl ChangeRefusal {
+    /// Returns whether the caller lacks a permission.
+    pub fn is_denial(&self) -> bool {
+        matches!(
+            self,
+            Self::Denied(_) | Self::KeyDenied(_) | Self::UndoDenied(_)
+        )
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::{ArgMatches, Command, CommandFactory, Parser};
+use clap::{ArgMatches, Args, Command, CommandFactory, Parser};
 use tokio::time::timeout;
 
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest};
@@ -16,7 +16,7 @@ use super::report::ChangeReport;
 use super::wait::{ChangeWait, find_hooks};
 use super::write::PendingWrite;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
-use crate::rollout::{AppliedFile, AwaitedHooks, print_progress};
+use crate::rollout::{AppliedFile, AwaitedHooks, name_input, print_progress};
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions, args};
 
@@ -44,23 +44,33 @@ A top-level `secret: true` acts as --no-values, and hides the values in the hist
 const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
      etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";
 
+const TEMPORARY_KEY: &str = "the key has a TTL or a lease, which an undo could not restore, so nothing was changed: \
+     to make the key permanent, use --wait instead of --undo-on-failure";
+
 #[derive(Parser)]
 #[command(name = "apply", about = "Apply a site, or make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
 struct ApplyFlags {
     #[command(flatten)]
     input: KeysFileFlags,
     #[command(flatten)]
-    change: ChangeFlags,
+    job: JobFlags,
+}
+
+// The flags that say how to write and await a change. This is not a doc comment, because clap would show that as help text.
+#[derive(Args)]
+pub(super) struct JobFlags {
+    #[command(flatten)]
+    pub(super) change: ChangeFlags,
     #[arg(
         long,
         help = "Have the change undone if it is the only suspect of a failure. Waits first for open changes of the same hooks. Implies --wait."
     )]
-    undo_on_failure: bool,
+    pub(super) undo_on_failure: bool,
     #[arg(
         long,
         help = "Do not wait for open changes, as for a repair. An automatic undo may then be impossible."
     )]
-    now: bool,
+    pub(super) now: bool,
 }
 
 /// A change that was written, with what the job had found out before the write.
@@ -76,10 +86,17 @@ pub(crate) fn command() -> Command {
 
 /// Applies a keys file and, with `--wait`, waits for the hooks that watch its keys.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let mut flags: ApplyFlags = args::parse(matches)?;
-    flags.change.wait |= flags.undo_on_failure;
+    let ApplyFlags { input, job } = args::parse(matches)?;
+    run_job(global, job, input.load(global)?)
+}
 
-    let mut keys = flags.input.load(global)?;
+/// Applies a keys file or a single key.
+pub(super) fn run_job(
+    global: &GlobalOptions,
+    mut flags: JobFlags,
+    mut keys: LoadedKeys<'_>,
+) -> Result<(), Exit> {
+    flags.change.wait |= flags.undo_on_failure;
     let (mut global, limit) = flags.change.split_timeout(global);
     global.hides_values = keys.hides_values();
 
@@ -93,7 +110,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
 async fn apply(
     session: &Session,
-    flags: &ApplyFlags,
+    flags: &JobFlags,
     keys: &mut LoadedKeys<'_>,
     limit: Option<Duration>,
     report: &mut ChangeReport,
@@ -108,11 +125,12 @@ async fn apply(
         if let Some(written) = Box::pin(attempt).await.transpose() {
             break written;
         }
-        print_progress(session, "comparing the file again");
+        let noun = name_input(&keys.wanted);
+        print_progress(session, &format!("comparing the {noun} again"));
         report.clear();
     };
     queue
-        .leave(session, keys.wanted.api, &keys.wanted.prefixes)
+        .leave(session, keys.wanted.api, &keys.wanted.list_roots())
         .await;
 
     let WrittenChange {
@@ -161,7 +179,7 @@ async fn apply(
 /// comparison must be repeated, because the job has waited in the queue or another job went first.
 async fn try_write(
     session: &Session,
-    flags: &ApplyFlags,
+    flags: &JobFlags,
     keys: &mut LoadedKeys<'_>,
     queue: &mut QueueWait,
     report: &mut ChangeReport,
@@ -170,9 +188,14 @@ async fn try_write(
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(checked.plan.is_secret);
 
+    let replaces_temporary = checked.plan.keys.iter().any(|diff| diff.was_temporary);
+    if flags.undo_on_failure && wanted.single_key().is_some() && replaces_temporary {
+        return Err(Exit::refused(TEMPORARY_KEY));
+    }
+
     let mut awaited = None;
     if flags.change.wait {
-        awaited = Some(find_hooks(session, wanted.api, &wanted.prefixes).await?);
+        awaited = Some(find_hooks(session, wanted.api, &wanted.list_roots()).await?);
     }
 
     let is_guarded =

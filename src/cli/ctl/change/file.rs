@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::HistoryError;
-use oxetcd_fleet::history::{ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
+use oxetcd_fleet::history::{
+    ChangeRefusal, KeyDiff, PlannedChange, SINGLE_KEY_UNSUPPORTED, WantedKeys,
+};
 use oxetcd_fleet::hook_keys::HookGroup;
 use oxetcd_site::find_site_file;
 use oxetcd_site::keys_file::KeysFile;
@@ -22,6 +24,9 @@ use crate::rollout::explain::to_line;
 use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use crate::{Exit, GlobalOptions};
+
+/// The words with which members before 0.8.0 refuse a single key.
+const PREFIX_REQUIRED: &str = "a change needs 1 to 4096 prefixes";
 
 #[derive(Args)]
 pub(super) struct KeysFileFlags {
@@ -37,9 +42,14 @@ pub(super) struct KeysFileFlags {
 }
 
 pub(super) struct LoadedKeys<'a> {
+    /// The origin of the keys, unless the command line has given a single key.
+    source: Option<SourceFile<'a>>,
+    pub(super) wanted: WantedKeys,
+}
+
+struct SourceFile<'a> {
     flags: &'a KeysFileFlags,
     file: KeysFile,
-    pub(super) wanted: WantedKeys,
 }
 
 impl KeysFileFlags {
@@ -67,38 +77,49 @@ impl KeysFileFlags {
         }
 
         Ok(LoadedKeys {
-            flags: self,
             wanted: file.to_wanted(),
-            file,
+            source: Some(SourceFile { flags: self, file }),
         })
     }
 }
 
 impl LoadedKeys<'_> {
+    pub(super) fn without_file(wanted: WantedKeys) -> Self {
+        Self {
+            source: None,
+            wanted,
+        }
+    }
+
     pub(super) fn is_secret(&self) -> bool {
-        self.file.is_secret
+        self.has_source_with(|source| source.file.is_secret)
     }
 
     pub(super) fn hides_values(&self) -> bool {
-        self.flags.no_values || self.file.is_secret
+        self.has_source_with(|source| source.flags.no_values) || self.is_secret()
     }
 
     pub(super) fn is_strict(&self) -> bool {
-        self.flags.strict
+        self.has_source_with(|source| source.flags.strict)
+    }
+
+    fn has_source_with(&self, property: impl Fn(&SourceFile<'_>) -> bool) -> bool {
+        self.source.as_ref().is_some_and(property)
     }
 
     /// Returns whether the file or its diff had a warning: of a hidden key, a dropped prefix, or a
     /// key of another file.
     pub(super) fn has_warnings(&self, plan: &PlannedChange) -> bool {
         let takes_key = |diff: &KeyDiff| diff.other_file.is_some() && !diff.is_rewrite();
-        !self.file.list_warnings().is_empty()
+        self.has_source_with(|source| !source.file.list_warnings().is_empty())
             || !plan.dropped_prefixes.is_empty()
             || plan.keys.iter().any(takes_key)
     }
 
     /// Returns the file and the line in which the user has written `key`, or a line of its value.
     pub(super) fn find_source(&self, key: &str, line: Option<usize>) -> Option<(PathBuf, usize)> {
-        self.file.find_source(&self.flags.file, key, line)
+        let SourceFile { flags, file } = self.source.as_ref()?;
+        file.find_source(&flags.file, key, line)
     }
 
     /// Computes the change that the keys file would make, and describes it in `report`. The
@@ -131,7 +152,12 @@ impl LoadedKeys<'_> {
 
         let no_values = self.hides_values() || plan.is_secret;
         let json = plan.keys.iter().map(|diff| to_json(diff, no_values));
-        report.add("keys", &format_plan(&plan, no_values), json.collect())?;
+        let warnings = match self.source {
+            Some(_) => format_takeovers(&plan),
+            None => format_departure(&plan),
+        };
+        let text = format_plan(&plan, no_values) + &warnings;
+        report.add("keys", &text, json.collect())?;
 
         let dropped = &plan.dropped_prefixes;
         if !dropped.is_empty() {
@@ -161,18 +187,35 @@ impl LoadedKeys<'_> {
 
     /// Converts an error to an [`Exit`]. If the cluster refused the change, adds the file name and the offending key's line.
     pub(super) fn explain(&self, error: HistoryError) -> Exit {
+        let Some(SourceFile { flags, file }) = &self.source else {
+            return explain_for_single_key(error);
+        };
         let HistoryError::Refused(refusal) = &error else {
             return error.into();
         };
 
         let line =
             if let ChangeRefusal::Denied(key) | ChangeRefusal::InvalidKey { key, .. } = refusal {
-                self.file.find_line(key)
+                file.find_line(key)
             } else {
                 None
             };
-        Exit::refused(locate(&self.flags.file, line, &refusal.to_string()))
+        Exit::refused(locate(&flags.file, line, &refusal.to_string()))
             .unauthorized_if(matches!(refusal, ChangeRefusal::Denied(_)))
+    }
+}
+
+/// Converts an error to an [`Exit`], and names the flags if the server is too old for a single key.
+fn explain_for_single_key(error: HistoryError) -> Exit {
+    match &error {
+        HistoryError::Refused(ChangeRefusal::Unsupported) => Exit::refused(SINGLE_KEY_UNSUPPORTED),
+        HistoryError::Refused(ChangeRefusal::Invalid(reason)) if reason == PREFIX_REQUIRED => {
+            Exit::refused(SINGLE_KEY_UNSUPPORTED)
+        }
+        HistoryError::Request(cause) if cause.is_unsupported() => Exit::refused(
+            "--wait, --undo-on-failure and -m need oxetcd with cluster version 9, which this server is not, so nothing was changed: leave them out",
+        ),
+        HistoryError::Refused(_) | HistoryError::Request(_) => error.into(),
     }
 }
 
@@ -242,7 +285,6 @@ fn format_dropped_warning(wanted: &WantedKeys, label: &str) -> String {
 
 fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
     let mut text = String::new();
-    let mut keys_by_other_file: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
     for diff in &plan.keys {
         if diff.is_rewrite() {
             let key = to_safe_line(&diff.key);
@@ -258,9 +300,30 @@ fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
             DiffValues::Shown
         };
         text += &format_key_diff(&diff.key, before, after, values);
+    }
+    text
+}
 
+/// Formats the warning that a single key departs from the keys file that owns it.
+fn format_departure(plan: &PlannedChange) -> String {
+    let mut text = String::new();
+    for diff in plan.keys.iter().filter(|diff| !diff.is_rewrite()) {
         if let Some(file) = &diff.other_file {
-            let verb = if after.is_none() {
+            text += &format!(
+                "warning: {} has applied this key; change it there too, or the next apply takes this value back\n",
+                to_safe_line(file.as_bytes())
+            );
+        }
+    }
+    text
+}
+
+/// Formats the warnings about the keys that a keys file takes from other files.
+fn format_takeovers(plan: &PlannedChange) -> String {
+    let mut keys_by_other_file: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
+    for diff in plan.keys.iter().filter(|diff| !diff.is_rewrite()) {
+        if let Some(file) = &diff.other_file {
+            let verb = if diff.after.is_none() {
                 "removes"
             } else {
                 "changes"
@@ -273,6 +336,7 @@ fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
     }
 
     // Put these warnings in the diff on stdout, not on stderr, so that the reviewer of a saved diff sees them.
+    let mut text = String::new();
     for ((file, verb), keys) in keys_by_other_file {
         text += &format!(
             "warning: this {verb} {} that another file, {}, applied last ({}{}); give each prefix one file\n",

@@ -1,4 +1,5 @@
-//! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes.
+//! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes, and
+//! the flags with which `set` and `put` apply a single key.
 
 pub(super) mod apply;
 mod check;
@@ -13,6 +14,7 @@ mod queue;
 mod report;
 mod revert;
 mod running_units;
+pub(super) mod single_key;
 mod site_undo;
 pub(super) mod undo;
 mod unused_hooks;

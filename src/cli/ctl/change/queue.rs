@@ -105,8 +105,13 @@ impl QueueWait {
             keys: list_affected_keys(wanted, plan, watched),
             job: Some(QueuedJob {
                 id,
-                prefixes: wanted.prefixes.clone(),
+                prefixes: wanted.list_roots(),
             }),
+        };
+        // `set` and `put` have no `--now`.
+        let bypass = match wanted.single_key() {
+            Some(_) => "--wait instead of --undo-on-failure",
+            None => "--now",
         };
         let mut deadline = self.deadline();
         let mut has_waited = false;
@@ -138,7 +143,7 @@ impl QueueWait {
             }
             for change in &blocking {
                 if !self.awaited.contains_key(&change.id) {
-                    print_progress(session, &describe_wait(change));
+                    print_progress(session, &describe_wait(change, bypass));
                 }
             }
             // An earlier job has a deadline of its own, so the wait for it counts as progress.
@@ -149,7 +154,7 @@ impl QueueWait {
             if deadline.remaining().is_zero() {
                 return Err(Exit::incomplete(format!(
                     "{obstacle}, which is ahead in the queue, is {}; see etcdctl rollout status\n\
-                     nothing was changed; repeat the command, or skip the queue with --now",
+                     nothing was changed; repeat the command, or skip the queue with {bypass}",
                     deadline.describe()
                 )));
             }
@@ -267,19 +272,21 @@ fn list_affected_keys(
     watched: &[String],
 ) -> Vec<String> {
     if plan.keys.is_empty() {
-        return wanted.prefixes.clone();
+        return wanted.list_roots();
     }
 
     let changed = plan.keys.iter().map(|diff| diff.key.to_text().into_owned());
     changed.chain(watched.iter().cloned()).collect()
 }
 
-fn describe_wait(change: &OpenChange) -> String {
+fn describe_wait(change: &OpenChange, bypass: &str) -> String {
     let id = change.id;
     match change.undoes {
         Some(undone) => format!("waiting for change {id}, the undo of change {undone}"),
         None => {
-            format!("waiting for change {id}, which is still in progress (--now skips the queue)")
+            format!(
+                "waiting for change {id}, which is still in progress ({bypass} skips the queue)"
+            )
         }
     }
 }

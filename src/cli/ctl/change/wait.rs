@@ -133,6 +133,11 @@ impl<'a> ChangeWait<'a> {
         self.file.is_some_and(|file| file.is_site)
     }
 
+    fn applies_single_key(&self) -> bool {
+        self.file
+            .is_some_and(|file| file.wanted.single_key().is_some())
+    }
+
     /// Waits for the verdict, and reports the state of the hosts. Returns the fault unless the keys are in force.
     async fn await_fault(
         &mut self,
@@ -249,7 +254,12 @@ impl<'a> ChangeWait<'a> {
         };
         let cause = self.describe_change(observer, id).await;
         let noun = self.noun();
-        let reason = format!("{cause}\nchange {id} {state}, and it has keys of this {noun}");
+        let overlap = if self.applies_single_key() {
+            "has written this key".to_owned()
+        } else {
+            format!("has keys of this {noun}")
+        };
+        let reason = format!("{cause}\nchange {id} {state}, and it {overlap}");
 
         let undone = other.filter(|other| other.is_undone_by_cluster());
         let Some(undo) = undone.and_then(|other| other.progress.undone_by) else {
@@ -297,9 +307,19 @@ impl<'a> ChangeWait<'a> {
     /// Builds the error for values that are not in force, although the job's change has not failed.
     fn explain_missing(&self, reason: &str) -> Exit {
         let noun = self.noun();
-        Exit::incomplete(format!(
-            "not all of the {noun} is in force\n{reason}\ncorrect the cause, and apply the {noun} again"
-        ))
+        let summary = if self.applies_single_key() {
+            "the value is not in force".to_owned()
+        } else {
+            format!("not all of the {noun} is in force")
+        };
+        Exit::incomplete(format!("{summary}\n{reason}\n{}", self.advise_repetition()))
+    }
+
+    fn advise_repetition(&self) -> String {
+        if self.applies_single_key() {
+            return "correct the cause, and write the key again".to_owned();
+        }
+        format!("correct the cause, and apply the {} again", self.noun())
     }
 
     /// Adds to the error of a request what is known about the change.
@@ -449,7 +469,7 @@ impl<'a> ChangeWait<'a> {
     /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.
     fn describe_standing(&self, followed: &FollowedChange) -> String {
         let id = followed.id;
-        let remedy = format!("correct the cause, and apply the {} again", self.noun());
+        let remedy = self.advise_repetition();
         let is_own = self.change.id == Some(id);
         let wants_undo = self.verb
             == Verb::Apply {

@@ -5,14 +5,14 @@ use serde_json::Value;
 use super::hosts::{Host, NAMES};
 use super::sandbox::{DemoError, Sandbox, say};
 
-/// The exit status of `etcdctl apply` after a failed rollout.
+/// The exit status of `etcdctl set --undo-on-failure` after a failed rollout.
 const ROLLOUT_FAILED: i32 = 5;
 
 pub(super) async fn show(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), DemoError> {
     start_members(sandbox, hosts).await?;
     start_hooks(sandbox, hosts).await?;
-    apply_good_value(sandbox).await?;
-    apply_bad_value(sandbox).await?;
+    set_good_value(sandbox).await?;
+    set_bad_value(sandbox).await?;
     kill_leader(sandbox, hosts).await?;
     say("\nAll five steps had the expected result.")
 }
@@ -24,8 +24,7 @@ pub(super) fn invite(sandbox: &Sandbox, hosts: &[Host]) -> Result<(), DemoError>
         "\nThe cluster stays up. Its console is at http://{}/mod/dashboard/#changes\n\
          Try these commands in another terminal:\n\n  \
          cd {}\n  \
-         ./etcdctl set /config/app/port 9090\n  \
-         ./etcdctl rollout wait /config/app\n  \
+         ./etcdctl set /config/app/port 9090 --undo-on-failure\n  \
          cat n?/app.conf\n  \
          ./etcdctl history /config/app\n\n\
          Press Ctrl-C to stop the cluster and remove its directory.",
@@ -68,26 +67,21 @@ async fn start_hooks(sandbox: &Sandbox, hosts: &[Host]) -> Result<(), DemoError>
     check_files(sandbox, "port = 8080").await
 }
 
-async fn apply_good_value(sandbox: &Sandbox) -> Result<(), DemoError> {
+async fn set_good_value(sandbox: &Sandbox) -> Result<(), DemoError> {
     say("\n== 3. The key changes, and the files follow host by host.\n")?;
     sandbox
-        .run("echo 'keys: {/config/app: {port: 8081}}' >keys.yaml")
-        .await?;
-    sandbox
-        .run("etcdctl apply keys.yaml -m 'Move to 8081' --undo-on-failure --timeout 30")
+        .run("etcdctl set /config/app/port 8081 -m 'Move to 8081' --undo-on-failure --timeout 30")
         .await?;
     check_files(sandbox, "port = 8081").await
 }
 
-async fn apply_bad_value(sandbox: &Sandbox) -> Result<(), DemoError> {
+async fn set_bad_value(sandbox: &Sandbox) -> Result<(), DemoError> {
     say(
-        "\n== 4. A bad value stops at the first host, and is undone. This apply is meant to fail.\n",
+        "\n== 4. A bad value stops at the first host, and is undone. This command is meant to fail.\n",
     )?;
-    sandbox
-        .run("echo 'keys: {/config/app: {port: oops}}' >keys.yaml")
-        .await?;
-    let apply = "etcdctl apply keys.yaml -m 'Make a mistake' --undo-on-failure --timeout 30";
-    sandbox.run_expecting(ROLLOUT_FAILED, apply).await?;
+    let set =
+        "etcdctl set /config/app/port oops -m 'Make a mistake' --undo-on-failure --timeout 30";
+    sandbox.run_expecting(ROLLOUT_FAILED, set).await?;
 
     let log = sandbox.run("cat app.log").await?;
     let bad_loads = log.iter().filter(|line| line.ends_with("oops")).count();

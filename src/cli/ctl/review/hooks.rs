@@ -359,9 +359,11 @@ fn list_defined_templates(hook_name: &str, definition: &Definition) -> Vec<Check
 }
 
 fn overlaps(inputs: &TemplateInputs, wanted: &WantedKeys) -> bool {
+    let roots = wanted.list_roots();
     let overlaps_prefix = |key: &String| {
-        let mut prefixes = wanted.prefixes.iter();
-        prefixes.any(|prefix| is_within(key, prefix) || is_within(prefix, key))
+        roots
+            .iter()
+            .any(|root| is_within(key, root) || is_within(root, key))
     };
     inputs.api == wanted.api && inputs.keys.iter().any(overlaps_prefix)
 }

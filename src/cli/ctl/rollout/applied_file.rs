@@ -18,7 +18,7 @@ const PAGE_SIZE: usize = 8;
 /// The time limit for the final comparison. It applies even if `--timeout` has just run out.
 const COMPARISON_LIMIT: Duration = Duration::from_secs(60);
 
-/// A keys file or a site that the cluster's keys were made equal to.
+/// A keys file, a single key or a site that the cluster's keys were made equal to.
 pub(crate) struct AppliedFile<'a> {
     pub(crate) session: &'a Session,
     pub(crate) wanted: &'a WantedKeys,
@@ -32,7 +32,11 @@ pub(crate) struct AppliedFile<'a> {
 impl AppliedFile<'_> {
     /// Returns the word for the file in messages.
     pub(crate) fn noun(&self) -> &'static str {
-        if self.is_site { "site" } else { "file" }
+        if self.is_site {
+            "site"
+        } else {
+            name_input(self.wanted)
+        }
     }
 
     /// Returns whether change `id` has written a key of the file that the job has left as it was.
@@ -44,11 +48,11 @@ impl AppliedFile<'_> {
         let read = || async { Ok(self.session.client.fetch_change(id).await?) };
         let change = deadline.retry(self.session, read).await?;
         let written = BTreeSet::from_iter(self.plan.keys.iter().map(|diff| &diff.key));
+        let roots = self.wanted.list_roots();
 
         Ok(change.keys.iter().any(|diff| {
             let key = diff.key.to_text();
-            let mut prefixes = self.wanted.prefixes.iter();
-            !written.contains(&diff.key) && prefixes.any(|prefix| is_within(&key, prefix))
+            !written.contains(&diff.key) && roots.iter().any(|root| is_within(&key, root))
         }))
     }
 
@@ -63,7 +67,7 @@ impl AppliedFile<'_> {
         let keys = Vec::from_iter(differences.into_iter().map(|diff| diff.key));
 
         let mut later = Vec::new();
-        for prefix in &self.wanted.prefixes {
+        for prefix in &self.wanted.list_roots() {
             if keys.iter().any(|key| is_within(&key.to_text(), prefix)) {
                 let list = || self.list_later_changes(prefix);
                 later.extend(deadline.retry(self.session, list).await?);
@@ -76,7 +80,7 @@ impl AppliedFile<'_> {
     pub(super) async fn list_open_jobs(&self) -> Result<Vec<OpenChange>, RecordError> {
         let query = ChangeQueueQuery {
             api: self.wanted.api,
-            keys: self.wanted.prefixes.clone(),
+            keys: self.wanted.list_roots(),
             job: None,
         };
         let mut open = fetch_queue(self.session, self.wanted, &query).await?.ahead;
@@ -114,6 +118,15 @@ impl AppliedFile<'_> {
         let is_later = |change: &HistoryEntry| change.index > self.index;
         let changes = read_history_until(self.session, query, |change| !is_later(change)).await?;
         Ok(changes.into_iter().take_while(is_later).collect())
+    }
+}
+
+/// Returns the word in messages for a keys file or a single key.
+pub(crate) fn name_input(wanted: &WantedKeys) -> &'static str {
+    if wanted.single_key().is_some() {
+        "value"
+    } else {
+        "file"
     }
 }
 

@@ -41,7 +41,8 @@ pub(super) async fn estimate_queue(
     session: &Session,
     wanted: &WantedKeys,
 ) -> Result<ChangeQueue, RecordError> {
-    let WantedKeys { api, prefixes, .. } = wanted;
+    let api = &wanted.api;
+    let prefixes = wanted.list_roots();
     let query = RolloutQuery {
         prefixes: prefixes.iter().map(|key| (*api, key.clone())).collect(),
         probe: Vec::new(),

@@ -26,7 +26,7 @@ use clap::{Arg, ArgMatches, Command};
 use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
 
-pub(crate) use self::applied_file::{AppliedFile, fetch_queue};
+pub(crate) use self::applied_file::{AppliedFile, fetch_queue, name_input};
 pub(crate) use self::deadline::WaitDeadline;
 pub(crate) use self::follow::{AwaitedHooks, POLL_INTERVAL, explain_lagging};
 pub(crate) use self::followed::FollowedChange;

@@ -175,9 +175,10 @@ impl<'a> Observer<'a> {
             ChangeRole::Own => None,
             ChangeRole::Replaces(other) => Some(format!("has replaced values of change {other}")),
             ChangeRole::Adopted => Some("is still in progress".to_owned()),
-            ChangeRole::OtherKeys => self
-                .file
-                .map(|file| format!("has written other keys of the {}", file.noun())),
+            ChangeRole::OtherKeys => self.file.map(|file| match file.wanted.single_key() {
+                Some(_) => "has written the same key".to_owned(),
+                None => format!("has written other keys of the {}", file.noun()),
+            }),
         };
         if let Some(reason) = reason {
             let line = format!("following change {id}, which {reason}");

@@ -1,5 +1,8 @@
 //! Diagnosis of unreachable members.
 
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use oxetcd_base::cluster::Address;
@@ -16,6 +19,16 @@ const OPTIONS: ConnectOptions = ConnectOptions {
     timeout: Duration::from_secs(2),
     keepalive: None,
 };
+
+/// The places where a package installs etcd's unit.
+const UNIT_FILES: [&str; 2] = [
+    "/usr/lib/systemd/system/etcd.service",
+    "/lib/systemd/system/etcd.service",
+];
+
+/// The directory of that unit's socket, and its usual client ports.
+const RUNTIME_DIRECTORY: &str = "/run/etcd";
+const CLIENT_PORTS: [u16; 2] = [4001, 2379];
 
 /// The reason why a member is unreachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,11 +76,38 @@ async fn add_reasons(
         message.push_str(&format!("\n{}: {}", member.url(), reason.text));
         is_certificate &= reason.is_certificate;
     }
+    if tried
+        .iter()
+        .any(|(member, cause)| is_local_daemon_down(member, cause))
+        && UNIT_FILES.iter().any(|file| Path::new(file).exists())
+    {
+        message.push_str("\nhint: etcd does not serve on this host; see systemctl status etcd");
+    }
+
     if is_certificate {
         Exit::unauthenticated(message)
     } else {
         Exit::unreachable(message)
     }
+}
+
+/// Returns whether nothing listens at an address of this host that etcd's unit normally serves.
+fn is_local_daemon_down(member: &Address, cause: &Cause) -> bool {
+    let is_closed = matches!(
+        cause,
+        Cause::Connect(ConnectError::Refused | ConnectError::System(ErrorKind::NotFound, _))
+    );
+    if !is_closed {
+        return false;
+    }
+    if member.is_socket() {
+        return Path::new(&member.host).starts_with(RUNTIME_DIRECTORY);
+    }
+
+    // Only an address of this host can be bound. The socket sends nothing.
+    let is_own = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
+    CLIENT_PORTS.contains(&member.port)
+        && (member.is_loopback() || member.host.parse().is_ok_and(is_own))
 }
 
 async fn find_reason(member: &Address, cause: &Cause, tls: &Connector, is_in_site: bool) -> Reason {

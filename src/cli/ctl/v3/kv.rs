@@ -8,15 +8,16 @@ use oxetcd_base::proto::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
 };
 
-use super::failure::Status;
+use super::failure::{Failure, Status};
 use super::print::Format;
 use super::{
     Context, Outcome, bytes_arg, describe, hints, number_arg, parse_lease, range_args, read_bytes,
     read_number, read_range,
 };
-use crate::args;
+use crate::change::single_key;
 use crate::secret_write::write_secret;
 use crate::terminal::password::read_secret;
+use crate::{GlobalOptions, Output, args};
 
 const ORDERS: [(&str, i32); 2] = [
     ("ASCEND", SortOrder::Ascend as i32),
@@ -32,6 +33,19 @@ const SORT_TARGETS: [(&str, i32); 5] = [
 ];
 
 pub(super) fn put_command() -> Command {
+    let command = plain_put_command().after_help(format!(
+        "Examples:\n  \
+         etcdctl v3 put /service/leader node1\n  \
+         etcdctl v3 put /config/app/port 8081 --undo-on-failure\n\n{}",
+        single_key::HELP
+    ));
+
+    let excluded = ["lease", "prev-kv", "ignore-value", "ignore-lease", "secret"];
+    single_key::add_flags(command, &excluded)
+}
+
+/// Returns `put` without the flags of a change, as a transaction has it.
+pub(super) fn plain_put_command() -> Command {
     describe("put /service/leader node1", "Write a key.", 0).args([
         bytes_arg("key", "KEY", "Key to write.").required(true),
         bytes_arg(
@@ -80,6 +94,9 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
             ..read_put(matches)
         },
     };
+    if single_key::is_requested(matches) {
+        return put_as_change(context, matches, request);
+    }
 
     context.run(async |session| {
         let writing = session.client.call(&request);
@@ -90,6 +107,41 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
             writing.await?
         };
         context.printer.print(&response)
+    })
+}
+
+/// Applies the key of `request` as a change. In etcd's mode too, the exit status is that of `apply`.
+fn put_as_change(context: &Context, matches: &ArgMatches, request: PutRequest) -> Outcome {
+    let output = match context.printer.format {
+        Format::Simple if !context.printer.is_hex => Output::Simple,
+        Format::Json => Output::Json,
+        Format::Simple | Format::Fields | Format::Table => {
+            let message = "with --wait, --undo-on-failure or -m, the output is plain text or JSON";
+            return Err(Status::BadArguments.usage(message));
+        }
+    };
+    let Ok(key) = String::from_utf8(request.key.into()) else {
+        let message = "with --wait, --undo-on-failure or -m, the key must be UTF-8";
+        return Err(Status::BadArguments.usage(message));
+    };
+
+    let mut global = GlobalOptions {
+        output,
+        ..context.global.clone()
+    };
+    if global.is_etcd_command {
+        // The history is not a part of the v3 API, so gRPC cannot reach it.
+        global.is_etcd_command = false;
+        global.tls = global.tls.without_h2();
+        // As in etcd, use only the given endpoints, and let `--command-timeout` limit each call.
+        global.sync = false;
+        global.timeout = global.timeout.or(global.total_timeout.take());
+    }
+
+    let result = single_key::run(&global, matches, Api::V3, key, request.value.into());
+    result.map_err(|exit| Failure {
+        status: exit.code,
+        ..exit.into()
     })
 }
 

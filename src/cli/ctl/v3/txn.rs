@@ -122,7 +122,11 @@ fn parse_request(mut line: &[u8]) -> Option<RequestOp> {
         words.push(OsString::from_vec(word));
         line = rest.trim_ascii_start();
     }
-    let commands = [kv::put_command(), kv::get_command(), kv::del_command()];
+    let commands = [
+        kv::plain_put_command(),
+        kv::get_command(),
+        kv::del_command(),
+    ];
     let mut command = Command::new("txn").subcommands(commands);
     command.build();
     let words = argv::normalize(&command, words).ok()?;

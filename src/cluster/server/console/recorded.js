@@ -29,7 +29,7 @@ import { showDifference } from './value.js';
  * @property {KeyDiff[]} keys
  * @property {boolean} hasValues
  * @property {boolean} isPartial
- * @typedef {{changes: RecordedChange[], more: boolean, tracked: {api: string, prefix: string}[]}} HistoryPage
+ * @typedef {{changes: RecordedChange[], more: boolean, tracked: {api: string, prefix: string}[], trackedKeys?: {api: string, key: string}[]}} HistoryPage
  */
 
 /** The number of changes that are read at once. */
@@ -203,7 +203,7 @@ export class RecordedChanges {
   }
 
   /** @param {HistoryPage} page */
-  #draw({ changes, more, tracked }) {
+  #draw({ changes, more, tracked, trackedKeys = [] }) {
     const [list, known] = [this.#part('list'), this.#rows];
     this.#rows = new Map();
     for (const change of changes) {
@@ -218,7 +218,8 @@ export class RecordedChanges {
     known.forEach((row, id) => this.#rows.has(id) || row.remove());
     [...this.#rows.values()].forEach((row, index) => row === list.children[index] || list.insertBefore(row, list.children[index] ?? null));
     this.#part('older').hidden = !more;
-    const isTracked = tracked.some(({ api, prefix }) => api === this.#api && this.#key.startsWith(`${fromText(prefix)}/`));
+    const isTracked = tracked.some(({ api, prefix }) => api === this.#api && this.#key.startsWith(`${fromText(prefix)}/`))
+      || trackedKeys.some(({ api, key }) => api === this.#api && this.#key === fromText(key));
     if (this.#rows.size > 0 || more) this.#note(null);
     else if (isTracked) this.#note('No change of this key is recorded.');
     else this.#note('None. Time and caller are recorded below the prefixes of "etcdctl apply" and "etcdctl history --track".');

@@ -92,17 +92,12 @@ impl Service {
     ) -> Result<ChangeQueue, HistoryFailure> {
         let mut earlier_jobs = 0;
         if let Some(mut job) = query.job.take() {
-            // Only a writer of a prefix may delay the other jobs of that prefix.
+            // Only a writer of a prefix, or of a single key, may delay the other jobs there.
             let store = self.applied().store.clone();
-            job.prefixes.retain(|prefix| {
-                may_use_key(
-                    &store,
-                    &caller,
-                    Permission::Write,
-                    query.api,
-                    &format!("{prefix}/*"),
-                )
-            });
+            let may_write =
+                |key: &str| may_use_key(&store, &caller, Permission::Write, query.api, key);
+            job.prefixes
+                .retain(|root| may_write(&format!("{root}/*")) || may_write(root));
             earlier_jobs = self.waiting_jobs.renew(query.api, job, Instant::now());
         }
 

@@ -10,7 +10,8 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::report::Role;
 use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::rollout::{
-    Condition, Gap, Group, ListedRollout, Obstacle, Overview, Refusal, RolloutStep, StepTrust,
+    Condition, Gap, Group, KeyScope, ListedRollout, Obstacle, Overview, Refusal, RolloutStep,
+    StepTrust,
 };
 use oxetcd_lifecycle::membership::queue::list_records;
 use oxetcd_store::{Path, Store};
@@ -21,7 +22,8 @@ use super::rights::may_read;
 /// Lists the rollouts that the caller is allowed to see.
 ///
 /// A rollout is visible if the caller can read one of its keys. It is also visible if its keys
-/// overlap a requested prefix of the same keyspace, and the caller can read below that prefix.
+/// overlap a requested prefix of the same keyspace, and the caller can read below that prefix,
+/// or if it watches a requested key that the caller can read.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -34,11 +36,20 @@ pub(super) fn list_visible(
             .iter()
             .filter(|(api, key)| may_use_below(store, caller, Permission::Read, *api, key)),
     );
+    let readable_keys = Vec::from_iter(
+        prefixes
+            .iter()
+            .filter(|(api, key)| may_read_value(store, caller, *api, key)),
+    );
     overview.rollouts.retain(|rollout| {
+        let scope = KeyScope::below(rollout.group.api, &rollout.keys);
         rollout
             .keys
             .iter()
             .any(|key| may_follow(store, caller, rollout.group.api, key))
+            || readable_keys
+                .iter()
+                .any(|(api, key)| scope.watches(*api, key))
             || readable
                 .iter()
                 .any(|(api, prefix)| *api == rollout.group.api && rollout.overlaps(prefix))

@@ -201,7 +201,9 @@ impl Store {
                 if !self.begin_entry(*stamp, *id) {
                     return Ok(None);
                 }
-                Ok(Some(self.apply_decision(decision, term, events)?.into()))
+                Ok(Some(
+                    self.apply_decision(decision, author, term, events)?.into(),
+                ))
             }
             LogEntry::ClientUrls {
                 stamp,

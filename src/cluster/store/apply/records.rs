@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use oxetcd_base::access::Author;
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::api::Api;
 use oxetcd_base::cluster::ClusterVersion;
@@ -182,6 +183,7 @@ impl Store {
     pub(super) fn apply_decision(
         &mut self,
         decision: &FleetDecision,
+        author: Option<&Author>,
         term: u64,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Event, Error> {
@@ -193,6 +195,8 @@ impl Store {
             && self.has_coordinator()
             && decision.update.revision == self.records.revision();
 
+        let decided_at = author.map(|author| author.time);
+
         // Keep `undo_automatically` after the checks, because it changes keys. A refused decision
         // must leave the keys untouched.
         if is_current
@@ -200,7 +204,7 @@ impl Store {
             && let Some(update) = self.expand_deltas(decision)
             && decision
                 .undo
-                .is_none_or(|id| self.undo_automatically(id, events))
+                .is_none_or(|id| self.undo_automatically(id, decided_at, events))
             && let FleetRecords::Table(table) = &mut self.records
             && table.apply(&update)
         {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use oxetcd_base::access::{Author, Principal};
+use oxetcd_base::access::Principal;
 use oxetcd_base::api::Api;
+use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::history::{ByteString, ChangeRefusal, UndoRequest};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
@@ -37,13 +38,13 @@ impl ChangeHistory for Store {
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool {
         let tracked = self.audit.tracked(scope.api);
         let is_untracked = |key: &[u8]| {
-            tracked.find(key).is_none() && scope.watches(scope.api, &String::from_utf8_lossy(key))
+            !tracked.contains(key) && scope.watches(scope.api, &String::from_utf8_lossy(key))
         };
 
         let mut roots = scope
             .keys
             .iter()
-            .filter(|key| tracked.find(key.as_bytes()).is_none());
+            .filter(|key| tracked.prefixes().find(key.as_bytes()).is_none());
         roots.any(|root| match scope.api {
             Api::V2 => to_path(root.as_bytes()).is_some_and(|root| {
                 self.has_written_node(&root, after, &is_untracked)
@@ -100,9 +101,24 @@ impl Store {
     }
 
     /// Undoes a change on behalf of its author. Returns false, and changes nothing, if the undo is refused.
-    pub(crate) fn undo_automatically(&mut self, id: u64, events: &mut Vec<Arc<Event>>) -> bool {
+    ///
+    /// `decided_at` is the leader's Unix time, if the log entry has it.
+    pub(crate) fn undo_automatically(
+        &mut self,
+        id: u64,
+        decided_at: Option<u64>,
+        events: &mut Vec<Arc<Event>>,
+    ) -> bool {
         let Ok((mut record, author)) = self.plan_automatic_undo(id) else {
             return false;
+        };
+
+        // The store's own clock can lag by seconds, and the members' clocks can differ. So take the
+        // leader's time, but none before that of the change.
+        let changed_at = record.author.time;
+        record.author.time = match decided_at {
+            Some(time) if self.version >= ClusterVersion::V9 => time.max(changed_at),
+            Some(_) | None => self.read_wall_clock() / 1_000_000_000,
         };
 
         self.write_keys(&mut record, &author, events);
@@ -141,10 +157,7 @@ impl Store {
         let record = self.plan_undo(&author, &request)?;
         self.check_space_for(&record)?;
         let record = AuditRecord {
-            author: Author {
-                time: self.read_wall_clock() / 1_000_000_000,
-                ..undone.author
-            },
+            author: undone.author,
             ..record
         };
         Ok((record, author))

@@ -297,13 +297,18 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
             put_caller(out, caller);
         }
 
-        if !record.proven_before.is_empty() || record.first.is_some() {
+        // Each optional field needs all those before it.
+        let has_host_field = record.first.is_some() || record.created_directory.is_some();
+        if !record.proven_before.is_empty() || has_host_field {
             for diff in &record.keys {
                 out.push(record.proven_before.contains(&diff.key).into());
             }
         }
-        if let Some(host) = &record.first {
-            put_bytes(out, host.as_bytes());
+        if has_host_field {
+            put_bytes(out, record.first.as_deref().unwrap_or_default().as_bytes());
+        }
+        if let Some(directory) = &record.created_directory {
+            put_bytes(out, directory.as_bytes());
         }
     }
     encoded.into_boxed_slice().into()
@@ -343,6 +348,7 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
         undo_as: None,
         proven_before: BTreeSet::new(),
         first: None,
+        created_directory: None,
     };
 
     if reader.left() > 0 {
@@ -357,7 +363,10 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
         }
     }
     if reader.left() > 0 {
-        record.first = Some(read_text(reader)?);
+        record.first = Some(read_text(reader)?).filter(|host| !host.is_empty());
+    }
+    if reader.left() > 0 {
+        record.created_directory = Some(read_text(reader)?);
     }
     whole.end()?;
     Ok(record)

@@ -82,7 +82,7 @@ impl Store {
             Some(Distrust::NoAccessControl)
         } else if stored.is_temporary {
             Some(Distrust::Temporary)
-        } else if self.audit.tracked(api).find(key).is_none() {
+        } else if !self.audit.tracked(api).contains(key) {
             Some(Distrust::Untracked)
         } else {
             Some(Distrust::Unproven)

@@ -126,7 +126,7 @@ impl AuditLog {
         for api in [Api::V2, Api::V3] {
             let known = self.prefixes_mut(api);
             for _ in 0..reader.length()? {
-                known.tracked.insert(reader.text()?);
+                known.tracked.insert_prefix(reader.text()?);
             }
             for _ in 0..reader.length()? {
                 let prefix = read_text(reader)?;
@@ -162,6 +162,13 @@ impl AuditLog {
                     .insert(read_text(reader)?);
             }
         }
+        if reader.left() > 0 {
+            for api in [Api::V2, Api::V3] {
+                for _ in 0..reader.length()? {
+                    self.prefixes_mut(api).tracked.insert_key(reader.text()?);
+                }
+            }
+        }
         fields.end()
     }
 }
@@ -174,8 +181,9 @@ fn encode_head(log: &AuditLog) -> Bytes {
     put_number(out, log.last_id);
 
     for known in &log.head.prefixes {
-        put_length(out, known.tracked.iter().len());
-        for prefix in known.tracked.iter() {
+        let prefixes = known.tracked.prefixes();
+        put_length(out, prefixes.iter().len());
+        for prefix in prefixes.iter() {
             put_bytes(out, prefix.as_bytes());
         }
         put_length(out, known.owners.len());
@@ -204,7 +212,13 @@ fn encode_head(log: &AuditLog) -> Bytes {
         .iter()
         .any(|known| !known.secret.is_empty());
     let sites = &log.head.deliberate_sites;
-    if has_secrets || !sites.is_empty() {
+    let tracked = [Api::V2, Api::V3].map(|api| log.tracked(api));
+    let has_single_keys = tracked
+        .iter()
+        .any(|keyspace| keyspace.single_keys().len() > 0);
+
+    // Each optional field needs all those before it.
+    if has_secrets || !sites.is_empty() || has_single_keys {
         for known in &log.head.prefixes {
             put_length(out, known.secret.iter().len());
             for prefix in known.secret.iter() {
@@ -213,10 +227,19 @@ fn encode_head(log: &AuditLog) -> Bytes {
         }
     }
 
-    if !sites.is_empty() {
+    if !sites.is_empty() || has_single_keys {
         put_length(out, sites.len());
         for site in sites {
             put_bytes(out, site.as_bytes());
+        }
+    }
+
+    if has_single_keys {
+        for keyspace in tracked {
+            put_length(out, keyspace.single_keys().len());
+            for key in keyspace.single_keys() {
+                put_bytes(out, key);
+            }
         }
     }
     encoded.into()

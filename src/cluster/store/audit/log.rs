@@ -15,6 +15,7 @@ use super::codec;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors};
 use super::proofs::Proofs;
 use super::record::{AuditRecord, LARGE_RECORD_BYTES_MAX, RECORD_BYTES_MAX, RecordClass};
+use super::tracked::Tracked;
 use super::uploads::Uploads;
 use crate::encoding::hash;
 use crate::{CommandId, Store};
@@ -25,7 +26,7 @@ pub(super) const RECORDS_MAX: usize = 10_000;
 /// The maximum number of prefixes that the audit log tracks in each keyspace.
 ///
 /// The log also records which `etcdctl apply` file manages each prefix. Those records have the same
-/// limit.
+/// limit, and so have the keys that it tracks singly.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// The number of recent `HistoryCommand`s, such as applies and undos, whose results are kept so
@@ -52,7 +53,7 @@ pub(super) struct PrefixOwner {
 /// values are secret, and which keys file was last applied.
 #[derive(Clone, Default)]
 pub(super) struct KnownPrefixes {
-    pub(super) tracked: PrefixSet,
+    pub(super) tracked: Tracked,
     pub(super) owners: BTreeMap<String, PrefixOwner>,
     /// The prefixes to which a keys file with `secret: true` has been applied, and the keys that
     /// were written with `--secret`.
@@ -89,7 +90,7 @@ pub(crate) struct AuditLog {
 
 impl AuditLog {
     #[inline]
-    pub(super) fn tracked(&self, api: Api) -> &PrefixSet {
+    pub(super) fn tracked(&self, api: Api) -> &Tracked {
         &self.head.prefixes[api as usize].tracked
     }
 

@@ -4,11 +4,13 @@
 //!
 //! - `record`, `log`: the audit records and their limits.
 //! - `prefixes`: sets of key prefixes.
+//! - `tracked`: the prefixes and the single keys whose changes are recorded.
 //! - `keys`: a common interface to both keyspaces.
 //! - `writes`, `administration`: recording ordinary writes and administrative actions.
 //! - `command`: the apply and undo commands.
 //! - `entries`, `edits`, `uploads`: logging only what an apply changes, in entries of bounded size.
 //! - `plan`: computing and checking a command's diff.
+//! - `single_key`: the rules for an apply of one key without a prefix.
 //! - `order`: executing a command.
 //! - `preview`: the diff as users see it.
 //! - `changes`: the queries and the automatic undo that rollouts use.
@@ -36,11 +38,13 @@ mod preview;
 mod proofs;
 mod query;
 mod record;
+mod single_key;
 mod site_reads;
 mod site_secrets;
 mod sites;
 #[cfg(test)]
 mod tests;
+mod tracked;
 mod unrecorded;
 mod uploads;
 mod writes;

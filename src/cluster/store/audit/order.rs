@@ -17,7 +17,7 @@ use super::command::{HistoryCommand, HistoryOperation};
 use super::keys::to_path;
 use super::log::{PREFIXES_MAX, PrefixOwner};
 use super::plan::{check_prefix, refuse};
-use super::prefixes::to_shown;
+use super::prefixes::{is_at_or_below, to_shown};
 use super::record::AuditRecord;
 use crate::mvcc::{self, Op, Operation};
 use crate::{Alarm, Command, CommandId, Content, Event, Path, Store};
@@ -101,7 +101,12 @@ impl Store {
                 }
 
                 let mut added = record.prefixes.clone();
-                added.retain(|prefix| known.tracked.insert(prefix));
+                added.retain(|prefix| known.tracked.insert_prefix(prefix));
+                if let Some(key) = request.wanted.single_key()
+                    && known.tracked.insert_key(key)
+                {
+                    added.push(key.to_owned());
+                }
                 if !added.is_empty() {
                     let action = describe("track", &added.join(", ")).into_routine();
                     self.record_action(action, author, id);
@@ -117,7 +122,7 @@ impl Store {
                 }
             }
             HistoryOperation::Track(TrackedPrefix { prefix, .. }) => {
-                if self.audit.prefixes_mut(api).tracked.insert(prefix) {
+                if self.audit.prefixes_mut(api).tracked.insert_prefix(prefix) {
                     result.id = self.record_action(describe("track", prefix), author, id);
                 }
             }
@@ -235,6 +240,16 @@ impl Store {
         }
         self.check_tracked_count(wanted.api, &wanted.prefixes)?;
 
+        let mut created_directory = None;
+        if let Some(key) = wanted.single_key() {
+            if request.secret {
+                let reason = "an apply marks only prefixes as secret; mark this key first";
+                return Err(refuse(key, reason));
+            }
+            self.check_single_key_count(wanted.api, key)?;
+            created_directory = self.find_missing_directory(wanted.api, key);
+        }
+
         Ok(AuditRecord {
             action: "apply".to_owned(),
             message: request.message.clone(),
@@ -244,6 +259,7 @@ impl Store {
             keys: planned.keys,
             undo_as: request.undo_on_failure.then(|| caller.clone()),
             first: request.first.clone(),
+            created_directory,
             ..AuditRecord::default()
         })
     }
@@ -302,7 +318,7 @@ impl Store {
     fn check_untrackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
         let tracked = self.audit.tracked(api);
         let secret = &self.audit.head.prefixes[api as usize].secret;
-        let reason = match tracked.find_enclosing(prefix) {
+        let reason = match tracked.prefixes().find_enclosing(prefix) {
             _ if tracked.clone().remove_within(prefix) => return Ok(()),
             // From cluster version 7 on, a key outside the tracked prefixes can be marked as secret.
             None if self.version >= ClusterVersion::V7 && secret.clone().remove_within(prefix) => {
@@ -321,7 +337,7 @@ impl Store {
     }
 
     fn check_tracked_count(&self, api: Api, added: &[String]) -> Result<(), ChangeRefusal> {
-        let mut tracked = self.audit.tracked(api).clone();
+        let mut tracked = self.audit.tracked(api).prefixes().clone();
         for prefix in added {
             tracked.insert(prefix);
         }
@@ -352,8 +368,8 @@ impl Store {
         }
     }
 
-    /// Writes the v2 keys of a change. Also removes any directory below the change's prefixes that
-    /// becomes empty as a result.
+    /// Writes the v2 keys of a change. Also removes any directory that becomes empty as a result, if
+    /// it is below the change's prefixes, or the undone change has created it.
     fn change_tree(&mut self, record: &AuditRecord, events: &mut Vec<Arc<Event>>) {
         let mut execute = |store: &mut Self, command: Command| {
             let result = store.execute(&command, events);
@@ -389,10 +405,15 @@ impl Store {
         }
 
         let prefixes = self.find_prefixes(record);
+        let may_remove = |directory: &[u8]| {
+            let created = record.created_directory.as_deref();
+            prefixes.find(directory).is_some()
+                || created.is_some_and(|created| is_at_or_below(directory, created))
+        };
         for mut path in removed {
             while let Some(parent) = path.parent().filter(|parent| {
                 !parent.is_root()
-                    && prefixes.find(parent.text().as_bytes()).is_some()
+                    && may_remove(parent.text().as_bytes())
                     && self.is_directory(parent)
                     && self.tree.children(parent).next().is_none()
             }) {

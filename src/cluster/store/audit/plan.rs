@@ -27,14 +27,14 @@ pub(super) const COMPARED_MAX: usize = 50_000;
 /// compared with every prefix.
 const HOOK_PREFIXES_MAX: usize = 1024;
 
-const PREFIX_BYTES_MAX: usize = 1024;
+pub(super) const PREFIX_BYTES_MAX: usize = 1024;
 
 /// Maximum number of conflicting keys listed in the error of a refused undo.
 const NAMED_MAX: usize = 20;
 
 impl Store {
     /// Returns the diff between the stored keys and `wanted`. Fails unless the caller has
-    /// `permission` on every prefix in `wanted`.
+    /// `permission` on every prefix in `wanted`, or on its single key.
     pub(crate) fn compare_prefixes(
         &self,
         caller: &Principal,
@@ -47,6 +47,10 @@ impl Store {
         }
 
         let prefixes = collect_prefixes(wanted)?;
+        if let Some(key) = wanted.single_key() {
+            self.check_single_key(caller, permission, api, key)?;
+        }
+
         let rights = self.rights_in(api, caller);
         if let Some(prefix) = prefixes
             .iter()
@@ -220,6 +224,7 @@ impl Store {
             api,
             undoes: Some(id),
             prefixes: undone.prefixes,
+            created_directory: undone.created_directory,
             keys,
             ..AuditRecord::default()
         };
@@ -264,7 +269,7 @@ impl Store {
     /// returns all prefixes that the audit log tracks.
     pub(super) fn find_prefixes(&self, record: &AuditRecord) -> PrefixSet {
         if record.prefixes.is_empty() {
-            return self.audit.tracked(record.api).clone();
+            return self.audit.tracked(record.api).prefixes().clone();
         }
 
         let mut prefixes = PrefixSet::default();
@@ -385,7 +390,7 @@ fn collect_prefixes(wanted: &WantedKeys) -> Result<PrefixSet, ChangeRefusal> {
         let why = format!("a change has at most {HOOK_PREFIXES_MAX} prefixes of hooks: split it");
         return Err(ChangeRefusal::Invalid(why));
     }
-    if !(1..=PREFIXES_MAX).contains(&wanted.prefixes.len()) {
+    if wanted.single_key().is_none() && !(1..=PREFIXES_MAX).contains(&wanted.prefixes.len()) {
         let why = format!("a change needs 1 to {PREFIXES_MAX} prefixes");
         return Err(ChangeRefusal::Invalid(why));
     }
@@ -409,7 +414,7 @@ fn collect_keys<'a>(
 ) -> Result<BTreeSet<&'a str>, ChangeRefusal> {
     let mut keys = BTreeSet::new();
     for (key, _) in &wanted.keys {
-        if prefixes.find(key.as_bytes()).is_none() {
+        if wanted.single_key().is_none() && prefixes.find(key.as_bytes()).is_none() {
             return Err(refuse(key, "it is below none of the prefixes"));
         }
         if !keys.insert(key.as_str()) {

@@ -123,7 +123,8 @@ impl Store {
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {
                     unresolved.remove(key);
-                    if owners.remove(key).is_some() && record.is_apply() {
+                    let is_from_file = record.is_apply() && !record.prefixes.is_empty();
+                    if owners.remove(key).is_some() && is_from_file {
                         owners.insert(key.clone(), record.file.clone());
                     }
                 }

@@ -175,7 +175,7 @@ impl Store {
         for (key, _) in proofs.iter() {
             // Skip the keys that the audit log tracks. Their proofs cannot be stale, because every
             // write to such a key updates or removes its proof.
-            let is_tracked = self.audit.tracked(api).find(key).is_some();
+            let is_tracked = self.audit.tracked(api).contains(key);
             if !is_tracked && !self.has_proven_value(api, key) {
                 self.audit.proofs[api as usize].set(key, None);
             }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use oxetcd_base::access::ranges::Permission;
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_base::api::Api;
-use oxetcd_fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix};
+use oxetcd_fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedKey, TrackedPrefix};
 use oxetcd_fleet::rollout::Restart;
 use oxetcd_fleet::rollout::history::KeyChange;
 
@@ -91,12 +91,13 @@ impl Store {
             });
 
         let mut tracked = Vec::new();
+        let mut tracked_keys = Vec::new();
         for (api, rights) in apis.into_iter().zip(&rights) {
             let may_list = |prefix: &str| rights.permits_prefix(Permission::Read, prefix);
             let key = keys[api as usize].filter(|key| {
                 may_list(key) || rights.permits_key(Permission::Read, key.as_bytes())
             });
-            let prefixes = self.audit.tracked(api);
+            let prefixes = self.audit.tracked(api).prefixes();
             let enclosing = key.and_then(|key| prefixes.find_enclosing(key));
             let shown = prefixes
                 .iter()
@@ -104,6 +105,13 @@ impl Store {
             tracked.extend(shown.map(|prefix| TrackedPrefix {
                 api,
                 prefix: to_shown(prefix).to_owned(),
+            }));
+
+            let single_keys = self.audit.tracked(api).single_keys();
+            let readable = single_keys.filter(|key| rights.permits_key(Permission::Read, key));
+            tracked_keys.extend(readable.map(|key| TrackedKey {
+                api,
+                key: String::from_utf8_lossy(key).into_owned(),
             }));
         }
 
@@ -129,6 +137,7 @@ impl Store {
             more: visible.next().is_some(),
             may_omit_newer,
             tracked,
+            tracked_keys,
             caller: String::new(),
         }
     }

@@ -42,7 +42,7 @@ pub(super) struct AuditRecord {
     pub(super) index: u64,
     pub(super) undoes: Option<u64>,
     /// The key prefixes that an `etcdctl apply` covers. The record of an undo has the same prefixes
-    /// as the change that it reverts.
+    /// as the change that it reverts. An apply of a single key has none.
     pub(super) prefixes: Vec<String>,
     /// Whether some changed keys were left out to keep the record within [`RECORD_BYTES_MAX`].
     pub(super) is_truncated: bool,
@@ -59,6 +59,9 @@ pub(super) struct AuditRecord {
     pub(super) proven_before: BTreeSet<ByteString>,
     /// The host that tries the change first. It is stored from cluster version 7 on.
     pub(super) first: Option<String>,
+    /// The topmost v2 directory that the apply of a single key has created. An undo removes it again,
+    /// unless it has other keys by then.
+    pub(super) created_directory: Option<String>,
 }
 
 impl RecordClass {

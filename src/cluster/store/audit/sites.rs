@@ -197,7 +197,7 @@ impl Store {
 
     fn tracks_assignments(&self, site: &str) -> bool {
         let key = layout::assignments_key(site);
-        self.audit.tracked(Api::V2).find(key.as_bytes()).is_some()
+        self.audit.tracked(Api::V2).contains(key.as_bytes())
     }
 
     /// Returns the site whose assignments are stored at `key`.

@@ -4,6 +4,7 @@ mod changes;
 mod entries;
 mod proofs;
 mod secrets;
+mod single_key;
 mod sites;
 
 use std::collections::BTreeMap;

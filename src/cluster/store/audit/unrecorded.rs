@@ -166,7 +166,7 @@ impl Store {
     /// An untracked key that was rewritten recently is probably a heartbeat. Only its known writes
     /// count, because it would otherwise prevent every undo.
     fn may_hide_change(&self, api: Api, key: &str, is_rewritten: bool) -> bool {
-        !is_rewritten || self.audit.tracked(api).find(key.as_bytes()).is_some()
+        !is_rewritten || self.audit.tracked(api).contains(key.as_bytes())
     }
 }
 

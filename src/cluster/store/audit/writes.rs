@@ -27,7 +27,7 @@ impl Store {
 
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
-        let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
+        let is_within = |path: &Path| tracked.contains(path.text().as_bytes());
         // Test whether `path` is inside a tracked prefix, or is an ancestor of one. This also
         // treats `/a` as an ancestor of `/ab`. Such a false positive is harmless: it only adds the
         // command's author to the Raft entry.
@@ -74,7 +74,7 @@ impl Store {
 
     fn reaches_tracked_key(&self, op: &Op) -> bool {
         let tracked = self.audit.tracked(Api::V3);
-        let is_within = |key: &[u8]| tracked.find(key).is_some();
+        let is_within = |key: &[u8]| tracked.contains(key);
         let is_permanent = |key: &[u8]| {
             self.find_stored(Api::V3, key)
                 .is_some_and(|stored| !stored.is_temporary)
@@ -146,7 +146,7 @@ impl Store {
         let tracked = self.audit.tracked(Api::V2);
         // Add the command's path too, because changing only a TTL produces no event.
         let mut paths: Vec<&Path> = (changed.chain(command.path()))
-            .filter(|path| tracked.find(path.text().as_bytes()).is_some())
+            .filter(|path| tracked.contains(path.text().as_bytes()))
             .filter(|path| !reserved::is_internal(path))
             .collect();
         paths.sort_by(|left, right| left.text().cmp(right.text()));
@@ -179,7 +179,10 @@ impl Store {
         let tracked = self.audit.tracked(Api::V2);
         let below = self.tree.below(directory);
         let mut diffs = below.iter().filter_map(|path| {
-            tracked.find(path.text().as_bytes())?;
+            if !tracked.contains(path.text().as_bytes()) {
+                return None;
+            }
+
             let before = StoredKey::from_node(self.tree.get(path)?)?;
             let after = StoredKey {
                 is_temporary: true,
@@ -214,7 +217,7 @@ impl Store {
         let tracked = self.audit.tracked(Api::V3);
         let changed = keyspace.list_changes_at(earlier + 1).iter();
         let mut keys: Vec<_> = (changed.map(|version| &version.key))
-            .filter(|key| tracked.find(key).is_some())
+            .filter(|key| tracked.contains(key))
             .collect();
         keys.sort();
         keys.dedup();

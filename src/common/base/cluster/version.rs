@@ -37,8 +37,11 @@ impl ClusterVersion {
     /// The record of the cluster's secrets, by which a dropped secret stays dropped.
     pub const V8: Self = Self(8);
 
+    /// An apply of a single key, which the history then tracks, and the leader's time on an automatic undo.
+    pub const V9: Self = Self(9);
+
     /// The highest version that this program supports.
-    pub const LATEST: Self = Self::V8;
+    pub const LATEST: Self = Self::V9;
 
     /// Returns the version with this number, if this program supports it.
     pub fn supported(number: u64) -> Option<Self> {

@@ -20,7 +20,7 @@ pub struct ChangeQueueQuery {
 pub struct QueuedJob {
     /// A random number that identifies the job.
     pub id: u64,
-    /// The prefixes of the job's file, or none if the job gives up its place.
+    /// The prefixes of the job's file or its single key, or none if the job gives up its place.
     pub prefixes: Vec<String>,
 }
 

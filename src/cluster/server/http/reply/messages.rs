@@ -177,7 +177,7 @@ pub(in crate::http) fn refused_history(refusal: ChangeRefusal) -> Reply {
     let status = match refusal {
         R::Unsupported | R::NoProofs => StatusCode::NOT_IMPLEMENTED,
         R::Unverified(_) => StatusCode::PRECONDITION_FAILED,
-        R::Denied(_) | R::UndoDenied(_) => StatusCode::UNAUTHORIZED,
+        R::Denied(_) | R::KeyDenied(_) | R::UndoDenied(_) => StatusCode::UNAUTHORIZED,
         R::Invalid(_) | R::InvalidKey { .. } => StatusCode::BAD_REQUEST,
         R::Unknown(_) => StatusCode::NOT_FOUND,
         R::Outdated | R::ChangedSince { .. } | R::WouldEmpty(_) | R::NoSpace(_) | R::Contended => {

@@ -291,6 +291,9 @@ impl LeaderCoordinator {
         let mut command = encode_decision(entry);
         if let Some(author) = author {
             command = encode_authored(author, &command);
+        } else if entry.undo.is_some() {
+            // The history takes the time of the undo from the author.
+            command = encode_authored(&Author::of_member(unix_time()), &command);
         }
 
         match self.handle.write_encoded(command).await {

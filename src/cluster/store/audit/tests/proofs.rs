@@ -75,7 +75,7 @@ impl Site {
         self.send(&self.encode_write(&refresh, put));
     }
 
-    fn reopen(&mut self) {
+    pub(super) fn reopen(&mut self) {
         let hash = self.store.hash();
         self.store = image::decode(&self.to_image(), HistoryLimits::default()).expect("valid");
         assert_eq!(self.store.hash(), hash);
@@ -149,7 +149,7 @@ fn an_undo_restores_a_value_with_the_proof_that_it_had() {
 
             for (id, value, distrust) in [(second, "first", None), (first, "old", UNPROVEN)] {
                 if is_automatic {
-                    assert!(site.store.undo_automatically(id, &mut Vec::new()));
+                    assert!(site.store.undo_automatically(id, None, &mut Vec::new()));
                 } else {
                     site.undo(id).expect("undone");
                 }

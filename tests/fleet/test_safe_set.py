@@ -1,0 +1,213 @@
+"""`set` and `put` with --wait, --undo-on-failure and -m. Needs root."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from fixture.fleet import Fleet, request
+from fixture.keys_file import PREFIX
+from fixture.pipeline import Pipeline
+from fixture.processes import TIMEOUT, kill_tree, run, wait_for
+
+KEY = f"{PREFIX}/value"
+WRITE = {"v2": ["set"], "v3": ["v3", "put"]}
+READ = {"v2": ["get", "--consistent"], "v3": ["v3", "get", "--print-value-only"]}
+GUARD = "--undo-on-failure"
+
+
+def add_plain_host(ci, name, key, **settings):
+    """Start a host whose hook renders one key that the history does not track."""
+    template = {"inline": f"{{{{ get('{key}', 'default') }}}}"}
+    host = ci.start_host(name, template=template, **settings)
+    ci.wait_for_report(host, "up to date")
+    return host
+
+
+def list_changes(ci):
+    return json.loads(ci.member.ctl("-o", "json", "history", "/"))["changes"]
+
+
+def start_held_write(ci, host, value):
+    """Start a guarded write, and wait until the host tries it. Return the process, and the file that holds the host."""
+    gate = host.flag(f"hold-{value}")
+    job = ci.fleet.processes.start("job", *ci.etcdctl, *WRITE[ci.api], KEY, value, GUARD)
+    host.wait_for_count("begins", value)
+    return job, gate
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_bad_value_reaches_one_host_and_a_good_one_all(programs, processes, api):
+    ci = Pipeline(programs, processes, api)
+    hosts = [ci.add_host(name) for name in ("w1", "w2", "w3")]
+
+    said = ci.ctl(*WRITE[api], KEY, "bad", GUARD, "-m", "a mistake", status=5)
+    assert "was undone" in said
+    assert sum(host.count("begins", "bad") for host in hosts) == 1
+    assert [host.read() for host in hosts] + [ci.get()] == ["first"] * 4
+
+    undo, change = ci.list_changes()[:2]
+    assert (undo["undoes"], change["message"]) == (change["id"], "a mistake")
+    assert undo["time"] >= change["time"]
+    assert ci.diff() == ""
+
+    assert "site.yaml has applied this key" in ci.ctl(*WRITE[api], KEY, "good", "--wait")
+    assert [host.read() for host in hosts] == ["good"] * 3
+    assert "no change" in ci.ctl(*WRITE[api], KEY, "good", GUARD)
+
+    # The file still owns the sibling.
+    rival = ci.write({"value": "good"}, name="rival.yaml")
+    assert f"site.yaml, applied last ({PREFIX}/mode)" in ci.attempt("diff", rival).stdout
+
+
+@pytest.mark.parametrize("rollout", [{"at-once": 1}, None], ids=["rollout", "plain"])
+@pytest.mark.parametrize(("api", "key"), [("v2", "/message"), ("v3", "message")])
+def test_a_top_level_key_is_removed_or_restored(programs, processes, api, key, rollout):
+    ci = Pipeline(programs, processes, api)
+    ci.member.ctl("role", "grant", "worker", *(["--path", key] if api == "v2" else ["--key", key]), "--read")
+    host = add_plain_host(ci, "w1", key, prefix=key, rollout=rollout)
+
+    assert "was undone" in ci.member.ctl(*WRITE[api], key, "bad", GUARD, status=5)
+    assert host.read() == "default"
+    assert "bad" not in ci.member.ctl(*READ[api], key, status=4 if api == "v2" else 0)
+
+    ci.member.ctl(*WRITE[api], key, "good", GUARD)
+    assert "was undone" in ci.member.ctl(*WRITE[api], key, "bad", GUARD, status=5)
+    assert host.read() == ci.member.ctl(*READ[api], key).strip() == "good"
+    assert f"{key} (single key)" in ci.member.ctl("history", "--tracked")
+
+
+@pytest.mark.parametrize("rollout", [{"at-once": 1}, None], ids=["rollout", "plain"])
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_user_needs_only_the_key_and_earlier_plain_writes_are_no_suspects(programs, processes, api, rollout):
+    ci = Pipeline(programs, processes, api)
+    key, sibling = "/config/own/port", "/config/own/other"
+    host = add_plain_host(ci, "w1", key, prefix="/config/own", rollout=rollout)
+    ci.member.ctl(*WRITE[api], key, "old")
+    host.wait_for("up to date", "old")
+    ci.member.ctl(*WRITE[api], sibling, "kept")
+
+    ci.member.ctl("role", "add", "narrow")
+    ci.member.ctl("role", "grant", "narrow", "--path", key, "--readwrite")
+    user = ci.member.to_client_options(ci.fleet.add_client("ann", "narrow"))
+
+    said = ci.fleet.ctl(*user, *WRITE[api], key, "bad", GUARD, status=5)
+    assert "was undone" in said and "kept" not in said
+    assert host.read() == ci.get("port", "/config/own") == "old"
+
+    ci.fleet.ctl(*user, *WRITE[api], key, "good", GUARD)
+    ci.fleet.ctl(*user, *WRITE[api], key, "good", GUARD)
+    assert host.read() == "good"
+
+    assert f"must both read and write {sibling}" in ci.fleet.ctl(*user, *WRITE[api], sibling, "x", GUARD, status=4)
+    assert ci.get("other", "/config/own") == "kept"
+
+
+def test_the_undo_outlasts_the_command_and_the_leader(programs, processes):
+    ci = Pipeline(programs, processes, size=3)
+    host = ci.add_host("w1")
+
+    job, gate = start_held_write(ci, host, "bad1")
+    job.kill()
+    gate.unlink()
+    wait_for(ci.list_undone, "the change is undone", interval=1)
+    host.wait_for("up to date", "first")
+
+    def is_leader(member):
+        return json.loads(request(member.as_root(), "GET", "/v2/stats/self")[1])["state"] == "leader"
+
+    job, gate = start_held_write(ci, host, "bad2")
+    leader = wait_for(lambda: next(filter(is_leader, ci.fleet.members), None), "there is a leader")
+    kill_tree(leader.process)
+    ci.member = next(member for member in ci.fleet.members if member is not leader)
+    gate.unlink()
+
+    assert job.wait(2 * TIMEOUT) == 5, processes.read_log("job")
+    assert len(ci.list_undone()) == 2
+    assert host.read() == ci.get() == "first"
+
+
+def test_a_guarded_write_queues_and_the_timeout_limits_each_wait(programs, processes):
+    ci = Pipeline(programs, processes)
+    host = ci.add_host("w1")
+    gate = host.flag("hold-slow")
+
+    assert "still in progress" in ci.ctl("set", KEY, "slow", GUARD, "--timeout", "3", status=5)
+    said = ci.ctl("set", KEY, "bad", GUARD, "--timeout", "1", status=5)
+    assert "nothing was changed" in said and "--now" not in said
+
+    job = processes.start("job", *ci.etcdctl, "set", KEY, "bad", GUARD)
+    wait_for(lambda: "waiting for change" in processes.read_log("job"), "the job queues")
+    gate.unlink()
+    assert job.wait(2 * TIMEOUT) == 5, processes.read_log("job")
+    assert host.read() == ci.get() == "slow"
+
+
+def test_the_put_of_etcd_has_the_statuses_of_apply(programs, processes):
+    ci = Pipeline(programs, processes, "v3")
+    host = ci.add_host("w1")
+    files = ci.fleet.folder / "ci"
+    tls = [f"--cacert={files}/etcd.ca", f"--cert={files}/etcd.cert", f"--key={files}/etcd.key"]
+    put = ["env", "ETCDCTL_DEFAULT_API=3", programs / "etcdctl", f"--endpoints=https://127.0.0.1:{ci.member.port}", *tls, "put", KEY]
+
+    assert "was undone" in run(*put, "bad", GUARD, status=5)
+    assert json.loads(run(*put, "good", "--wait", "-w", "json"))["change"]["changed"] == 1
+    assert host.read() == "good"
+
+    run(*put, "x", "--wait", "--lease", "1", status=128)
+    assert run(*put, "plain") == "OK\n"
+
+
+def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, processes):
+    ci = Pipeline(programs, processes)
+    ci.add_host("w1")
+    ctl = ci.member.ctl
+    ctl("set", f"{PREFIX}/lock", "held", "--ttl", "600")
+    changes = list_changes(ci)
+
+    excluded = ["set --ttl=5", "set --swap-with-value=first", "set --swap-with-index=1", "set --secret"]
+    excluded += [f"v3 put {flag}" for flag in ("--lease=1", "--ignore-value", "--ignore-lease", "--prev-kv", "--secret")]
+    for command in excluded:
+        for flag in GUARD, "--wait", "--message=why":
+            assert "cannot be used with" in ctl(*command.split(), KEY, flag, status=1)
+
+    assert "no state hook watches /unwatched" in ctl("set", "/unwatched", "x", "--wait", status=4)
+    assert "the other keyspace" in ctl("v3", "put", KEY, "x", GUARD, status=4)
+    assert "has a TTL" in ctl("set", f"{PREFIX}/lock", "x", GUARD, status=4)
+    assert "a directory" in ctl("set", PREFIX, "x", GUARD, status=4)
+    assert list_changes(ci) == changes
+
+    # A message alone needs no hook. The key is spelled as for a plain write.
+    change = re.search(r"change (\d+): 1 added", ctl("set", "unwatched//a/", "x", "-m", "why"))[1]
+    assert ctl("get", "/unwatched/a") == "x\n"
+    ctl("undo", change)
+    ctl("ls", "/unwatched", status=4)
+
+
+def test_a_secret_value_is_not_printed(programs, processes):
+    ci = Pipeline(programs, processes)
+    etcdctl = [programs / "etcdctl", "-C", f"unix://{ci.member.socket}"]
+    run(*etcdctl, "set", "--secret", "/password", stdin="s3cret-old")
+
+    command = ["sh", "-c", '"$@" 2>&1', "-", *etcdctl, "--debug", "set", "/password", "-m", "rotate"]
+    said = run(*command, stdin="s3cret-new")
+    assert "1 changed" in said and "s3cret" not in said
+    assert ci.member.ctl("get", "/password") == "s3cret-new\n"
+
+
+def test_the_flags_are_refused_until_the_cluster_version_is_raised(programs, processes):
+    fleet = Fleet(programs, processes, 1, logging=())
+    release = Path(__file__).parents[1] / "data/releases/02434693.tar.gz"
+    run("tar", "-xf", release, "-C", fleet.folder, "--strip-components=1", "fleet/backup.snap")
+    fleet.restore(fleet.folder / "backup.snap")
+    [member] = fleet.members
+    assert member.ctl("cluster-version") == "8\n"
+
+    for api in "v2", "v3":
+        member.ctl(*WRITE[api], "/message", "old")
+        for flag in GUARD, "--wait", "--message=why":
+            assert "need cluster version 9" in member.ctl(*WRITE[api], "/message", "new", flag, status=4)
+        assert member.ctl(*READ[api], "/message") == "old\n"
+
+    member.ctl("cluster-version", "raise")
+    assert "1 changed" in member.ctl("set", "/message", "new", "-m", "why")

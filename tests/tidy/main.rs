@@ -3,6 +3,7 @@
 //!
 //! Comments, string literals and unit tests are left out where it is about what code does.
 
+mod commands;
 mod crates;
 mod graph;
 mod layers;

@@ -480,6 +480,21 @@ fn rate_before_turn(
     availability
 }
 
+/// Returns whether a service has failed since the host's previous successful turn, and a change of
+/// that turn still awaits its outcome. The outcome then needs the time of that turn.
+fn has_unjudged_loss(state: &FleetState, step: &HostRequest<'_>, before: &Participant) -> bool {
+    let is_open = state.changes.values().any(|change| {
+        change.is_in_progress()
+            && change.covers(step.group)
+            && before.earlier_began_index > Some(change.since)
+    });
+
+    let mut instances = state.instances_of(step.host);
+    is_open
+        && instances
+            .any(|(key, instance)| before.has_failed_after(before.earlier_began_at, key, instance))
+}
+
 /// Records that a host has successfully applied the keys in `view`. If this completes a change that
 /// the host had begun, starts monitoring its services for later failures.
 fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &HookFacts) {
@@ -502,8 +517,10 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
         .halts()
         .any(|halt| before.has_passed_with(&halt.view));
     if has_changed {
-        participant.earlier_began_at = before.began_at;
-        participant.earlier_began_index = Some(before.began_index);
+        if !has_unjudged_loss(state, step, &before) {
+            participant.earlier_began_at = before.began_at;
+            participant.earlier_began_index = Some(before.began_index);
+        }
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
         participant.setback = None;

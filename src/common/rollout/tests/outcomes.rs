@@ -269,6 +269,34 @@ fn a_returned_turn_does_not_hide_the_loss_of_one_of_two_services() {
 }
 
 #[test]
+fn a_later_turn_does_not_hide_the_loss_of_one_of_two_services() {
+    for passes in [true, false] {
+        let mut site = backends("a b");
+        start_mail(&mut site);
+
+        let change = site.write("port", 2);
+        site.update("a", 2);
+        assert_eq!(site.ask("b", 2), "ok");
+        crash_mail_on_a(&mut site);
+        site.wait(5);
+        site.pass("b", 2);
+
+        site.write("threads", 3);
+        if passes {
+            site.update("a", 3);
+        } else {
+            site.fail("a", 3, Phase::RolledBack);
+            site.write("threads", 4);
+            site.pass("a", (4, "2"));
+            site.pass("b", (4, "2"));
+        }
+
+        site.wait(130);
+        assert_eq!(site.outcome(change), "failed", "{passes}");
+    }
+}
+
+#[test]
 fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
     let mut site = backends("a b c");
     start_mail(&mut site);

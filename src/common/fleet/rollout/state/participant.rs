@@ -58,7 +58,8 @@ pub struct Participant {
     /// The value that `began_at` had for the host's last successful change.
     ///
     /// It is used if the host gave up its latest turn without replacing any file. The host then
-    /// still runs the previous change, so service failures are compared with this time.
+    /// still runs the previous change, so service failures are compared with this time. A later
+    /// success keeps this time while a failure since then may decide the outcome of that change.
     pub earlier_began_at: u64,
     /// The value that `began_index` had for that change. Leaders before 0.7.0 do not update it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -474,9 +474,9 @@ impl<'a> KnownHook<'a> {
         // went back to waiting or failed a check without overwriting any file.
         let is_between_turns =
             matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected);
-        let has_returned_turn = is_between_turns
-            && !participant.has_lost_passed_files
-            && participant.earlier_began_index > Some(since);
+        let has_earlier_turn =
+            !participant.has_lost_passed_files && participant.earlier_began_index > Some(since);
+        let has_returned_turn = is_between_turns && has_earlier_turn;
         let is_last_change =
             participant.began_index > since && (has_passed_turn || has_returned_turn);
         if !is_last_change {
@@ -484,7 +484,7 @@ impl<'a> KnownHook<'a> {
         }
 
         // Every grant moves `began_at`, including that for an edit or a restart with the same keys.
-        let changed_at = if has_returned_turn {
+        let changed_at = if has_earlier_turn {
             participant.earlier_began_at
         } else {
             participant.began_at

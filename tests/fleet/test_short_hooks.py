@@ -79,6 +79,10 @@ def test_a_host_that_cannot_name_units_is_named_before_any_write(programs, proce
     for setting in "reload", "restart":
         refusal = group.ctl("apply", group.commit(f"key: /config/app\n{setting}: oxetcd-test"), status=4)
         assert f"`{setting}` needs release 0.7.0 on w2;" in refusal
+
+    for setting, named in ("check: 'true'", "`check` without files"), ("wait: {min: '1'}", "`wait` with a number in quotes"):
+        refusal = group.ctl("apply", group.commit(f"key: /config/app\nreload: oxetcd-test\n{setting}"), status=4)
+        assert f"{named} needs release 0.8.0 on w2;" in refusal
     assert group.list_changes() == []
 
 

@@ -137,7 +137,7 @@ scenario_hooks_stopped() {
 
 scenario_hooks_failures() {
   hooks_add_copy late 'restart: [late, second]'
-  within 60 hooks_has_status late failing
+  within 60 hooks_has_status late 'failing .*exit 5: this host has no unit late.service'
   says "$(hooks_run 'etcdctl hook check late 2>&1')" 'no unit late.service'
   hooks_start_unit second 'cat /etc/late.conf'
   hooks_start_unit late 'cat /etc/late.conf'
@@ -180,6 +180,112 @@ scenario_hooks_silent_deaths() {
   within 60 hooks_has_status quits 'failing .*right after its start'
   hooks_set /quits/value 2
   hooks_wait_for quits 'start 2'
+}
+
+# The unit outlives the hook's own test of one second.
+scenario_hooks_late_death() {
+  hooks_start_unit slow 'cat /etc/slow.conf' ExecStartPre= ExecStart= \
+    "ExecStart=/bin/sh -c 'sh /root/slow.sh start && exec sleep infinity; until rm /run/slow.dies; do sleep 0.2; done; exit 1'"
+  hooks_add_copy slow 'restart: slow' 'on-failure: rollback'
+  within 60 hooks_has_successes slow 1
+  printf 'key: /unused\ncommand: systemctl reload slow\n' | hooks_add slow-command
+  hooks_set /slow/value bad
+  within 60 hooks_has_successes slow 2
+
+  hooks_run 'touch /run/slow.dies'
+  within 60 hooks_has_status slow 'up to date .*slow.service has failed'
+  within 60 hooks_has_status slow-command 'up to date .*slow.service has failed'
+  # The host's report has the failure too, so `doctor` finds it from any host.
+  within 60 hooks_run '{ etcdctl doctor --state-dir /none || true; } | grep "^warning .*hook slow: up to date .*slow.service has failed"'
+  is 'start bad' hooks_run 'tail -n 1 /run/slow.loads'
+
+  hooks_run 'systemctl reset-failed slow'
+  within 60 hooks_has_status slow 'up to date .*slow.service is stopped'
+  hooks_set /slow/value 2
+  within 60 hooks_run 'grep -x 2 /etc/slow.conf && systemctl start slow'
+  within 60 hooks_has_status slow 'up to date *$'
+  within 60 hooks_run '! etcdctl doctor | grep slow.service'
+}
+
+# hooks_start_loop UNIT SECONDS PAUSE: start a unit that crashes after these seconds if its file says `bad`.
+hooks_start_loop() {
+  hooks_run "echo bad >/etc/$1.conf"
+  hooks_start_unit "$1" "cat /etc/$1.conf" ExecStartPre= ExecStart= ExecReload= ExecReload=/bin/true \
+    "ExecStart=/bin/sh -c 'sh /root/$1.sh start && exec sleep infinity; sleep $2; exit 1'" \
+    Restart=always "RestartSec=$3" '[Unit]' StartLimitIntervalSec=0
+  within 60 hooks_run "[ \$(systemctl show -P NRestarts $1) -gt 1 ]"
+}
+
+# hooks_check_fix UNIT SETTING: check that a hook with this setting ends the unit's crash loop at its first attempt.
+hooks_check_fix() {
+  hooks_add_copy "$1" "$2" 'on-failure: rollback'
+  within 60 hooks_has_successes "$1" 1
+  hooks_run "etcdctl hook metrics | grep -Fx 'oxetcd_hook_failures_total{hook=\"$1\"} 0'" >/dev/null
+  hooks_wait_for "$1" 'start 1'
+}
+
+scenario_hooks_crash_loops() { # optional
+  # systemd restarts the unit by itself while the hook still reloads the first one.
+  hooks_start_unit first true ExecReload= 'ExecReload=/bin/sleep 2'
+  hooks_start_loop loop 0 1
+  hooks_check_fix loop 'reload: [first, loop]'
+
+  hooks_start_loop quick 0 0.1
+  hooks_check_fix quick 'restart: quick'
+
+  # A reload would reach a process that is about to crash on the earlier file.
+  hooks_start_loop doomed 0.9 0
+  hooks_check_fix doomed 'reload: doomed'
+
+  # A crash after the call still counts, even if systemd restarts the unit at once.
+  hooks_set /quick/value bad
+  within 60 hooks_has_status quick 'rolled back .*right after its start'
+
+  hooks_start_loop later 4 0
+  hooks_set /later/value bad
+  printf 'key: /later\nrestart: later\n' | hooks_add later
+  within 60 hooks_has_status later 'up to date .*keeps restarting it'
+  hooks_run 'systemctl stop later'
+  hooks_remove later
+  hooks_remove quick
+}
+
+scenario_hooks_daemon() { # optional
+  hooks_add_copy daemon 'command: start-stop-daemon --start --background --oknodo --pidfile /none --exec /bin/sleep -- 4321'
+  hooks_add_copy brief 'command: "true"'
+  within 60 hooks_has_status daemon 'up to date .*process sleep behind, which systemd kills'
+  hooks_has_status brief 'up to date *$' >/dev/null
+
+  hooks_run 'systemctl restart etcd-hooks'
+  within 60 hooks_has_status daemon 'up to date .*has ended with the previous hook service'
+  # A later command shows that the warning has outlasted the start.
+  hooks_add_copy after 'command: setsid -f sleep 4321'
+  within 60 hooks_has_status after 'systemd kills'
+  hooks_has_status daemon 'has ended with the previous hook service' >/dev/null
+
+  hooks_add_copy daemon 'command: systemd-run --quiet sleep 4321'
+  within 60 hooks_run 'journalctl -u etcd-hooks | grep "daemon: its file has changed"'
+  hooks_set /daemon/value 2
+  within 60 hooks_has_status daemon 'up to date *$'
+  hooks_remove after
+}
+
+scenario_hooks_first() { # optional
+  hooks_run 'systemctl stop etcd-hooks; mv /etc/etcd/hooks.d /root/hooks.d; mkdir /etc/etcd/hooks.d /etc/etcd/hooks'
+  is 'no hook has run' hooks_run 'etcdctl hook status'
+
+  hooks_add_copy idle 'command: "true"'
+  hooks_run 'echo "{key: /a, reload: a}" >/etc/etcd/hooks/lost.yaml'
+  says "$(hooks_run 'etcdctl doctor')" 'idle.yaml exists, but nothing runs it; use systemctl enable --now etcd-hooks'
+  says "$(hooks_run 'etcdctl hook status')" 'lost.yaml is not read as a hook'
+  hooks_run 'rm -r /etc/etcd/hooks /etc/etcd/hooks.d/idle.yaml'
+
+  # The service starts without any hook, forgets the earlier ones, and runs the first that comes.
+  hooks_run 'systemctl enable --now etcd-hooks'
+  within 60 hooks_run '! ls /var/lib/etcd-hooks/*.status'
+  hooks_add_copy early 'command: "true"'
+  within 60 hooks_has_status early 'up to date'
+  hooks_run 'mv /root/hooks.d/* /etc/etcd/hooks.d; rm -r /root/hooks.d'
 }
 
 scenario_hooks_futile_actions() {

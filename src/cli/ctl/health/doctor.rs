@@ -79,7 +79,7 @@ pub(super) async fn examine(
         rollouts.diagnose(session, details),
         fleet::diagnose(session, survey, &rollouts)
     );
-    let notices = host::diagnose_notices(hooks, &hosts);
+    let local = host::diagnose(hooks, &rollouts, &hosts).await;
 
     let conflicts = survey.conflicts.iter();
     conflicts
@@ -89,8 +89,7 @@ pub(super) async fn examine(
         .chain(managed)
         .chain(halts)
         .chain(hosts)
-        .chain(host::diagnose(hooks, &rollouts))
-        .chain(notices)
+        .chain(local)
         .collect()
 }
 

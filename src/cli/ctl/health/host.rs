@@ -6,15 +6,34 @@ use std::path::Path;
 
 use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::list_leftovers;
-use oxetcd_agent::hook::status::{self, Condition, HookStatus};
+use oxetcd_agent::hook::status::{self, Condition, HookStatus, Statuses};
 use oxetcd_fleet::rollout::advice::format_command;
 
 use super::finding::{Finding, Level, finding};
 use super::rollouts::RolloutSurvey;
+use crate::hook::hook_status::{list_idle_files, read_existing};
 
 /// Checks the hooks with this state directory, and the backups. What the host does not use has no finding.
-pub(super) fn diagnose(state: &Path, rollouts: &RolloutSurvey) -> impl Iterator<Item = Finding> {
-    let checks = [("hooks", hooks(state, rollouts)), ("backups", backups())];
+/// `hosts` has the findings about all hosts, which are not repeated.
+pub(super) async fn diagnose(
+    state: &Path,
+    rollouts: &RolloutSurvey,
+    hosts: &[Finding],
+) -> Vec<Finding> {
+    let mut statuses = read_existing(state);
+    if let Ok(statuses) = &mut statuses {
+        Box::pin(status::refresh_units(statuses)).await;
+    }
+
+    let notices = match &statuses {
+        Ok(statuses) => diagnose_notices(state, statuses, hosts),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            diagnose_notices(state, &Statuses::new(), hosts)
+        }
+        Err(_) => Vec::new(),
+    };
+    let checked = statuses.map(|statuses| hooks(statuses, rollouts));
+    let checks = [("hooks", checked), ("backups", backups())];
     checks
         .into_iter()
         .filter_map(|(check, result)| match result {
@@ -32,25 +51,34 @@ pub(super) fn diagnose(state: &Path, rollouts: &RolloutSurvey) -> impl Iterator<
                 Some(finding(Level::Warning, check, text, "run doctor as root"))
             }
         })
+        .chain(notices)
+        .collect()
 }
 
-/// Reports the template warnings and drifted files of this host, except those among the findings about all `hosts`.
-pub(super) fn diagnose_notices(state: &Path, hosts: &[Finding]) -> Vec<Finding> {
+/// Reports the warnings of this host's hooks, and its idle hook files, except those among the findings about all `hosts`.
+fn diagnose_notices(state: &Path, hooks: &Statuses, hosts: &[Finding]) -> Vec<Finding> {
     // A host without `hooks-from` has no status that could name the files of a removed hook.
     let leftovers = list_leftovers(state);
-    let mut notices = status::list_notices(&status::read_all(state).unwrap_or_default());
+    let mut notices = status::list_notices(hooks);
     notices.retain(|notice| !leftovers.iter().any(|leftover| notice.ends_with(leftover)));
     notices.extend(leftovers);
     notices.retain(|notice| !hosts.iter().any(|known| known.text.ends_with(notice)));
+
+    for (name, hook) in hooks {
+        let is_new = |doubt: &String| !hosts.iter().any(|known| known.text.contains(doubt));
+        let doubts = hook.list_doubts().into_iter().filter(is_new);
+        notices.extend(doubts.map(|doubt| format!("hook {name}: {doubt}")));
+    }
+    notices.extend(list_idle_files(state, hooks));
 
     let to_finding = |notice| finding(Level::Warning, "hooks", format!("this host: {notice}"), "");
     notices.into_iter().map(to_finding).collect()
 }
 
-type Checked = io::Result<Option<(Level, String, String)>>;
+/// The level, the finding and the advice of a check, or `None` if there is nothing to check.
+type Checked = Option<(Level, String, String)>;
 
-fn hooks(state: &Path, rollouts: &RolloutSurvey) -> Checked {
-    let mut hooks = status::read_all(state)?;
+fn hooks(mut hooks: Statuses, rollouts: &RolloutSurvey) -> Checked {
     hooks.retain(|name, hook| !rollouts.explains(name, hook));
     let rated: Vec<_> = hooks.values().map(rate).collect();
     let level = rated.iter().map(|(level, _)| *level).max();
@@ -63,7 +91,7 @@ fn hooks(state: &Path, rollouts: &RolloutSurvey) -> Checked {
             advice += &format_command("hook retry", &[name.as_str()], &[]);
         }
     }
-    Ok(level.map(|level| (level, status::summarize(&hooks, status::now()), advice)))
+    level.map(|level| (level, status::summarize(&hooks, status::now()), advice))
 }
 
 /// Returns the severity of a hook's condition, and the remedy if its status does not name one.
@@ -103,9 +131,7 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
             Level::Warning,
             "let their user read all their keys with etcdctl role grant",
         ),
-        Condition::Running | Condition::UpToDate
-            if hook.elsewhere.is_some() || hook.unwatched.is_some() =>
-        {
+        Condition::Running | Condition::UpToDate if !hook.list_doubts().is_empty() => {
             return (Level::Warning, None);
         }
         Condition::Running | Condition::UpToDate => return (Level::Ok, None),
@@ -113,7 +139,7 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
     (level, Some(remedy))
 }
 
-fn backups() -> Checked {
+fn backups() -> io::Result<Checked> {
     let advice = "see journalctl -u etcd-backup, then: systemctl start etcd-backup";
     Ok(BackupStatus::read()?.map(|status| {
         let is_bad = status.failure.is_some() || status.is_overdue;

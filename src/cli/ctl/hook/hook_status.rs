@@ -1,6 +1,7 @@
 //! `etcdctl hook status`: prints the status of this host's hooks, from their status files.
 
-use std::io::ErrorKind;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use clap::Command;
@@ -8,9 +9,13 @@ use serde_json::{Value, json};
 
 use oxetcd_agent::backups::BackupStatus;
 use oxetcd_agent::hook::status::{self, HookStatus, Statuses};
+use oxetcd_fleet::report::is_control;
+use oxetcd_fleet::rollout::advice::quote;
+use oxetcd_hookfile::schema::misplaced;
 
+use super::{DIRECTORY, STATE_DIRECTORY};
 use crate::terminal::table;
-use crate::{Exit, GlobalOptions};
+use crate::{Exit, GlobalOptions, session};
 
 pub(crate) fn command() -> Command {
     Command::new("status")
@@ -22,22 +27,78 @@ pub(crate) fn command() -> Command {
         .after_help("Example: etcdctl hook status -o json")
 }
 
-/// Prints the status of each hook that has a status file in the state `directory`.
+/// Prints the status of each hook that has a status file in the state `directory`, and names the
+/// hook files that have none.
 pub(crate) fn run(global: &GlobalOptions, directory: &Path) -> Result<(), Exit> {
-    let (hooks, backup) = read(directory)?;
+    let (mut hooks, backup) = read(directory).map_err(|mut exit| {
+        for warning in list_idle_files(directory, &Statuses::new()) {
+            exit.message += &format!("\nwarning: {warning}");
+        }
+        exit
+    })?;
+    session::block_on::<Exit>(None, async {
+        status::refresh_units(&mut hooks).await;
+        Ok(())
+    })?;
+    let idle_files = list_idle_files(directory, &hooks);
+
     let now = status::now();
     let mut text = to_table(&hooks, now);
+    let warnings = [status::list_notices(&hooks), idle_files.clone()].concat();
+    if !warnings.is_empty() {
+        text += &format!("\nwarning: {}\n", warnings.join("\nwarning: "));
+    }
     if let Some(backup) = &backup {
         text += &format!("\nbackups: {backup}\n");
     }
-    let json = to_json(&hooks, backup, now);
+
+    let mut json = to_json(&hooks, backup, now);
+    if !idle_files.is_empty() {
+        json["warnings"] = json!(idle_files);
+    }
     global.output.print_report(&text, &json)
+}
+
+/// Reads the statuses in the state `directory`, except those of hooks that no longer exist.
+pub(crate) fn read_existing(directory: &Path) -> io::Result<Statuses> {
+    let mut hooks = status::read_all(directory)?;
+    hooks.retain(|name, hook| !hook.is_removed(name));
+    Ok(hooks)
+}
+
+/// Returns a warning for each hook file that nothing runs. Looks in the directories of the running
+/// `hooks`, and in the host's directory if `state` is the host's.
+pub(crate) fn list_idle_files(state: &Path, hooks: &Statuses) -> Vec<String> {
+    let host_directory = Path::new(DIRECTORY);
+    let running = hooks.values().filter(|hook| hook.process.is_some());
+    let mut directories = BTreeSet::from_iter(running.filter_map(|hook| hook.directory.as_deref()));
+    if state == Path::new(STATE_DIRECTORY) {
+        directories.insert(host_directory);
+    }
+
+    let mut warnings = Vec::new();
+    for directory in directories {
+        let start = if directory == host_directory {
+            warnings.extend(misplaced::list_beside(directory));
+            String::from("systemctl enable --now etcd-hooks")
+        } else {
+            format!(
+                "etcdctl hook run --all --dir {}",
+                quote(&directory.to_string_lossy())
+            )
+        };
+        warnings.extend(misplaced::list_inside(directory));
+        warnings.extend(status::list_unstarted(directory, hooks, &start));
+    }
+
+    let to_line = |warning: String| warning.replace(is_control, " ");
+    warnings.into_iter().map(to_line).collect()
 }
 
 /// Reads the hook statuses in the state `directory`. Also returns the backup status, if it exists and is readable.
 pub(crate) fn read(directory: &Path) -> Result<(Statuses, Option<BackupStatus>), Exit> {
     let backup = BackupStatus::read().ok().flatten();
-    match status::read_all(directory) {
+    match read_existing(directory) {
         Ok(hooks) => Ok((hooks, backup)),
         Err(error) if error.kind() == ErrorKind::NotFound && backup.is_some() => {
             Ok((Statuses::new(), backup))
@@ -75,11 +136,6 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     }
     if !text.ends_with('\n') {
         text.push('\n');
-    }
-
-    let notices = status::list_notices(hooks);
-    if !notices.is_empty() {
-        text += &format!("\nwarning: {}\n", notices.join("\nwarning: "));
     }
     text
 }

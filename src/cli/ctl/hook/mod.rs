@@ -34,6 +34,7 @@ use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS,
 };
 use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
+use oxetcd_system::host::systemd::sandbox::is_service;
 
 use super::terminal::{output, table};
 use super::{Exit, GlobalOptions, args, session};
@@ -403,7 +404,9 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         .for_each(|error| print_line(None, error));
 
     let has_opted_in = all && set.directory.join(OPT_IN_FILE).exists();
-    let Some(loaded) = loaded.filter(|loaded| has_opted_in || loaded.values().any(Option::is_some))
+    // A service that starts before its first hook exists waits for it.
+    let may_wait = has_opted_in || all && hooks.names().is_empty() && is_service();
+    let Some(loaded) = loaded.filter(|loaded| may_wait || loaded.values().any(Option::is_some))
     else {
         return Err(Exit::usage("no hook to run"));
     };

@@ -96,7 +96,7 @@ impl Definition {
         Place::new(&self.key, line)
     }
 
-    fn find_setting(&self, template: Option<usize>, setting: &str) -> Option<&Node> {
+    pub(super) fn find_setting(&self, template: Option<usize>, setting: &str) -> Option<&Node> {
         let hook = self.mapping.as_ref()?;
         let mapping = match template {
             Some(index) => find_item_node(hook, index)?,

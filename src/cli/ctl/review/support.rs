@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::hook_keys::{GroupHost, to_hook_name};
+use oxetcd_hookfile::schema::field::has_quoted_number;
+use oxetcd_hookfile::schema::keys::{HOOK_KEYS, Shape};
 
 use super::Checker;
 use super::definitions::{Definition, HookChange, to_severity};
@@ -49,6 +51,15 @@ impl Requirement {
         }
     }
 
+    const fn since_0_8(setting: &'static str) -> Self {
+        Self {
+            setting,
+            schema: 4,
+            release: "0.8.0",
+            cluster_version: 6,
+        }
+    }
+
     /// Describes what the cluster and `hosts` lack. `cluster_version` is `None` for an old member,
     /// which does not pass on the schemas of hosts either.
     fn list_unmet(&self, cluster_version: Option<u32>, hosts: &[&GroupHost]) -> Vec<String> {
@@ -79,6 +90,31 @@ impl Requirement {
     }
 }
 
+/// Lists what `definition` needs. Each item names the form of its setting, if only that form is new.
+fn list_requirements(definition: &Definition) -> Vec<(Requirement, &'static str)> {
+    let mut needed = Vec::new();
+    for requirement in REQUIREMENTS {
+        if definition.has_setting(requirement.setting) {
+            needed.push((requirement, ""));
+        }
+    }
+
+    if definition.has_setting("check") && !definition.hook.has_files() {
+        needed.push((Requirement::since_0_8("check"), " without files"));
+    }
+    for key in HOOK_KEYS {
+        let takes_numbers = matches!(key.shape, Shape::Number | Shape::Group(_));
+        if takes_numbers
+            && definition
+                .find_setting(None, key.name)
+                .is_some_and(has_quoted_number)
+        {
+            needed.push((Requirement::since_0_8(key.name), " with a number in quotes"));
+        }
+    }
+    needed
+}
+
 impl Checker<'_> {
     /// Refuses each setting for which a host or the cluster is too old.
     pub(super) fn check_releases(&mut self, change: &HookChange<'_>, definition: &Definition) {
@@ -92,13 +128,14 @@ impl Checker<'_> {
             let mut hosts = change.hosts.clone();
             hosts.retain(|host| host.is_trusted == is_trusted);
 
-            for requirement in &REQUIREMENTS {
+            if hosts.is_empty() {
+                continue;
+            }
+
+            for (requirement, form) in list_requirements(definition) {
                 let setting = requirement.setting;
-                if hosts.is_empty() || !definition.has_setting(setting) {
-                    continue;
-                }
                 for unmet in requirement.list_unmet(cluster_version, &hosts) {
-                    let text = format!("{}: `{setting}` needs {unmet}", change.key);
+                    let text = format!("{}: `{setting}`{form} needs {unmet}", change.key);
                     let finding = Finding::new(to_severity(is_trusted), text);
                     self.add(finding.at(definition.locate(None, setting)));
                 }

@@ -109,6 +109,9 @@ pub const UP_TO_DATE: &str = "up to date";
 /// reported recently.
 pub const UNKNOWN: &str = "unknown";
 
+/// The detail of a hook that no longer exists.
+const REMOVED: &str = "removed";
+
 /// The start of the detail of an item whose process no longer reports. Its last status follows.
 const LAST_REPORTED: &str = "last reported: ";
 
@@ -322,6 +325,17 @@ impl Item {
             level,
             ..Self::default()
         }
+    }
+
+    /// Creates the status of a hook that no longer exists. It replaces the hook's last status, and
+    /// tells the leader that the hook will not return. Listings leave it out.
+    pub fn of_removed_hook(name: &str, key: &str) -> Self {
+        let item = Self::new(name, NOT_RUNNING, Level::Ok);
+        item.with_key(key).with_detail(REMOVED)
+    }
+
+    fn is_removed_hook(&self) -> bool {
+        self.state == NOT_RUNNING && self.detail == REMOVED
     }
 
     pub fn with_detail(mut self, detail: impl Into<String>) -> Self {

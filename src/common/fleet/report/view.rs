@@ -313,6 +313,7 @@ impl Host {
         self.certificate_expiry = report.certificate_expiry;
         self.machine = report.machine;
         self.items = report.items.clone();
+        self.items.hooks.retain(|hook| !hook.is_removed_hook());
         self.items.remove_failures();
         self.excuse_changing_services();
 

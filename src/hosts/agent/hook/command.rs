@@ -141,7 +141,7 @@ impl CommandSpec {
             code,
             &output,
         ) {
-            Some(cause) => Outcome::LacksProgram { code, cause },
+            Some(cause) => Outcome::ExitedBecause { code, cause },
             None => outcome,
         }
     }
@@ -164,9 +164,8 @@ pub(crate) enum Outcome {
         found: bool,
         cause: String,
     },
-    /// A shell or a wrapper has exited with `code`, because it could not start the program that
-    /// `cause` names.
-    LacksProgram {
+    /// The command has exited with `code` for a known cause, such as a missing program or unit.
+    ExitedBecause {
         code: i32,
         cause: String,
     },
@@ -195,7 +194,7 @@ impl Outcome {
     /// Returns the exit code that a shell would report for this outcome.
     pub(super) fn code(&self) -> u8 {
         match self {
-            Self::Exited(code) | Self::LacksProgram { code, .. } => {
+            Self::Exited(code) | Self::ExitedBecause { code, .. } => {
                 u8::try_from(*code).unwrap_or(u8::MAX)
             }
             Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
@@ -227,7 +226,7 @@ impl fmt::Display for Outcome {
             Self::NotStarted { program, cause, .. } => {
                 write!(f, "cannot be started: {program}: {cause}")
             }
-            Self::LacksProgram { code, cause } => write!(f, "exited with code {code}: {cause}"),
+            Self::ExitedBecause { code, cause } => write!(f, "exited with code {code}: {cause}"),
             Self::InStep(step, outcome) => write!(f, "failed, because `{step}` {outcome}"),
             Self::Lost(reason) => write!(f, "has an unknown result: {reason}"),
         }
@@ -247,7 +246,7 @@ impl Outcome {
             Self::NotStarted { program, cause, .. } => {
                 format!("{program} cannot be started: {cause}")
             }
-            Self::LacksProgram { code, cause } => format!("exit {code}: {cause}"),
+            Self::ExitedBecause { code, cause } => format!("exit {code}: {cause}"),
             Self::InStep(step, outcome) => format!("{step}: {}", outcome.summary()),
             Self::Lost(reason) => format!("unknown result: {reason}"),
         }

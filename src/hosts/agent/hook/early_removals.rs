@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::report::{Item, Level, NOT_RUNNING};
+use oxetcd_fleet::report::Item;
 
 /// The time after the start for which removed hooks are reported. It covers several reports, because
 /// the daemon may receive only the newest one.
@@ -44,6 +44,6 @@ impl EarlyRemovals {
         }
         self.keys
             .iter()
-            .map(|(name, key)| Item::new(name, NOT_RUNNING, Level::Ok).with_key(key))
+            .map(|(name, key)| Item::of_removed_hook(name, key))
     }
 }

@@ -6,6 +6,7 @@
 //! - The keys are in the other keyspace (v2 or v3).
 //! - The keys' names have a leading slash and the watched key does not, or vice versa.
 //! - The keys are below the watched key, and the hook is not recursive.
+//! - The watched key is a mistake, such as a pattern.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,10 +19,11 @@ use tokio::time::{sleep, timeout};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::Client;
+use oxetcd_hookfile::schema::odd_key::warn_of_odd_key;
 use oxetcd_template::watched::coverage::Coverage;
 use oxetcd_template::watched::subject::Subject;
 
-use super::elsewhere::{find_if_empty, find_unwatched};
+use super::elsewhere::{find_if_empty, find_unwatched, has_keys};
 use super::notify::{EXEC_WATCH, Notify};
 use super::status::HookStatus;
 
@@ -68,6 +70,7 @@ impl Lookout {
             status.unreadable = None;
             status.elsewhere = None;
             status.unwatched = None;
+            status.odd_key = None;
             status.omitted_keys = 0;
         });
 
@@ -79,6 +82,7 @@ impl Lookout {
         let mut searches = JoinSet::new();
         searches.spawn_local(unwatched);
         searches.spawn_local(misplaced);
+        searches.spawn_local(reporter.clone().doubt_odd_keys(Arc::clone(client)));
 
         Self {
             _searches: searches,
@@ -180,6 +184,23 @@ impl Reporter {
             if is_settled {
                 sleep(SEARCH_AFTER_MAX).await;
             }
+        }
+    }
+
+    /// Warns of each key that looks like a mistake, until it turns out to exist.
+    async fn doubt_odd_keys(self, client: Arc<Client>) {
+        for subject in &self.subjects {
+            let Some(warning) = warn_of_odd_key(&subject.key) else {
+                continue;
+            };
+
+            // The hook service has logged the warning at the start.
+            self.update(|status| status.odd_key = Some(warning));
+            let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
+            while !matches!(has_keys(&client, subject).await, Ok(Some(true))) {
+                sleep(backoff.next_delay()).await;
+            }
+            self.update(|status| status.odd_key = None);
         }
     }
 

@@ -44,6 +44,9 @@ pub(super) struct Notify {
     /// The hooks whose status files are out of date.
     changed: RefCell<BTreeSet<String>>,
     early_removals: RefCell<EarlyRemovals>,
+    /// The hooks whose commands have ended since the last call of [`Self::take_ended_commands`].
+    ended_commands: RefCell<BTreeSet<String>>,
+    command_end: tokio::sync::Notify,
     /// The directory of the hooks' status files. `None` for `etcdctl exec-watch`, which writes no
     /// status files.
     directory: Option<PathBuf>,
@@ -73,6 +76,8 @@ impl Notify {
             tails: RefCell::default(),
             changed: RefCell::default(),
             early_removals: RefCell::new(EarlyRemovals::new(Instant::now())),
+            ended_commands: RefCell::default(),
+            command_end: tokio::sync::Notify::new(),
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
             publisher: None,
@@ -138,11 +143,30 @@ impl Notify {
 
         let now = status::now();
         let follower_before = status.to_follower(now);
+        let attempts_before = (status.successes, status.failures);
         let result = change(status);
+
+        if (status.successes, status.failures) != attempts_before {
+            self.ended_commands.borrow_mut().insert(name.to_owned());
+            self.command_end.notify_one();
+        }
         if status.to_follower(now) != follower_before {
             self.urgent_change.notify_one();
         }
         result
+    }
+
+    /// Returns whether the hook `name` has a status, and `condition` holds for it.
+    pub(super) fn holds(&self, name: &str, condition: impl FnOnce(&HookStatus) -> bool) -> bool {
+        self.hooks.borrow().get(name).is_some_and(condition)
+    }
+
+    pub(super) async fn wait_for_ended_command(&self) {
+        self.command_end.notified().await;
+    }
+
+    pub(super) fn take_ended_commands(&self) -> BTreeSet<String> {
+        self.ended_commands.take()
     }
 
     /// Adds the steps in `tail` to each report about the hook `name`.

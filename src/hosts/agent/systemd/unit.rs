@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use oxetcd_fleet::rollout::advice::quote;
+
 use super::properties::Properties;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -202,6 +204,23 @@ impl UnitState {
                 self.was_stop_requested
             }
             _ => false,
+        }
+    }
+
+    /// Explains why a hook's `reload` or `restart` does not reach this unit, which is missing or stopped.
+    pub(crate) fn describe_absence(&self) -> String {
+        let name = &self.name;
+        if self.is_missing {
+            format!("this host has no unit {name}; install it, or correct the name")
+        } else if self.is_oneshot {
+            format!(
+                "{name} is an inactive oneshot unit, so the hook does not run it; write `once: true` and `command: systemctl start {name}`"
+            )
+        } else {
+            format!(
+                "{name} is stopped, and the hook does not start it; to run it, use systemctl start {}",
+                quote(name)
+            )
         }
     }
 

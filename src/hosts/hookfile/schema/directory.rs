@@ -17,8 +17,7 @@ use oxetcd_base::util::user_file;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 
 use super::file::{self, Hook, Problem};
-
-const EXTENSION: &str = ".yaml";
+use super::misplaced::{self, EXTENSION, has_yaml_extension};
 
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
@@ -67,6 +66,15 @@ impl fmt::Display for HookError {
             write!(f, "{newline}{path}:{line} error: {problem}")?;
         }
         Ok(())
+    }
+}
+
+impl HookError {
+    /// Returns the first problem, for a line of a status.
+    pub fn summarize(&self) -> String {
+        let text = self.to_string();
+        let first = text.lines().next().unwrap_or_default();
+        first.replacen(" error:", "", 1)
     }
 }
 
@@ -155,9 +163,9 @@ impl HookDirectory {
         let mut files: Vec<String> = entries
             .filter_map(|entry| {
                 let name = entry.file_name();
-                let name = name.to_str().filter(|name| {
-                    name.ends_with(EXTENSION) || *name == SOURCE_NAME || is_misnamed(name)
-                })?;
+                let name = name
+                    .to_str()
+                    .filter(|name| has_yaml_extension(name) || *name == SOURCE_NAME)?;
                 let found = std::fs::metadata(entry.path()).ok()?;
                 let id = found.ino();
                 let changed = (found.ctime(), found.ctime_nsec());
@@ -165,23 +173,18 @@ impl HookDirectory {
             })
             .collect();
 
+        // No file is read while others can write to the directory, so its repair is a change too.
+        let rights = std::fs::metadata(directory).map(|found| (found.uid(), found.mode()));
+        files.extend(rights.map(|rights| format!("{rights:?}")));
+
         files.sort();
         files
     }
 
-    /// Warns about files that look like hooks but are ignored because of their extension, such as `.yml`.
+    /// Warns about files that look like hooks but are ignored, for example because of the extension `.yml`.
     pub fn warn_of_misnamed(directory: &Path, print: PrintLine) {
-        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-            if entry.file_name().to_str().is_some_and(is_misnamed) {
-                let path = entry.path();
-                print(
-                    None,
-                    &format!(
-                        "warning: {} is not read as a hook: the name must end in {EXTENSION}",
-                        path.display()
-                    ),
-                );
-            }
+        for warning in misplaced::list_inside(directory) {
+            print(None, &format!("warning: {warning}"));
         }
     }
 
@@ -217,13 +220,6 @@ pub fn read_draft(path: &Path) -> Result<Hook, HookError> {
     let text = open_regular(path).and_then(decode);
     let hook = text.and_then(|text| file::parse(&text).map_err(Cause::Content));
     hook.map_err(|cause| cause.at(path))
-}
-
-fn is_misnamed(name: &str) -> bool {
-    let lower = name.to_ascii_lowercase();
-    !name.starts_with('.')
-        && !name.ends_with(EXTENSION)
-        && (lower.ends_with(".yml") || lower.ends_with(EXTENSION))
 }
 
 /// Checks the owner and mode of every ancestor of `path`, both as written and with symbolic links resolved.

@@ -103,6 +103,22 @@ pub(super) fn as_integer<T: TryFrom<u64>>(node: &Node) -> Option<T> {
     as_number(node)?.as_u64()?.try_into().ok()
 }
 
+/// Reads a number even in quotes, which programs that generate YAML put around every variable.
+fn as_quantity(node: &Node) -> Option<Number> {
+    node.scalar()?.parse().ok()
+}
+
+/// Reads a whole number even in quotes.
+pub(super) fn as_count<T: TryFrom<u64>>(node: &Node) -> Option<T> {
+    as_quantity(node)?.as_u64()?.try_into().ok()
+}
+
+/// Returns whether `node` or one of its values is a number in quotes, which 0.7.0 refuses.
+pub fn has_quoted_number(node: &Node) -> bool {
+    let mut values = node.pairs().iter().map(|(_, value)| value).chain([node]);
+    values.any(|value| as_number(value).is_none() && as_quantity(value).is_some())
+}
+
 pub(super) fn as_str(node: &Node) -> Option<&str> {
     let is_string = as_bool(node).is_none() && as_number(node).is_none();
     node.scalar().filter(|_| is_string)
@@ -125,7 +141,7 @@ fn as_word(node: &Node) -> Option<String> {
 /// Reads a duration with a unit, or a bare number. `per_second` sets the unit of a bare number: 1
 /// for seconds, or 1000 for milliseconds.
 fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
-    let length = match as_number(node) {
+    let length = match as_quantity(node) {
         Some(number) => Duration::try_from_secs_f64(number.as_f64()? / per_second).ok(),
         None => oxetcd_base::util::duration::parse(as_str(node)?).ok(),
     };
@@ -281,11 +297,11 @@ pub(super) fn milliseconds(node: &Node) -> Result<Duration, Expected> {
 }
 
 pub(super) fn count(node: &Node) -> Result<u32, Expected> {
-    require(as_integer(node), "a number of retries, 0 or more", node)
+    require(as_count(node), "a number of retries, 0 or more", node)
 }
 
 pub(super) fn concurrency(node: &Node) -> Result<u16, Expected> {
-    let count = as_integer::<u16>(node).filter(|count| *count > 0);
+    let count = as_count::<u16>(node).filter(|count| *count > 0);
     require(count, "a number of commands, from 1 to 65535", node)
 }
 
@@ -315,7 +331,7 @@ pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
     let Some(value) = node.get(AT_ONCE) else {
         return expected(WHAT, node);
     };
-    let count = as_integer::<u32>(value).filter(|count| *count > 0);
+    let count = as_count::<u32>(value).filter(|count| *count > 0);
     count.ok_or_else(|| {
         Expected::inside(
             AT_ONCE,

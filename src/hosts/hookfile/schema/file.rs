@@ -31,6 +31,8 @@ use crate::schema::wait::Wait;
 /// The maximum number of unknown settings that are reported for one hook file.
 const UNKNOWN_KEYS_MAX: usize = 20;
 
+pub(super) const HOST_IN_KEY: &str = "`key` is used as it is written, without the host's name; watch the directory above, and read `get('/hosts/' ~ host.name ~ '/port')`";
+
 /// The parsed and validated settings of a hook's YAML definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
@@ -299,6 +301,12 @@ impl fmt::Display for Problem {
                 "required key `command` is missing; set it, or name a unit in `reload` or `restart`"
             ),
             ProblemKind::MissingKey(name) => write!(f, "required key `{name}` is missing"),
+            ProblemKind::OtherKind("check", State) => {
+                write!(
+                    f,
+                    "`check` needs `reload`, `restart`, `files` or `once: true`"
+                )
+            }
             ProblemKind::OtherKind(name, State) if settings::NAMES.contains(name) => {
                 write!(f, "`{name}` needs `templates` or `files`")
             }
@@ -408,7 +416,6 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
 fn find_warnings(hook: &Node) -> Vec<&'static str> {
     const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
     const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";
-    const HOST: &str = "`key` is used as it is written, without the host's name; watch the directory above, and read `get('/hosts/' ~ host.name ~ '/port')`";
 
     let keys = hook
         .get("key")
@@ -423,10 +430,14 @@ fn find_warnings(hook: &Node) -> Vec<&'static str> {
 
     let mode = path_item::list_item_nodes(hook).find_map(|item| item.find_swallowed_mode("mode"));
     let user = hook.find_swallowed("user");
-    [user.map(|_| USER), mode.map(|_| MODE), host.then_some(HOST)]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        user.map(|_| USER),
+        mode.map(|_| MODE),
+        host.then_some(HOST_IN_KEY),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// A reader of a hook's YAML mapping that collects all problems instead of stopping at the first.

@@ -92,7 +92,7 @@ pub const HOOK_KEYS: &[HookKey] = &[
         the host, may be missing."),
     example(State, "strict", Switch, "true", "Fail on a type mistake in a template, such as arithmetic on the text of a key \
         (default: true with vars, and for a hook from a key; otherwise false, which only warns)."),
-    example(State, "check", Command, "[nginx, -t]", "Command that must pass with all new files in place. If it fails, the old \
+    example(State, "check", Command, "[nginx, -t]", "Command that must pass first, with all new files in place. If it fails, the old \
         files are restored and the command does not run."),
     default(State, "drift", Text, "restore", "Action when another program changes a rendered file: restore it and run the \
         command, or only report the edit and leave it until the rendered file changes."),

@@ -11,6 +11,8 @@ mod inputs;
 pub mod json;
 pub mod key_hook;
 pub mod keys;
+pub mod misplaced;
+pub mod odd_key;
 pub mod opt_in;
 pub mod path_item;
 pub mod probe;

@@ -9,28 +9,21 @@ use super::field::{Expected, as_name, as_str, expected, list_values, require};
 use super::template::WATCHED;
 
 /// The settings that are valid only in a hook with `templates` or `files`.
-pub(super) const NAMES: [&str; 6] = [
-    "vars",
-    "strict",
-    "check",
-    "drift",
-    "prune",
-    "retire-command",
-];
+pub(super) const NAMES: [&str; 5] = ["vars", "strict", "drift", "prune", "retire-command"];
 
 /// The placeholder for the host's name in `vars`.
 pub const HOST: &str = "${host}";
 
 const VARS_MAX: usize = 64;
 
-/// The hook settings that are valid only together with `templates`.
+/// The settings of a hook's files. Only `check` is also valid without files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileSettings {
     /// The keys whose values define template variables. Later keys override earlier keys.
     pub vars: Vec<VarsKey>,
     /// Whether a type mistake in a template, such as text used as a number, fails the rendering.
     pub is_strict: bool,
-    /// The command that validates the new files together, once they are all in place.
+    /// The command that must pass before the hook's command, with all new files in place.
     pub check: Option<Vec<String>>,
     pub drift: OnDrift,
 }

@@ -7,7 +7,7 @@ use oxetcd_base::yaml::node::Node;
 use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_template::quote::is_name;
 
-use super::field::{Expected, as_integer, as_name, as_str, expected, list, list_values, require};
+use super::field::{Expected, as_count, as_name, as_str, expected, list, list_values, require};
 use super::unit_action::UnitAction;
 
 /// The maximum number of names in `services`, and the maximum length of each name. The cluster enforces the same limits.
@@ -121,7 +121,7 @@ pub(super) fn min_healthy(node: &Node) -> Result<MinHealthy, Expected> {
     if as_str(node) == Some("majority") {
         return Ok(MinHealthy::Majority);
     }
-    let count = as_integer::<u32>(node).filter(|count| *count > 0);
+    let count = as_count::<u32>(node).filter(|count| *count > 0);
     require(count, "majority, or a number of instances, 1 or more", node).map(MinHealthy::Count)
 }
 

@@ -4,7 +4,7 @@ use super::file::Hook;
 use super::path_item::{PathItem, PathKind};
 use super::settings::HOST;
 
-/// A warning about one setting of a hook. Its text quotes no value.
+/// A warning about one setting of a hook. Its text quotes no value other than a watched key.
 pub struct SettingWarning {
     /// The position of the item in [`Hook::list_dests`], or `None` for a setting of the hook.
     pub template: Option<usize>,

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use oxetcd_client::Client;
 use oxetcd_client::report::read_own_report;
 use oxetcd_fleet::report::Item;
+use oxetcd_hookfile::units::list_called_units;
 
 use super::plan::StatePlan;
 use crate::services::{is_incomplete, is_named, warn_of_unknown_names};
@@ -74,30 +75,7 @@ impl ServiceNames {
 
 /// Lists the units outside `services` that `command` may stop or restart with `systemctl` or `service`.
 fn list_other_stopped_units<'a>(command: &'a str, services: &[String]) -> Vec<&'a str> {
-    let mut units: Vec<&str> = Vec::new();
-    for call in command.split([';', '&', '|', '\n']) {
-        let words = call
-            .split_whitespace()
-            .map(|word| word.trim_matches(['"', '\'', '(', ')']));
-
-        let mut arguments = words
-            .clone()
-            .skip_while(|word| word.rsplit('/').next() != Some("service"))
-            .skip(1);
-        if let Some(unit) = arguments.next()
-            && arguments.next().is_some_and(may_stop)
-        {
-            units.push(unit.trim_end_matches(".service"));
-        }
-
-        let operands = words
-            .skip_while(|word| !word.ends_with("systemctl"))
-            .skip_while(|word| !may_stop(word))
-            .skip(1)
-            .filter(|word| !word.starts_with('-'));
-        units.extend(operands.map(|unit| unit.trim_end_matches(".service")));
-    }
-
+    let mut units = list_called_units(command, may_stop);
     units.retain(|unit| {
         !services
             .iter()

@@ -3,6 +3,8 @@
 mod ports;
 mod removed;
 mod setting_warnings;
+mod strays;
+mod unit_watch;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +24,8 @@ use oxetcd_rollout::host::deployer::{Stop, Succession};
 
 use self::removed::{declare_paths, report_removed};
 use self::setting_warnings::log_warnings;
+use self::strays::watch_strays;
+use self::unit_watch::watch_units;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
@@ -31,7 +35,7 @@ use super::removal::Removals;
 use super::set::{Changes, HookSet, LoadedHook, LoadedHooks};
 use super::shutdown::{Shutdown, Stage};
 use super::source::KeyHooks;
-use super::status;
+use super::status::{self, HookUnits, Statuses, StrayProcess};
 use super::task::{Connection, HookTask};
 
 /// Runs `exec-watch` until it ends, and returns its exit code. Must be called in a `LocalSet`.
@@ -74,7 +78,8 @@ pub async fn run_hooks(
     shutdown: &Shutdown,
     print: PrintLine,
 ) -> Result<(), RunError> {
-    report_removed(&set, &client).await;
+    let earlier = status::read_all(&set.state).unwrap_or_default();
+    report_removed(&earlier, &client).await;
 
     let mut key_hooks = KeyHooks::new(&set.directory, &set.state, &verified_client, print);
     if set.names.is_none() {
@@ -111,6 +116,8 @@ pub async fn run_hooks(
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
         leaving: Rc::default(),
+        has_started: Rc::default(),
+        earlier,
     };
 
     // Resume the retirements first, because a new service may need the port of a leaving one.
@@ -132,8 +139,12 @@ pub async fn run_hooks(
 
     let state = service.set.state.clone();
     let wake = Rc::clone(&service.leaving);
+    let notify = Rc::clone(&service.notify);
+    let has_started = Rc::clone(&service.has_started);
     let result = tokio::select! {
         result = service.run_until_stopped(shutdown) => result,
+        () = Box::pin(watch_units(&notify, &has_started)) => Ok(()),
+        () = watch_strays(&notify) => Ok(()),
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };
 
@@ -239,6 +250,10 @@ struct Service {
     /// A wakeup for the background task that unregisters this host from obsolete rollouts. A
     /// rollout is obsolete once none of the host's hooks uses it.
     leaving: Rc<tokio::sync::Notify>,
+    /// A wakeup for the task that watches the hooks' units.
+    has_started: Rc<tokio::sync::Notify>,
+    /// The statuses from before this process started, until their hooks start or are forgotten.
+    earlier: Statuses,
 }
 
 impl Service {
@@ -355,6 +370,24 @@ impl Service {
         }
     }
 
+    /// Warns of each running hook whose file is now unusable. `loaded` is `None` if the whole directory is.
+    fn note_refused_edits(&self, loaded: Option<&LoadedHooks>) {
+        const WARNING: &str = "its file has become unusable, so it runs with its earlier settings; see etcdctl hook check";
+
+        for (name, running) in &self.running {
+            let is_unusable = loaded.is_none_or(|hooks| matches!(hooks.get(name), Some(None)));
+            let is_refused = is_unusable && running.hook.source.is_none();
+            if self
+                .notify
+                .holds(name, |status| status.refused_edit.is_some() != is_refused)
+            {
+                self.notify.update(name, |status| {
+                    status.refused_edit = is_refused.then(|| WARNING.to_owned());
+                });
+            }
+        }
+    }
+
     fn start(&mut self, name: &str, LoadedHook { hook, mut plan }: LoadedHook) {
         if let HookPlan::State(plan) = &mut plan {
             plan.is_from_change = hook.source.is_some() && self.key_hooks.is_following(name);
@@ -364,9 +397,24 @@ impl Service {
         self.removals.note_defined(name, &hook);
         log_warnings(name, &hook, &self.connection.client, &self.notify);
 
+        // A process that the command has left behind has ended with the previous hook service.
+        let earlier = self.earlier.remove(name);
+        if let Some(stray) = earlier.and_then(|status| status.stray_process) {
+            let stray = StrayProcess {
+                was_killed: true,
+                ..stray
+            };
+            self.notify.log(Some(name), &format!("warning: {stray}"));
+            self.notify
+                .update(name, |status| status.stray_process = Some(stray));
+        }
+
         let key = plan.subject().label();
+        self.has_started.notify_one();
         self.notify.update(name, |status| {
             status.key = key;
+            status.units = HookUnits::of(&hook);
+            status.down_units.clear();
             status.index = None;
             status.held = None;
             status.directory = std::path::absolute(&self.set.directory).ok();
@@ -471,7 +519,9 @@ impl Service {
         let print = self.notify.print;
         let report =
             |error: PlanError| error.to_string().lines().for_each(|line| print(None, line));
-        let Some(mut loaded) = self.set.load(report) else {
+        let loaded = self.set.load(report);
+        self.note_refused_edits(loaded.as_ref());
+        let Some(mut loaded) = loaded else {
             return;
         };
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use oxetcd_client::Client;
 use oxetcd_client::report::Publisher;
+use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 
@@ -11,8 +12,8 @@ use super::Service;
 use crate::hook::plan::HookPlan;
 use crate::hook::reconcile::storage::claim::declare;
 use crate::hook::removal::Presence;
-use crate::hook::set::{HookSet, LoadedHooks};
-use crate::hook::status;
+use crate::hook::set::LoadedHooks;
+use crate::hook::status::{self, Statuses};
 
 /// Declares the paths of all defined hooks, so that no hook prunes a file that moves to another.
 pub(super) fn declare_paths(hooks: &LoadedHooks) {
@@ -28,8 +29,8 @@ pub(super) fn declare_paths(hooks: &LoadedHooks) {
 
 /// Reports the hooks whose files were removed while `etcd-hooks.service` was not running, so that
 /// rollouts stop waiting for them.
-pub(super) async fn report_removed(set: &HookSet, client: &Arc<Client>) {
-    let mut hooks = status::read_all(&set.state).unwrap_or_default();
+pub(super) async fn report_removed(earlier: &Statuses, client: &Arc<Client>) {
+    let mut hooks = earlier.clone();
     hooks.retain(|name, hook| hook.is_removed(name));
 
     if !hooks.is_empty() {
@@ -88,6 +89,7 @@ impl Service {
     pub(super) fn advance_removals(&mut self) {
         // A process for named hooks does not know whether another hook takes over the files.
         if self.set.names.is_none() {
+            self.end_earlier_hooks();
             self.begin_removals();
         }
 
@@ -101,6 +103,23 @@ impl Service {
         }
         if !self.removals.is_idle() {
             self.share_hooks();
+        }
+    }
+
+    /// Treats each hook that was removed while no process ran it like one that has just stopped.
+    fn end_earlier_hooks(&mut self) {
+        let directory = std::path::absolute(&self.set.directory).ok();
+        let earlier = self.earlier.extract_if(.., |name, status| {
+            let is_of_keys = name == SOURCE_NAME || self.key_hooks.find_label(name).is_some();
+            status.directory == directory && !is_of_keys && status.is_removed(name)
+        });
+
+        for (name, status) in earlier {
+            // The members recognize the hook's last status by its name and its key.
+            if !self.notify.holds(&name, |_| true) {
+                self.notify.update(&name, |new| new.key = status.key);
+            }
+            self.ended.push(name);
         }
     }
 

@@ -1,14 +1,18 @@
 //! The status of hooks, as shown by `systemctl status` and `etcdctl hook status`, and as stored in
 //! the status files. This module reads files and the clock, but writes nothing.
 
+mod doubts;
 mod report;
 mod source;
 #[cfg(test)]
 mod tests;
+mod units;
+mod unstarted;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use oxetcd_base::util::plural::counted;
 use oxetcd_fleet::hook_keys::HookSource;
@@ -18,8 +22,11 @@ use oxetcd_fleet::report::{
 };
 use oxetcd_fleet::rollout::progress::HookProgress;
 
+pub use self::doubts::StrayProcess;
 pub use self::report::to_items;
 pub use self::source::list_source_problems;
+pub use self::units::{HookUnits, refresh_units};
+pub use self::unstarted::list_unstarted;
 use serde::{Deserialize, Serialize};
 
 pub(super) const EXTENSION: &str = ".status";
@@ -87,6 +94,19 @@ pub struct HookStatus {
     /// The warning that there are keys below the key of a hook that is not recursive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unwatched: Option<String>,
+    /// The warning that a key of the hook does not exist, and looks like a mistake.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub odd_key: Option<String>,
+    /// The warning that the hook runs its earlier settings, because its edited file is unusable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_edit: Option<String>,
+    #[serde(skip_serializing_if = "HookUnits::is_empty")]
+    pub units: HookUnits,
+    /// A warning for each of `units` that has failed or does not run.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub down_units: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stray_process: Option<StrayProcess>,
     /// Warnings about names in the hook's `services` setting that matched no service during its last rollout turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unknown_services: Vec<String>,
@@ -320,7 +340,7 @@ impl HookStatus {
     }
 
     /// Returns whether the hook `name` has stopped and was removed from this host's configuration.
-    pub(super) fn is_removed(&self, name: &str) -> bool {
+    pub fn is_removed(&self, name: &str) -> bool {
         let is_gone = |directory: &Path| !self.is_configured(directory, name);
         self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
     }
@@ -401,9 +421,8 @@ impl HookStatus {
 
         parts.extend(self.unreadable.clone());
         parts.extend(
-            self.elsewhere
+            self.list_doubts()
                 .iter()
-                .chain(&self.unwatched)
                 .chain(&self.unknown_services)
                 .map(|text| format!("warning: {text}")),
         );
@@ -531,31 +550,8 @@ pub fn summarize(hooks: &Statuses, now: u64) -> String {
         }
     }
 
-    parts.extend(summarize_warning(
-        hooks,
-        "keys only in another keyspace or spelling",
-        |hook| hook.elsewhere.is_some(),
-    ));
-    parts.extend(summarize_warning(hooks, "unwatched keys", |hook| {
-        hook.unwatched.is_some()
-    }));
+    parts.extend(doubts::summarize(hooks));
     parts.join(", ")
-}
-
-/// Counts the running hooks that have a warning, and names the first of them.
-fn summarize_warning(
-    hooks: &Statuses,
-    warning: &str,
-    applies: fn(&HookStatus) -> bool,
-) -> Option<String> {
-    let mut warned = hooks
-        .iter()
-        .filter(|(_, hook)| hook.process.is_some() && applies(hook));
-    let (name, _) = warned.next()?;
-
-    let count = warned.count() + 1;
-    let more = if count > 1 { ", ..." } else { "" };
-    Some(format!("{count} with {warning} ({name}{more})"))
 }
 
 /// Reads all status files in a state directory. A hook whose process has ended is reported as not running.
@@ -598,10 +594,15 @@ pub(super) fn is_foreign(path: &Path) -> bool {
 
 /// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
 pub(super) fn started_at(process: u32) -> Option<u64> {
+    read_process_field(process, 22)
+}
+
+/// Returns a field of a process's `stat` file, by its number in proc_pid_stat(5).
+pub(super) fn read_process_field<T: FromStr>(process: u32, number: usize) -> Option<T> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // Skip the parenthesized program name, because it may contain spaces. The start time is the 20th field after it.
+    // Skip the first two fields, because the parenthesized program name may contain spaces.
     let (_, rest) = stat.rsplit_once(") ")?;
-    rest.split(' ').nth(19)?.parse().ok()
+    rest.split(' ').nth(number - 3)?.parse().ok()
 }
 
 /// Returns the current Unix time in seconds.

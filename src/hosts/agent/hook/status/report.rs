@@ -12,8 +12,15 @@ const CUT_OFF_MAX: u64 = 10;
 
 pub fn to_items(hooks: &Statuses) -> Items {
     let to_item = |(name, hook): (&String, &HookStatus)| {
+        if hook.is_removed(name) {
+            return Item::of_removed_hook(name, &hook.key);
+        }
+
         let condition = hook.condition();
-        let has_warnings = hook.elsewhere.is_some() || !hook.unknown_services.is_empty();
+        // Unwatched keys are among the notices instead.
+        let mut doubts = hook.list_doubts();
+        doubts.retain(|doubt| hook.unwatched.as_ref() != Some(doubt));
+        let has_warnings = !doubts.is_empty() || !hook.unknown_services.is_empty();
         let level_min = if has_warnings {
             Level::Warning
         } else {
@@ -27,12 +34,6 @@ pub fn to_items(hooks: &Statuses) -> Items {
             Item::new(name, condition.name(), condition.level().max(level_min))
         };
 
-        let follower = if hook.is_removed(name) {
-            None
-        } else {
-            hook.to_follower(now())
-        };
-
         // `etcdctl apply` prints these warnings for the hooks that a change affects.
         let mut notices = hook.notices.clone();
         notices.warnings.extend_from_slice(&hook.unknown_services);
@@ -42,8 +43,8 @@ pub fn to_items(hooks: &Statuses) -> Items {
         let item = Item {
             index: hook.index,
             source: hook.source.clone(),
-            follower,
-            progress: hook.to_progress(name, now()),
+            follower: hook.to_follower(now()),
+            progress: hook.to_progress(now()),
             failure: hook.failure.clone(),
             notices,
             source_keys: hook.source_keys.clone(),
@@ -51,12 +52,12 @@ pub fn to_items(hooks: &Statuses) -> Items {
             ..item.with_key(&hook.key).with_detail(hook.detail(now()))
         };
         match &hook.hooks_from {
-            Some(source) if !hook.is_removed(name) => Item {
+            Some(source) => Item {
                 removed_hooks: hook.removed_hooks.clone(),
                 notices: hook.notices.clone(),
                 ..hook.to_source_item(hook.with_refused_diff(source.clone()), item)
             },
-            Some(_) | None => item,
+            None => item,
         }
     };
 
@@ -100,11 +101,7 @@ impl HookStatus {
     }
 
     /// Returns a state hook's progress, including the reason if it currently cannot apply changes.
-    fn to_progress(&self, name: &str, now: u64) -> Option<HookProgress> {
-        if self.is_removed(name) {
-            return None;
-        }
-
+    fn to_progress(&self, now: u64) -> Option<HookProgress> {
         let mut progress = self.progress.clone()?;
         let condition = self.condition();
 

@@ -372,9 +372,24 @@ fn an_invalid_setting_of_the_files_names_what_is_expected() {
     }
 
     assert_eq!(
-        problems(&format!("{STATE_HOOK}check: [x]")),
-        ["4: `check` needs `templates` or `files`"]
+        problems("key: /a\ncommand: x\ncheck: [x]"),
+        ["3: `check` needs `reload`, `restart`, `files` or `once: true`"]
     );
+}
+
+#[test]
+fn a_number_in_quotes_is_that_number() {
+    for settings in [
+        "command: x\ntimeout: <30>\ndebounce: <1.5>\nretry: <2>\nconcurrency: <3>",
+        "reload: a\nverify: x\nverify-timeout: <5>\nhealthy-for: <0>\nwait: {min: <1>, max: <2>}",
+        "reload: a\nrollout: {at-once: <2>}\nmin-healthy: <2>",
+    ] {
+        let [quoted, plain] = ["\"", ""].map(|quote| {
+            let text = format!("key: /a\n{}", settings.replace(['<', '>'], quote));
+            parse(&text).expect(&text)
+        });
+        assert_eq!(quoted, plain);
+    }
 }
 
 #[test]

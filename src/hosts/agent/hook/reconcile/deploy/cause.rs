@@ -23,9 +23,9 @@ impl ApplyError {
                 explain_outcome(TurnStep::of_command(name).unwrap_or_default(), outcome)
             }
 
-            Self::Check(_, outcome) | Self::HookCheck(outcome) => {
-                explain_outcome(TurnStep::Check, outcome)
-            }
+            Self::Check(_, outcome)
+            | Self::HookCheck(outcome)
+            | Self::CheckWithoutFiles(outcome) => explain_outcome(TurnStep::Check, outcome),
             Self::Unit(_) => FailureCause::new(CauseKind::InvalidUnit, TurnStep::Check),
             Self::Foreign { path, .. } => FailureCause {
                 path: Some(path.display().to_string()),

@@ -34,6 +34,8 @@ pub(crate) enum ApplyError {
     Check(String, Outcome),
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
+    #[error("the check {0}; ran no command")]
+    CheckWithoutFiles(Outcome),
     #[error(
         "{0}; correct that line, or create what it names in `prepare`; restored the old files, and ran no command"
     )]
@@ -119,7 +121,9 @@ impl ApplyError {
             Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
 
-            Self::Check(_, outcome) | Self::HookCheck(outcome) => {
+            Self::Check(_, outcome)
+            | Self::HookCheck(outcome)
+            | Self::CheckWithoutFiles(outcome) => {
                 format!("check: {}", outcome.summary())
             }
             Self::Unit(fault) => fault.to_string(),
@@ -172,6 +176,7 @@ impl ApplyError {
             self,
             Self::Check(_, Outcome::Stopped)
                 | Self::HookCheck(Outcome::Stopped)
+                | Self::CheckWithoutFiles(Outcome::Stopped)
                 | Self::PrepareCommand(_, Outcome::Stopped)
                 | Self::Command(_, Outcome::Stopped)
                 | Self::Interrupted
@@ -201,6 +206,7 @@ impl ApplyError {
         match self {
             Self::Check(_, outcome)
             | Self::HookCheck(outcome)
+            | Self::CheckWithoutFiles(outcome)
             | Self::Command(_, outcome)
             | Self::PrepareCommand(_, outcome)
             | Self::Verify(_, outcome)

@@ -77,7 +77,8 @@ impl Applier {
     /// Runs the hook's `check`, if it has one, against the files already on disk.
     pub(crate) async fn check_in_place(&self) -> Result<(), ApplyError> {
         if let Some(check) = self.plan.hook_check() {
-            self.run_check(check).await.map_err(ApplyError::HookCheck)?;
+            let result = self.run_check(check).await;
+            result.map_err(|outcome| self.to_check_error(outcome))?;
         }
         Ok(())
     }
@@ -122,7 +123,15 @@ impl Applier {
             self.log(&format!("the check of the new files {outcome}"));
             return Err(error);
         }
-        Err(ApplyError::HookCheck(outcome))
+        Err(self.to_check_error(outcome))
+    }
+
+    fn to_check_error(&self, outcome: Outcome) -> ApplyError {
+        if self.plan.hook.has_files() {
+            ApplyError::HookCheck(outcome)
+        } else {
+            ApplyError::CheckWithoutFiles(outcome)
+        }
     }
 
     async fn run_check(&self, spec: CommandSpec) -> Result<(), Outcome> {

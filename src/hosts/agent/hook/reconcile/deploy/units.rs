@@ -16,8 +16,8 @@ use crate::hook::reconcile::owned_units::has_systemd;
 use crate::hook::reconcile::plan::StatePlan;
 use crate::hook::reconcile::storage::record::RenderRecord;
 use crate::hook::reconcile::undo;
+use crate::hook::reconcile::units::find_units;
 use crate::hook::reconcile::units::plan::{UnitChange, UnitTurn};
-use crate::hook::reconcile::units::{describe_stopped, find_units};
 use crate::systemd::UnitState;
 
 impl StatePlan {
@@ -156,7 +156,7 @@ impl Applier {
                 change.ran_before.insert(unit.name.clone());
                 running.insert(unit.name.clone());
             } else if unit.is_listed && change.leaves_stopped(unit) {
-                self.log(&describe_stopped(&unit.name));
+                self.log(&unit.describe_absence());
             } else if unit.is_listed && change.is_hand_written && !unit.is_missing {
                 running.insert(unit.name.clone());
             }

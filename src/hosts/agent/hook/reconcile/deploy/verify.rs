@@ -40,7 +40,7 @@ pub(super) async fn verify(
     };
     let spec = spec.with_words(&to_health_command(text));
     let result = runner.run_in(unit, spec).await;
-    if let Err(Outcome::Exited(code @ 1..) | Outcome::LacksProgram { code, .. }) = result {
+    if let Err(Outcome::Exited(code @ 1..) | Outcome::ExitedBecause { code, .. }) = result {
         // A wait status has the exit code in its second byte.
         let fault = HealthFault::from_exit(text, ExitStatus::from_raw(code << 8));
         return fail(runner, &format!("\n{fault}"));

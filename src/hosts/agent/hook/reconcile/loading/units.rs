@@ -1,6 +1,6 @@
 //! Makes the calls of `systemctl` that the unit planner has chosen.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use oxetcd_fleet::rollout::advice::quote;
@@ -38,6 +38,10 @@ pub(crate) async fn activate(
         run_systemctl(&arguments).await;
     }
 
+    // The number of automatic restarts of each unit at the end of its call. `reset-failed` has cleared
+    // that counter, but a unit in a crash loop can have restarted again since.
+    let mut restarts_before = BTreeMap::new();
+
     for Call { verb, units: names } in &calls {
         let mut arguments = vec![verb.name(), "--"];
         arguments.extend(names.iter().map(String::as_str));
@@ -49,19 +53,54 @@ pub(crate) async fn activate(
         });
         let limit = add_own_limits(timeout, involved);
 
-        runner.run(to_systemctl(&arguments, limit)).await?;
+        let result = runner.run(to_systemctl(&arguments, limit)).await;
+        if !change.is_hand_written {
+            result?;
+            continue;
+        }
+
+        result.map_err(|outcome| name_unit(outcome, *verb, names, &units))?;
+        for name in names {
+            let restarts = UnitState::query(name).await.map_or(0, |unit| unit.restarts);
+            restarts_before.insert(name.as_str(), restarts);
+        }
     }
 
     if change.is_hand_written {
-        let outcome = Box::pin(confirm_survival(&calls, &units, watched)).await;
+        let outcome = Box::pin(confirm_survival(&calls, &units, watched, &restarts_before)).await;
         outcome.require_success()?;
     }
     Ok(())
 }
 
+/// Adds the unit to the exit status of a failed call for `names`.
+fn name_unit(outcome: Outcome, verb: UnitVerb, names: &[String], units: &[UnitState]) -> Outcome {
+    let (&Outcome::Exited(code), [name]) = (&outcome, names) else {
+        return outcome;
+    };
+
+    let missing = units
+        .iter()
+        .find(|unit| unit.name == *name && unit.is_missing);
+    let cause = match missing {
+        Some(unit) => unit.describe_absence(),
+        None => format!(
+            "cannot {} {name}; see journalctl -u {}",
+            verb.name(),
+            quote(name)
+        ),
+    };
+    Outcome::ExitedBecause { code, cause }
+}
+
 /// Fails if a listed unit dies right after `calls`. `systemctl` succeeds before the program has read its
 /// configuration if the unit has `Type=simple`, or if its reload only sends a signal.
-async fn confirm_survival(calls: &[Call], units: &[UnitState], watched: &[String]) -> Outcome {
+async fn confirm_survival(
+    calls: &[Call],
+    units: &[UnitState],
+    watched: &[String],
+    restarts_before: &BTreeMap<&str, u32>,
+) -> Outcome {
     let is_unconfirmed = |unit: &&UnitState| {
         let is_watched = unit.can_reload && watched.contains(&unit.name);
         let mut unit_calls = calls.iter().filter(|call| call.units.contains(&unit.name));
@@ -81,7 +120,9 @@ async fn confirm_survival(calls: &[Call], units: &[UnitState], watched: &[String
         // Some daemons reject their configuration with exit status 0.
         let must_stay_up = !unit.is_oneshot && unit.triggered_by.is_empty();
         let has_quit = must_stay_up && state.is_stopped() && !state.was_stop_requested;
-        if state.has_died() || state.restarts > 0 || has_quit {
+        let has_restarted =
+            state.restarts > restarts_before.get(name.as_str()).map_or(0, |count| *count);
+        if state.has_died() || has_restarted || has_quit {
             return Outcome::NotLoaded(format!(
                 "{name} has failed right after its start or reload; see journalctl -u {}",
                 quote(name)

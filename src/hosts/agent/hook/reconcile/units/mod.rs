@@ -12,7 +12,6 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_hookfile::schema::file::Hook;
 
 pub(super) use self::plan::UnitTurn;
@@ -69,22 +68,18 @@ pub async fn warn_of_units(hook: &Hook) -> Vec<String> {
     for unit in UnitState::read_all(&names).await.unwrap_or_default() {
         let name = &unit.name;
         if unit.is_missing {
-            warnings.push(format!(
-                "this host has no unit {name}; install it, or correct the name"
-            ));
+            warnings.push(unit.describe_absence());
         } else if action.reloads && is_reload_futile(name, hook) {
             warnings.push(format!(
                 "a reload of {name} does not read its configuration; write `restart`"
             ));
-        } else if unit.is_turned_off() && unit.is_oneshot {
-            warnings.push(format!("{name} is an inactive oneshot unit, so the hook does not run it; write `once: true` and `command: systemctl start {name}`"));
-        } else if unit.is_turned_off() && hook.verify.is_some() {
-            let stopped = describe_stopped(name);
+        } else if unit.is_turned_off() && !unit.is_oneshot && hook.verify.is_some() {
+            let stopped = unit.describe_absence();
             warnings.push(format!(
                 "{stopped}; until then `verify` may fail, which halts a rollout"
             ));
         } else if unit.is_turned_off() {
-            warnings.push(describe_stopped(name));
+            warnings.push(unit.describe_absence());
         } else if action.reloads && !unit.can_reload {
             warnings.push(format!("{name} cannot reload, so each change restarts it; write `restart` if that is intended"));
         }
@@ -98,13 +93,6 @@ fn is_reload_futile(unit: &str, hook: &Hook) -> bool {
     let is_configuration =
         |dest: PathBuf| dest.starts_with("/etc/dnsmasq.d") || dest.starts_with("/etc/dnsmasq.conf");
     unit == "dnsmasq.service" && hook.list_dests().map(PathBuf::from).any(is_configuration)
-}
-
-pub(super) fn describe_stopped(unit: &str) -> String {
-    format!(
-        "{unit} is stopped, and the hook does not start it; to run it, use systemctl start {}",
-        quote(unit)
-    )
 }
 
 /// Returns the listed units in their order, and then the other units that the change concerns.

@@ -277,7 +277,10 @@ impl UnitChange {
         let listed = || units.iter().filter(|other| other.is_listed);
         let has_listed_socket = listed().any(|socket| socket.listens_for(&unit.name));
         if unit.is_listed || has_listed_socket && is_in_use {
-            let may_reload = self.reloads && !(unit.is_running() && self.changes(unit));
+            // A process in a crash loop may be about to fail on the files that it has started with.
+            let may_be_doomed = self.is_hand_written && unit.is_recovering();
+            let needs_new_process = unit.is_running() && (self.changes(unit) || may_be_doomed);
+            let may_reload = self.reloads && !needs_new_process;
             return Some(if may_reload {
                 UnitVerb::Reload
             } else {

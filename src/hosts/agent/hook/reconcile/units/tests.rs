@@ -49,6 +49,23 @@ fn plan(units: &[UnitState], changed: &[&str], reloads: bool) -> String {
 }
 
 #[test]
+fn a_hand_written_hook_restarts_a_unit_in_a_crash_loop_instead_of_reloading_it() {
+    let change = UnitChange {
+        reloads: true,
+        is_hand_written: true,
+        ..UnitChange::default()
+    };
+
+    for (restarts, expected) in [(1, "restart"), (0, "reload-or-restart")] {
+        let mut unit = listed("a.service", "Type=simple");
+        unit.restarts = restarts;
+        // Any later time than the present counts as a recent start.
+        unit.active_at = Duration::from_secs(u32::MAX.into());
+        assert_eq!(change.plan(&[unit])[0].verb.name(), expected);
+    }
+}
+
+#[test]
 fn listed_units_change_in_their_order() {
     let units = ["b.service", "a.service", "c.timer"].map(|name| listed(name, ""));
     assert_eq!(

@@ -26,7 +26,7 @@ CELL = re.compile(r"\(?(harmless|refused|explicit)\)?")
 # The files that a host writes by itself, while etcd is stopped and while it runs.
 VOLATILE = ["/var/log/*", "/var/cache*", "/var/lib/systemd/*", "/var/lib/etcd/lock"]
 VOLATILE += ["/var/tmp/systemd-private-*", "/tmp/systemd-private-*"]
-VOLATILE += ["/var/lib/etcd-hooks/*.status", "/var/lib/etcd-hooks/*.rendered", "/var/lib/etcd-hooks/.oxetcd-*"]
+VOLATILE += [f"/var/lib/etcd-hooks/{name}" for name in ("*.status", "*.rendered", "*.paths", ".oxetcd-*")]
 VOLATILE_WITH_ETCD = ["/var/lib/etcd/statuses*", "/var/lib/etcd*/wal/*", "/var/lib/etcd/default/member/snap/db"]
 UNITS = ["etcd.service", "etcd-hooks.service", "app.service", "shop.service", "etcd-announce@*"]
 LARGE_BYTES = 1 << 20

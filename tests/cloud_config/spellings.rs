@@ -211,10 +211,12 @@ fn a_missing_group_is_created_unless_useradd_would_then_fail() {
             Some("a"),
         ),
         ("{name: core, groups: x}", Some("")),
-        ("{name: a, groups: a}", None),
+        ("{name: a, groups: a}", Some("")),
+        ("{name: a, groups: [a]}", None),
+        ("a, {name: a, groups: [x]}", Some("x")),
         ("{name: a, groups: b}, b", None),
         ("{name: a, groups: 234}", None),
-        ("{name: a, groups: sudo docker}", None),
+        ("{name: a, groups: sudo docker}", Some("")),
     ] {
         let host = Host::new(&case(""));
         let output = run(&host, &format!("#cloud-config\nusers: [{users}]"), &[]);
@@ -248,6 +250,7 @@ fn what_is_not_applied_is_named() {
             "sudo of a user is applied only by cloud-init",
         ),
         ("users: {name: a, system: true}", "expected a list"),
+        ("users: false", "expected a list"),
         ("users: [two words]", "expected a mapping"),
     ] {
         let host = Host::new(&case(""));

@@ -61,7 +61,10 @@ impl Host<'_> {
         } = item;
         let word = shell_word(subject);
         Some(match kind {
-            Kind::File => (format!("{subject} still exists"), format!("run: rm {word}")),
+            Kind::File => (
+                format!("{subject} still exists"),
+                format!("restore the file that it has replaced, or else run: rm {word}"),
+            ),
             Kind::Appended => (
                 format!("{subject} still has appended text"),
                 String::from("edit that file"),
@@ -76,7 +79,7 @@ impl Host<'_> {
             ),
             Kind::User => (
                 format!("user {subject} still exists"),
-                format!("run: userdel {word}"),
+                format!("check that nobody logs in as that user, and run: userdel {word}"),
             ),
             Kind::Member => (
                 format!("user {subject} is still in the group {detail}"),

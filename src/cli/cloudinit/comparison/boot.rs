@@ -66,8 +66,7 @@ impl Comparison<'_> {
         if !document.is_present() {
             return Ok(true);
         }
-        let Some(prepared) =
-            document.prepare(host, self.boot_addresses.clone(), &origins, &read_file)
+        let Some(prepared) = document.prepare(host, self.boot_addresses, &origins, &read_file)
         else {
             return Ok(false);
         };

@@ -1,7 +1,7 @@
 //! Parses the `users` section of a cloud-config.
 
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
-use oxetcd_base::yaml::report::{Position, Report};
+use oxetcd_base::yaml::report::{Position, Report, quoted};
 
 use super::values::{parse_switch, read_switch, split_names};
 use crate::accounts::is_account_name;
@@ -64,11 +64,19 @@ pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<User> {
             .collect();
     }
 
+    let items = section.items("users", report);
+    // A bare name must not displace the item that has that user's settings.
+    let has_settings = |name: &Located<String>| {
+        let mut described = items.iter().filter_map(|item| item.get("name")?.scalar());
+        described.any(|other| other == name.value)
+    };
+
     let mut users = Vec::new();
-    for item in section.items("users", report) {
+    for item in items {
         match list_plain_names(item) {
-            Some(names) => {
-                users.extend(names.into_iter().filter_map(|name| from_name(name, report)))
+            Some(mut names) => {
+                names.retain(|name| !has_settings(name));
+                users.extend(names.into_iter().filter_map(|name| from_name(name, report)));
             }
             None => users.extend(parse(item, report)),
         }
@@ -81,6 +89,13 @@ fn list_plain_names(node: &Node) -> Option<Vec<Located<String>>> {
     if let Value::List(items) = &node.value {
         let names: Option<Vec<_>> = items.iter().map(list_plain_names).collect();
         return Some(names?.concat());
+    }
+
+    // `users: false` and `users: 0` name nobody.
+    let is_switch_or_number =
+        |text: &str| parse_switch(text).is_some() || text.parse::<u32>().is_ok();
+    if node.plain().is_some_and(is_switch_or_number) {
+        return None;
     }
 
     let names = split_names(&Located {
@@ -175,7 +190,31 @@ fn parse(node: &Node, report: &mut Report) -> Option<User> {
             _ => entry.report_unknown(WHAT, &list_names(USER), report),
         }
     }
+
+    let has_text_of_groups = node.get("groups").and_then(Node::scalar).is_some();
+    if has_text_of_groups {
+        drop_unusable_groups(&mut user, report);
+    }
     Some(user)
+}
+
+/// Leaves out the groups that useradd(8) would refuse. Earlier releases ignored a text of groups, so a mistake in it
+/// must not reject the document.
+fn drop_unusable_groups(user: &mut User, report: &mut Report) {
+    let creates_group = !user.no_user_group && user.primary_group.is_none();
+    let own_group = user.name.as_ref().filter(|_| creates_group);
+
+    user.groups.retain(|group| {
+        let is_valid = is_account_name(&group.value);
+        if !is_valid {
+            let message = format!(
+                "{} is no name of a group; put commas between groups; ignored",
+                quoted(&group.value)
+            );
+            report.warning(group.position, message);
+        }
+        is_valid && own_group.is_none_or(|own| own.value != group.value)
+    });
 }
 
 /// Reads names with commas between them, a list of such texts, or a mapping whose keys are the names.

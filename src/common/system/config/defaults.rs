@@ -46,12 +46,10 @@ impl Defaults {
         if is_claimed(directory) {
             return Self::find_in(directory, false, has_own_address);
         }
-        if has_own_address {
-            return Self::Own;
-        }
 
-        // Without a word from the backup, as from a snapshot of etcd, follow etcd, except in our package's own directory.
-        let is_ours = directory == of_unit && !has_traces_of_etcd(directory);
+        // Without a word from the backup, as from a snapshot of etcd, follow etcd, except with our own options or in our
+        // package's own directory.
+        let is_ours = has_own_address || directory == of_unit && !has_traces_of_etcd(directory);
         Self::read(own).unwrap_or(if is_ours { Self::Own } else { Self::Etcd3 })
     }
 
@@ -168,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_into_an_empty_directory_follows_the_options_and_then_the_backup() {
+    fn a_restore_into_an_empty_directory_follows_the_backup_and_then_the_options() {
         let restore = "oxetcd/member=new STAGED/member=new";
         for (more, has_own_address, is_of_unit, wanted) in [
             ("STAGED/defaults=oxetcd", false, false, Own),
             ("STAGED/defaults=etcd3", false, true, Etcd3),
-            ("STAGED/defaults=etcd3", true, true, Own),
+            ("STAGED/defaults=etcd3", true, true, Etcd3),
             ("", true, false, Own),
             ("", false, true, Own),
             ("", false, false, Etcd3),

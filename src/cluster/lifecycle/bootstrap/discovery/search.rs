@@ -108,7 +108,7 @@ impl Search<'_> {
 
     /// Refuses to found a cluster of `size` members that would serve alone, because no other host could join it.
     fn check_admission(&self, size: Option<u64>) -> Result<(), Failure> {
-        match size {
+        match size.or(self.config.cluster_size) {
             Some(size @ 2..) if !self.can_admit_others() => Err(Failure::Options(format!(
                 "the discovery token {} is for {size} members, but the others could not join this host, because a token that \
                  is short or in a keys API is no secret. On every host, append the same #KEY of 16 or more random characters to \

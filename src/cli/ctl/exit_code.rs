@@ -7,6 +7,7 @@ use serde_json::json;
 
 use oxetcd_client::error_code::UNAUTHORIZED;
 use oxetcd_client::{Answer, ApiError, Cause, Error, v3};
+use oxetcd_system::host::client_name;
 use oxetcd_system::net::ConnectError;
 
 /// Invalid arguments.
@@ -207,11 +208,15 @@ impl From<Error> for Exit {
                      (Tried to connect to each peer twice and failed) [0]{causes}"
                 ))
             }
-            Error::Api(error) => Self {
-                api: Some(error.clone()),
-                is_unauthorized: error.error_code == UNAUTHORIZED,
-                ..Self::refused(error.to_string())
-            },
+            Error::Api(error) => {
+                // The cause may quote a stored value.
+                client_name::note_user_text(&error.cause);
+                Self {
+                    api: Some(error.clone()),
+                    is_unauthorized: error.error_code == UNAUTHORIZED,
+                    ..Self::refused(error.to_string())
+                }
+            }
             Error::NoResponse { .. } | Error::InvalidResponse { .. } => {
                 Self::refused(error.to_string())
             }

@@ -214,14 +214,17 @@ fn a_resource_gets_the_settings_of_its_installation() {
         assert_eq!(ran.out.contains("\ncommand:"), has_command, "{ran:?}");
     }
 
-    for (settings, cause) in [("backend = 'consul'", "consul"), ("prefix = 1", "prefix")] {
+    for (settings, status, remark) in [
+        ("backend = 'consul'", 0, "confd.toml: note"),
+        ("prefix = 1", 1, "confd.toml: error"),
+    ] {
         write_installation(&site, settings);
         let ran = convert("");
-        assert!(ran.code == Some(1) && ran.out.is_empty(), "{ran:?}");
         assert!(
-            ran.err.contains("confd.toml: error") && ran.err.contains(cause),
+            ran.code == Some(status) && ran.out.is_empty() == (status == 1),
             "{ran:?}"
         );
+        assert!(ran.err.contains(remark), "{ran:?}");
     }
 }
 

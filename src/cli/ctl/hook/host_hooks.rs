@@ -72,6 +72,11 @@ pub(super) fn check_example(directory: &Path, name: &str, dest: &Path) -> Result
     Ok(())
 }
 
+/// Returns whether a hook that is put into `directory` would run at once.
+pub(super) fn is_live(directory: &Path) -> bool {
+    is_same_file(directory, Path::new(DIRECTORY)) && is_service_running()
+}
+
 fn is_service_running() -> bool {
     let output = Command::new("systemctl")
         .args(["is-active", "etcd-hooks.service"])

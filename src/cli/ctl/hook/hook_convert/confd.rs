@@ -1,6 +1,7 @@
 //! Finds and reads the files of confd, as confd does.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
 use clap::ArgMatches;
@@ -33,6 +34,8 @@ pub(super) struct ConvertedHook {
     pub(super) text: String,
     /// Whether nothing is left to convert by hand.
     pub(super) is_complete: bool,
+    /// Whether it has the text of a file that not every user can read.
+    pub(super) is_private: bool,
 }
 
 /// Returns whether `path` is confd's directory or its configuration file, and not a resource.
@@ -71,7 +74,13 @@ impl Confd {
     pub(super) fn open_around(resource: &Path, matches: &ArgMatches) -> Result<Self, Exit> {
         let directory =
             find_directory_above(resource).unwrap_or_else(|| to_parent(resource).join(".."));
-        let file = find_settings(&directory);
+        let mut file = find_settings(&directory);
+
+        // Only root may be able to read the file, because it can have a password.
+        if let Some(path) = file.take_if(|path| fs::File::open(path).is_err()) {
+            let remark = "this file cannot be read, so the hook lacks its prefix and its backend; pass --prefix and --api";
+            print_remark(&path, &Remark::note(remark));
+        }
         Self::open(directory, file, matches)
     }
 
@@ -183,7 +192,13 @@ impl Confd {
             print_remark(if has_line { &template } else { path }, remark);
         }
         let is_complete = remarks.iter().all(|remark| !remark.is_error);
-        Ok(ConvertedHook { text, is_complete })
+        let is_private =
+            |file: &Path| fs::metadata(file).is_ok_and(|found| found.mode() & 0o004 == 0);
+        Ok(ConvertedHook {
+            text,
+            is_complete,
+            is_private: is_private(path) || is_private(&template),
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use oxetcd_system::host::atomic_file::{self, Attributes};
 use oxetcd_system::host::stderr;
 
 use super::confd::{Confd, list_resources, to_parent};
-use crate::hook::create_directory;
+use crate::hook::{create_directory, host_hooks};
 use crate::{Exit, GlobalOptions};
 
 /// The default of `--to`.
@@ -56,6 +56,7 @@ pub(super) fn convert(
     confd.report(&remarks)?;
 
     let (hooks, unfinished) = convert_resources(confd, &resources, &target.join(HOOKS));
+    refuse_unseen_run(&target.join(HOOKS), &hooks)?;
 
     // Write the connection first, so that no hook reads the keys of another server.
     let mut files = Vec::new();
@@ -150,7 +151,7 @@ fn convert_resources(
                 files.push(NewFile {
                     path: directory.join(format!("{name}.yaml")),
                     text: hook.text,
-                    mode: 0o644,
+                    mode: if hook.is_private { 0o600 } else { 0o644 },
                 });
             }
             Err(exit) => {
@@ -197,6 +198,19 @@ fn list_connection_files(connection: Connection, target: &Path) -> Vec<NewFile> 
         mode: 0o600,
     };
     vec![password, config]
+}
+
+/// Fails if a new hook would replace confd's files before the operator has previewed them.
+fn refuse_unseen_run(directory: &Path, hooks: &[NewFile]) -> Result<(), Exit> {
+    let has_new_hook = hooks.iter().any(|hook| !hook.path.exists());
+    if has_new_hook && host_hooks::is_live(directory) {
+        return Err(Exit::usage(format!(
+            "nothing was written, because etcd-hooks would run the converted hooks at once; pass --to DIRECTORY, preview \
+             them with hook run --once --dir DIRECTORY/{HOOKS}, and then move them to {}",
+            directory.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Fails if a new `client.conf` would send anything but the converted `hooks` to confd's nodes.

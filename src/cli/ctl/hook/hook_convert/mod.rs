@@ -70,6 +70,11 @@ fn print_hook(confd: &Confd, resource: &Path) -> Result<(), Exit> {
             "the hook has neither the nodes, the certificates nor the user; to get them in a client.conf, convert the whole directory",
         ));
     }
+
+    // Print the hook whatever the settings are, because the operator sees the remarks before the hook can run.
+    for remark in &mut remarks {
+        remark.is_error = false;
+    }
     confd.report(&remarks)?;
 
     let hook = confd.convert(resource)?;

@@ -112,7 +112,7 @@ check_package() {
     receive_package
     check "the package is damaged:" "${format}_describe" || return 0
     read -r name version built_for <"$work/out"
-    [ "$name" = oxetcd ] || { obstacle "the package is $name, and not oxetcd"; return; }
+    [ "$name" = oxetcd ] || { fact misfit "it is the package $name, and not oxetcd"; return; }
     if [ "$built_for" != "$architecture" ]; then
         fact misfit "it is for the architecture $built_for, but this host has $architecture"
         return

@@ -73,9 +73,10 @@ impl Release {
     const V0_5: Self = Self { major: 0, minor: 5 };
     const V0_6: Self = Self { major: 0, minor: 6 };
     const V0_7: Self = Self { major: 0, minor: 7 };
+    const V0_8: Self = Self { major: 0, minor: 8 };
 
     /// The newest release that `checks` may name.
-    pub const LATEST: Self = Self::V0_7;
+    pub const LATEST: Self = Self::V0_8;
 
     /// Parses `0.6.0` or `0.6`. Returns `None` for a release whose checks this program does not know.
     pub(super) fn parse(text: &str) -> Option<Self> {

@@ -117,13 +117,6 @@ step_unit() { counted cargo test --quiet --lib --test tidy --test scenarios; }
 define test gate tests 'curl openssl' 'cargo test'
 step_test() { counted cargo test --quiet --no-fail-fast; }
 
-define test-site gate tests '' 'the Rust test of a site, which needs root or user namespaces'
-step_test_site() {
-  counted cargo test --quiet --test daemon -- --ignored --exact site::a_site_is_planned_and_applied_and_a_bad_change_is_undone
-  # Cargo also succeeds if no test has that name.
-  grep -q ' 1 passed' "$work/test-site.out" || counted echo "0 passed, 1 failed, because the test of a site has not passed"
-}
-
 define test-all full 'root tests' 'strace iproute2 systemd curl openssl e2fsprogs xfsprogs' 'cargo test at full size and with the ignored tests, except the simulations'
 step_test_all() {
   counted env OXETCD_SEEDS=1000 cargo test --quiet --no-fail-fast -- --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
@@ -144,6 +137,14 @@ step_sites() {
   local files
   mapfile -t files < <(grep -v '^#' tests/gate-files.txt)
   run_pytest "$debug" "${files[@]}"
+}
+
+# This step comes late, because cargo would wait for the steps in the background.
+define test-site gate tests '' 'the Rust test of a site, which needs root or user namespaces'
+step_test_site() {
+  counted cargo test --quiet --test daemon -- --ignored --exact site::a_site_is_planned_and_applied_and_a_bad_change_is_undone
+  # Cargo also succeeds if no test has that name.
+  grep -q ' 1 passed' "$work/test-site.out" || counted echo "0 passed, 1 failed, because the test of a site has not passed"
 }
 
 define instructions full release 'python3 valgrind' 'instructions per request, against tests/bench/instructions.json'

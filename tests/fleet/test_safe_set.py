@@ -172,6 +172,8 @@ def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, 
             assert "cannot be used with" in ctl(*command.split(), KEY, flag, status=1)
 
     assert "no state hook watches /unwatched" in ctl("set", "/unwatched", "x", "--wait", status=4)
+    add_plain_host(ci, "w2", "/above/app/port")
+    assert "only keys below it" in ctl("set", "/above/app", "x", GUARD, status=4)
     assert "the other keyspace" in ctl("v3", "put", KEY, "x", GUARD, status=4)
     assert "has a TTL" in ctl("set", f"{PREFIX}/lock", "x", GUARD, status=4)
     assert "a directory" in ctl("set", PREFIX, "x", GUARD, status=4)

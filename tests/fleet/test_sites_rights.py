@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 from fixture.fleet import request
-from fixture.processes import kill_tree, wait_for
+from fixture.processes import kill_tree, run, wait_for
 from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, REFUSED, SiteDirectory, SiteFleet, read_tree
 
 # Each secret contains this text.
@@ -76,6 +76,21 @@ def test_rights_move_with_a_service_and_return_with_the_undo(site):
 
     site.ctl("undo", str(site.read_json("history", "db")["changes"][0]["id"]), "--wait")
     check_owner("w2", "w1")
+
+
+def test_a_keys_file_cannot_remove_the_site(site):
+    for prefix in "/sites", "/sites/production/hooks":
+        file = site.write("../keys.yaml", {"keys": {prefix: {"blog/url": "x"}}})
+        assert "keys of the site production" in site.ctl("apply", file, status=4)
+    site.ctl("plan", ".")
+
+
+def test_a_command_of_etcd_says_that_it_ignores_the_site(site):
+    assert "true" in site.ctl("v3", "auth", "status")
+
+    # The namespace keeps the command from any server at the default address.
+    in_site = ["unshare", "--net", "env", "--chdir", site.path, site.etcdctl]
+    assert "put v3 before the command" in run(*in_site, "--command-timeout=1s", "auth", "status", status=1)
 
 
 def test_no_plan_or_log_shows_a_secret(site):

@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::{ArgMatches, Args, Command, CommandFactory, Parser};
 use tokio::time::timeout;
 
-use oxetcd_fleet::history::{AppliedChange, ApplyRequest};
+use oxetcd_base::access::site_layout::FILE_LABEL;
+use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
 use super::ChangeFlags;
 use super::check::{CheckedChange, check_change};
@@ -18,6 +19,7 @@ use super::write::PendingWrite;
 use crate::rollout::explain::RESPONSE_TIMEOUT;
 use crate::rollout::{AppliedFile, AwaitedHooks, name_input, print_progress};
 use crate::session::{self, Session};
+use crate::terminal::diff::to_safe_line;
 use crate::{Exit, GlobalOptions, args};
 
 const FILE_HELP: &str = "\
@@ -188,6 +190,8 @@ async fn try_write(
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(checked.plan.is_secret);
 
+    refuse_removal_from_site(&checked.plan)?;
+
     let replaces_temporary = checked.plan.keys.iter().any(|diff| diff.was_temporary);
     if flags.undo_on_failure && wanted.single_key().is_some() && replaces_temporary {
         return Err(Exit::refused(TEMPORARY_KEY));
@@ -195,7 +199,12 @@ async fn try_write(
 
     let mut awaited = None;
     if flags.change.wait {
-        awaited = Some(find_hooks(session, wanted.api, &wanted.list_roots()).await?);
+        let roots = wanted.list_roots();
+        let hooks = find_hooks(session, wanted.api, &roots).await?;
+        if let (Some(_), [key]) = (wanted.single_key(), roots.as_slice()) {
+            refuse_key_above_hooks(key, &hooks)?;
+        }
+        awaited = Some(hooks);
     }
 
     let is_guarded =
@@ -222,4 +231,35 @@ async fn try_write(
         checked,
         awaited,
     }))
+}
+
+/// Fails if a keys file would remove what a site has applied, because the hosts would then retire those services.
+fn refuse_removal_from_site(plan: &PlannedChange) -> Result<(), Exit> {
+    let removed = plan.keys.iter().filter(|diff| diff.after.is_none());
+    let mut sites = removed.filter_map(|diff| diff.other_file.as_ref()?.strip_prefix(FILE_LABEL));
+
+    match sites.next() {
+        Some(site) => Err(Exit::refused(format!(
+            "nothing was changed, because this file would remove keys of the site {}, whose hosts would retire its \
+             services; give the file another prefix. To remove a service, take it out of the site, and apply that",
+            to_safe_line(site.as_bytes())
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Fails if the hooks watch only keys below `key`. They would report success without seeing its value.
+fn refuse_key_above_hooks(key: &str, hooks: &AwaitedHooks) -> Result<(), Exit> {
+    let directory = format!("{}/", key.trim_end_matches('/'));
+    let watched = Vec::from_iter(hooks.start.hooks.iter().map(|hook| &hook.group.key));
+    let is_below = |watched: &&String| watched.starts_with(&directory) && *watched != key;
+
+    match watched.first() {
+        Some(example) if watched.iter().all(is_below) => Err(Exit::refused(format!(
+            "nothing was changed, because no state hook watches {}, but only keys below it, such as {}",
+            to_safe_line(key.as_bytes()),
+            to_safe_line(example.as_bytes())
+        ))),
+        Some(_) | None => Ok(()),
+    }
 }

@@ -237,5 +237,8 @@ pub(crate) fn run(mode: Mode, matches: &ArgMatches) -> Result<(), Exit> {
     }
     let global = GlobalOptions::read_for_etcd(mode, policy, matches);
     let global = global.map_err(|exit| Status::BadArguments.of(exit).into_etcd())?;
+    if policy.uses_cluster && !global.has_given_peers {
+        crate::site::select::warn_of_ignored_site();
+    }
     super::dispatch(&global, matches).map_err(Failure::into_etcd)
 }

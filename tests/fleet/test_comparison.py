@@ -180,7 +180,7 @@ def test_a_worker_stays_one(empty, flag, programs, processes):
     other.start()
     empty.start("-proxy", "on", "-peers", other.peer)
     empty.join(to_document(f"name: a, proxy: 'on', peers: [{other.peer}]"))
-    for options in "name: a", f"name: a, peers: [{other.peer}]":
+    for options in "name: a", f"name: a, peer-addr: {empty.peer}", f"name: a, peers: [{other.peer}]":
         assert "whose worker it is" in empty.refuse(to_document(options), flag)
     assert "would not start" in empty.refuse(to_document("name: a, proxy: 'on', peers: [a]"), flag)
 
@@ -220,6 +220,9 @@ def test_a_host_with_services_keeps_its_name_and_its_fleet(empty, programs, proc
         assert "as w1 and runs web there, but the document names it w2" in empty.refuse(to_worker("w2"), flag)
         assert "another fleet" in empty.refuse(to_worker(peer="192.0.2.9:4001", token=foreign), flag)
         assert "the site staging" in empty.refuse(to_worker().replace("production", "staging"), flag)
+
+    as_member = f"name: w1, peer-addr: 192.0.2.8:7001, peers: [192.0.2.9:7001], tls: managed, secret: '{make_secret(empty)}'"
+    assert "another fleet" in empty.refuse(to_document(as_member) + "  site: production\n")
 
     # The members may move, the secret may be replaced, and a second document keeps the site.
     empty.join(to_worker(peer="192.0.2.9:4001"))

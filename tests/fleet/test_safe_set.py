@@ -172,8 +172,6 @@ def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, 
             assert "cannot be used with" in ctl(*command.split(), KEY, flag, status=1)
 
     assert "no state hook watches /unwatched" in ctl("set", "/unwatched", "x", "--wait", status=4)
-    add_plain_host(ci, "w2", "/above/app/port")
-    assert "only keys below it" in ctl("set", "/above/app", "x", GUARD, status=4)
     assert "the other keyspace" in ctl("v3", "put", KEY, "x", GUARD, status=4)
     assert "has a TTL" in ctl("set", f"{PREFIX}/lock", "x", GUARD, status=4)
     assert "a directory" in ctl("set", PREFIX, "x", GUARD, status=4)
@@ -184,6 +182,15 @@ def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, 
     assert ctl("get", "/unwatched/a") == "x\n"
     ctl("undo", change)
     ctl("ls", "/unwatched", status=4)
+
+
+def test_a_key_above_the_watched_one_is_refused(programs, processes):
+    ci, key = Pipeline(programs, processes), "/above/app/port"
+    ci.member.ctl("role", "grant", "worker", "--path", key, "--read")
+    add_plain_host(ci, "w1", key, prefix=key)
+
+    assert "only keys below it" in ci.member.ctl("set", "/above/app", "x", GUARD, status=4)
+    ci.member.ctl("set", key, "good", GUARD)
 
 
 def test_a_secret_value_is_not_printed(programs, processes):

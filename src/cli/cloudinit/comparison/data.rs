@@ -20,7 +20,7 @@ use crate::paths;
 use crate::prepare::EtcdOptions;
 
 /// The options by which a host finds its cluster.
-const CLUSTER_OPTIONS: [&str; 4] = [
+pub(super) const CLUSTER_OPTIONS: [&str; 4] = [
     "ETCD_DISCOVERY",
     "ETCD_INITIAL_CLUSTER",
     "ETCD_PEERS",

@@ -7,7 +7,7 @@ use oxetcd_base::util::unit_file::{decode_words, list_directives};
 use oxetcd_system::config::{Listen, MemberConfig, PortAddress, TlsFiles, TlsPolicy};
 use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 
-use super::data::has_started;
+use super::data::{CLUSTER_OPTIONS, has_started};
 use super::setup::Setup;
 use crate::paths;
 use crate::prepare::EtcdOptions;
@@ -148,9 +148,11 @@ pub(super) fn list(present: &Setup, next: &Setup, has_callers: bool) -> Vec<Omis
         }
     }
 
-    // A new peer address shows that the worker is meant to become a member.
+    // A new peer address shows that the worker is meant to become a member. Without a cluster, it would found its own.
     let is_new = |option: &&str| is_stated(next, option) && !is_stated(present, option);
-    let is_promoted = is_stated(next, "proxy") || PEER_OPTIONS.advertised.iter().any(is_new);
+    let names_cluster = CLUSTER_OPTIONS.iter().any(|name| next.get(name).is_some());
+    let is_promoted =
+        is_stated(next, "proxy") || names_cluster && PEER_OPTIONS.advertised.iter().any(is_new);
     if present.is_worker() && !next.is_worker() && !is_promoted {
         omissions.push(Omission {
             what: String::from("its place in the cluster whose worker it is"),

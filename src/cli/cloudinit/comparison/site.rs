@@ -5,6 +5,8 @@
 
 use std::path::Path;
 
+use oxetcd_base::cluster::Address;
+use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::util::user_file::{self, SIZE_MAX};
 use oxetcd_hookfile::schema::opt_in::parse_opt_in;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
@@ -37,7 +39,7 @@ pub(crate) enum Departure {
         wanted: String,
     },
     #[error(
-        "this host runs {services} for the site {site}, but the document's peers and join token are those of another \
+        "this host runs {services} for the site {site}, but the document's peers and credential are those of another \
          fleet. Check that this is the host that you mean. To move it, first take it out of its groups and apply, or \
          pass --change-site"
     )]
@@ -106,21 +108,28 @@ impl Membership {
     }
 }
 
-/// Returns whether a worker gets both another CA and other peers. Either of them also changes within one fleet.
+/// Returns whether a worker gets both the credential and the peers of another fleet. Either of them also changes within
+/// one fleet.
 fn is_other_fleet(present: &Setup, next: &Setup) -> bool {
-    let read_ca = |setup: &Setup| {
+    let read_token = |setup: &Setup| {
         let text = setup.read_file(|config| config.managed.token_file.as_ref())?;
-        parse_token(text).ok().map(|token| token.claims.ca)
+        parse_token(text).ok()
     };
-    let (Ok(old), Ok(new)) = (&present.config, &next.config) else {
+    let (Ok(old), Ok(new), Some(token)) = (&present.config, &next.config, read_token(present))
+    else {
         return false;
     };
 
-    let has_other_ca = read_ca(present)
-        .zip(read_ca(next))
-        .is_some_and(|(old, new)| old != new);
-    let has_common_peer = old.peers.iter().any(|peer| new.peers.contains(peer));
-    has_other_ca && !has_common_peer && !new.peers.is_empty()
+    let secrets = next.read_file(|config| config.peer_secret_file.as_ref());
+    let has_other_credential = match (read_token(next), secrets.map(Secret::parse_list)) {
+        (Some(new_token), _) => new_token.claims.ca != token.claims.ca,
+        (None, Some(Ok(secrets))) => !secrets.iter().any(|secret| token.is_signed_by(secret)),
+        (None, Some(Err(_)) | None) => false,
+    };
+
+    // Compare only the hosts, because a worker may list client ports where a member lists peer ports.
+    let is_listed = |peer: &Address| new.peers.iter().any(|other| other.host == peer.host);
+    has_other_credential && !new.peers.is_empty() && !old.peers.iter().any(is_listed)
 }
 
 fn read_site(root: &Path) -> Option<String> {

@@ -53,10 +53,10 @@ const BOUNDARIES: &[&str] = &[
     "src/common/rollout/coordinator/steps.rs",
     "src/common/rollout/host/deployer/reports.rs",
     "src/common/rollout/host/machine/queries.rs",
-    "src/hosts/agent/hook/reconcile/edits.rs",
-    "src/hosts/agent/hook/reconcile/run.rs",
-    "src/hosts/agent/hook/reconcile/site/announcer.rs",
-    "src/hosts/agent/hook/reconcile/owned/mod.rs",
+    "src/hosts/agent/hook/record/edits.rs",
+    "src/hosts/agent/hook/state_hook/run.rs",
+    "src/hosts/agent/hook/install/site/announcer.rs",
+    "src/hosts/agent/hook/record/owned/mod.rs",
     "src/hosts/site/hook.rs",
     "src/hosts/site/plan/planner.rs",
 ];
@@ -78,23 +78,6 @@ fn the_module_graph_has_no_circle() {
     }
     complaints.extend(circles(&files));
     report(&complaints);
-}
-
-/// Nearly every part of a state hook reads its plan, so the plan may use no folder that reads it too.
-#[test]
-fn the_plan_of_a_state_hook_is_in_no_circle_of_rooms() {
-    let agent = "src/hosts/agent/";
-    let files = Modules::read(agent, &sources(agent)).arrows();
-    let inside = rooms(&files, "src/hosts/agent/hook/reconcile/");
-
-    let plan = "src/hosts/agent/hook/reconcile/plan";
-    let reached = reach(&inside, plan);
-    assert!(!reached.is_empty(), "{plan} was not found");
-    assert!(
-        !reached.contains(plan),
-        "one of these uses the plan: {:?}",
-        inside[plan]
-    );
 }
 
 #[test]

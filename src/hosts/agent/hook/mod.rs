@@ -1,89 +1,64 @@
-//! Runs commands when keys change. `run_hooks` implements `etcdctl hook run`, and `run_watch`
-//! implements `etcdctl exec-watch`.
+//! Runs commands and writes files when keys change. `run_hooks` implements `etcdctl hook run`, and
+//! `run_watch` implements `etcdctl exec-watch`.
 //!
-//! Running hooks:
+//! The folders follow a change from the top down. Each folder uses only those after it.
 //!
-//! - `event` runs an event hook, whose command runs for each change.
-//! - `reconcile` runs a state hook, which keeps files or a service in sync with the current keys.
-//! - `service` starts one `task` per hook.
-//! - `removal` retires a removed hook.
-//! - `command` runs a command, with the variables from `environment`.
-//! - `shutdown` handles signals.
+//! | folder | job |
+//! |---|---|
+//! | `service` | loads and supervises this host's hooks, and retires removed ones |
+//! | `state_hook` | runs one state hook, which keeps files or a service in sync with the keys |
+//! | `event_hook` | runs one event hook, whose command runs for each change |
+//! | `install` | changes the host: files, packages and units, and their rollback |
+//! | `render` | turns keys into files in memory |
+//! | `keys` | reads and watches the store |
+//! | `record` | remembers across restarts |
+//! | `plan` | resolves a hook's settings on this host |
+//! | `output` | replaces files atomically |
+//! | `process` | runs a command |
+//! | `status` | tells the log, systemd and the cluster what each hook is doing |
 //!
-//! Loading hooks:
-//!
-//! - `oxetcd_hookfile::schema` parses hook definitions.
-//! - `set` loads them from files.
-//! - `source` loads them from keys.
-//!
-//! Reading keys:
-//!
-//! - `oxetcd_template::watched` describes which keys a hook watches, and which of them the user may read.
-//! - `watch` receives their changes.
-//! - `hold` pauses a hook if the cluster was replaced by one that lacks the hook's keys.
-//!
-//! Reporting:
-//!
-//! - `status` describes what each hook is doing.
-//! - `notify` publishes that status.
-//! - `elsewhere` finds misplaced keys, such as keys in the wrong keyspace.
-//! - `lookout` warns about unreadable and misplaced keys.
+//! `oxetcd_hookfile` parses hook definitions, and `oxetcd_rollout` has the decisions of a rollout.
 //!
 //! This module never prints directly. Log messages go through a `PrintLine` that the caller
 //! provides.
 
-mod checkout;
-mod command;
 pub mod confd;
-mod early_removals;
-mod elsewhere;
-mod environment;
-mod event;
-mod hold;
-mod listing;
-mod lock_file;
-mod lookout;
-mod notify;
-mod open_files;
+mod event_hook;
+mod install;
+mod keys;
+mod output;
 mod plan;
-mod read_error;
-mod reconcile;
-mod removal;
+mod process;
+mod record;
+mod render;
 mod service;
-mod set;
-mod shutdown;
-mod source;
+mod state_hook;
 pub mod status;
-mod step_log;
-mod tail;
-mod task;
-mod unconfined;
-mod user;
-mod watch;
-
-#[cfg(test)]
-mod tests;
 
 pub use super::inherit::{DEFAULT_API, export_variables, use_own_api};
 
-pub use checkout::{CheckoutError, CheckoutHook};
-pub use command::CommandSpec;
-pub use elsewhere::{find_if_empty, find_unwatched, has_keys};
-pub use event::queue::Rules;
-pub use event::run::RunError;
-pub use hold::accept_cluster;
-pub use listing::list_changes;
-pub use open_files::raise_open_files;
+pub use event_hook::queue::Rules;
+pub use event_hook::run::RunError;
+pub use install::units::warn_of_units;
+pub use keys::elsewhere::{find_if_empty, find_unwatched, has_keys};
+pub use keys::listing::list_changes;
+pub use keys::read_error::ReadError;
+pub use keys::state::{read_part, read_state};
+pub use plan::state::StatePlan;
 pub use plan::{HookPlan, OnFailure, Plan};
-pub use read_error::ReadError;
-pub use reconcile::{
-    KeyChange, OnceError, Previewer, SecretTemplates, StatePlan, check_templates,
-    guess_type_mistakes, read_part, read_state, request_retry, warn_of_units, write_once,
-};
-pub use removal::list_leftovers;
+pub use process::command::CommandSpec;
+pub use process::open_files::raise_open_files;
+pub use process::shutdown::Shutdown;
+pub use record::state_file::request_retry;
+pub use render::checkout::{CheckoutError, CheckoutHook};
+pub use render::installed::{check_templates, guess_type_mistakes};
+pub use render::secrecy::SecretTemplates;
+pub use service::removal::list_leftovers;
+pub use service::set::HookSet;
 pub use service::{run_hooks, run_watch};
-pub use set::HookSet;
-pub use shutdown::Shutdown;
+pub use state_hook::once::{OnceError, write_once};
+pub use state_hook::preview::{KeyChange, Previewer};
+pub use status::hold::accept_cluster;
 
 async fn sleep_until(due: Option<std::time::Instant>) {
     match due {

@@ -1,9 +1,22 @@
-//! The supervisor that runs `exec-watch` or a directory of hooks, and restarts a hook when its definition changes.
+//! The hook service, which supervises `exec-watch` or a directory of hooks, and restarts a hook when
+//! its definition changes.
+//!
+//! - `set` loads hook definitions from files, and `source` loads them from keys.
+//! - `task` runs one hook, and restarts it after an error.
+//! - `removed` stops a hook that is no longer defined, and `removal` decides when it may be retired.
+//!   `retirement` then stops its service and prunes its files.
+//! - `ports` holds back a service whose port is still taken.
+//! - `setting_warnings`, `strays` and `unit_watch` report on the hooks' settings, processes and units.
 
 mod ports;
+pub(crate) mod removal;
 mod removed;
+mod retirement;
+pub(crate) mod set;
 mod setting_warnings;
+mod source;
 mod strays;
+mod task;
 mod unit_watch;
 
 use std::cell::Cell;
@@ -26,17 +39,17 @@ use self::removed::{declare_paths, report_removed};
 use self::setting_warnings::log_warnings;
 use self::strays::watch_strays;
 use self::unit_watch::watch_units;
-use super::event::run::{RunError, run};
-use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
-use super::reconcile::storage::registration::{keep_leaving, leave_obsolete};
-use super::reconcile::to_progress;
-use super::removal::Removals;
-use super::set::{Changes, HookSet, LoadedHook, LoadedHooks};
-use super::shutdown::{Shutdown, Stage};
-use super::source::KeyHooks;
 use super::status::{self, HookUnits, Statuses, StrayProcess};
-use super::task::{Connection, HookTask};
+use crate::hook::event_hook::run::{RunError, run};
+use crate::hook::process::shutdown::{Shutdown, Stage};
+use crate::hook::record::registration::{keep_leaving, leave_obsolete};
+use crate::hook::state_hook::run::to_progress;
+use crate::hook::status::notify::{EXEC_WATCH, Notify};
+use removal::Removals;
+use set::{Changes, HookSet, LoadedHook, LoadedHooks};
+use source::KeyHooks;
+use task::{Connection, HookTask};
 
 /// Runs `exec-watch` until it ends, and returns its exit code. Must be called in a `LocalSet`.
 ///

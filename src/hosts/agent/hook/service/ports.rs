@@ -4,9 +4,9 @@ use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_hookfile::schema::site::SiteSettings;
 
 use super::Service;
+use super::set::LoadedHook;
 use crate::hook::plan::HookPlan;
-use crate::hook::reconcile::to_progress;
-use crate::hook::set::LoadedHook;
+use crate::hook::state_hook::run::to_progress;
 
 impl Service {
     /// Returns the name of a leaving service that has the port of the hook `name`.

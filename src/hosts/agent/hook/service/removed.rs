@@ -9,10 +9,10 @@ use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 
 use super::Service;
+use super::removal::Presence;
+use super::set::LoadedHooks;
 use crate::hook::plan::HookPlan;
-use crate::hook::reconcile::storage::claim::declare;
-use crate::hook::removal::Presence;
-use crate::hook::set::LoadedHooks;
+use crate::hook::record::claim::declare;
 use crate::hook::status::{self, Statuses};
 
 /// Declares the paths of all defined hooks, so that no hook prunes a file that moves to another.

@@ -7,7 +7,7 @@ use oxetcd_client::{Client, Request};
 use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::Hook;
 
-use crate::hook::notify::Notify;
+use crate::hook::status::notify::Notify;
 
 /// Logs the warnings. If they advise `rollout`, it first asks in the background whether the server has that.
 pub(super) fn log_warnings(name: &str, hook: &Hook, client: &Arc<Client>, notify: &Rc<Notify>) {

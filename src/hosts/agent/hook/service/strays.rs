@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use oxetcd_base::util::tick::wait_for_tick;
 use oxetcd_system::host::systemd::sandbox::is_service;
 
-use crate::hook::notify::Notify;
+use crate::hook::status::notify::Notify;
 use crate::hook::status::{HookStatus, StrayProcess, read_process_field};
 
 /// The time that a process may outlive its command without a warning.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use oxetcd_base::util::tick::wait_for_tick;
 
-use crate::hook::notify::Notify;
+use crate::hook::status::notify::Notify;
 use crate::systemd::{BusError, UnitWatch};
 
 /// The interval at which systemd's signals take effect. It bounds the cost on a host with many jobs.

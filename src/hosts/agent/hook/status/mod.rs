@@ -1,9 +1,21 @@
-//! The status of hooks, as shown by `systemctl status` and `etcdctl hook status`, and as stored in
-//! the status files. This module reads files and the clock, but writes nothing.
+//! Tells the log, systemd and the cluster what each hook is doing.
+//!
+//! This file has the status itself, as shown by `systemctl status` and `etcdctl hook status`, and as
+//! stored in the status files.
+//!
+//! - `notify` publishes the statuses, and `report` converts them for the cluster.
+//! - `step_log` and `tail` capture a hook's steps and their last output.
+//! - `hold` reports a hook that is paused because its cluster was replaced, and resumes it.
+//! - `doubts`, `source`, `units` and `unstarted` have the other parts of a status.
 
 mod doubts;
+mod early_removals;
+pub(crate) mod hold;
+pub(crate) mod notify;
 mod report;
 mod source;
+pub(crate) mod step_log;
+pub(crate) mod tail;
 #[cfg(test)]
 mod tests;
 mod units;

@@ -1,0 +1,151 @@
+//! Keeps a balancer's instances listed while they announce themselves in a rebuilt cluster.
+//!
+//! The workers regain their rights with the first apply, and their announcers return one by one.
+//! Without a grace period, the first instance would get all requests.
+//!
+//! A restored cluster also has the announcements of its backup, whose instances may be long gone.
+
+use std::time::{Duration, Instant};
+
+use crate::hook::record::site::BackendLists;
+
+/// The time that instances get to return. systemd restarts a refused announcer every 5 s.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// The time within which an announcement from a backup expires. Its TTL is 10 s.
+const EXPIRY: Duration = Duration::from_secs(12);
+
+/// The instances in which the former cluster and the new one differ.
+pub(super) struct LateInstances {
+    /// The instances of the former cluster that the new one has never had.
+    lists: BackendLists,
+    /// The announcements that only the new cluster had at first, and that may come from a backup.
+    doubted: BackendLists,
+    since: Instant,
+}
+
+impl LateInstances {
+    pub(crate) fn new(lists: BackendLists, announced: &BackendLists, now: Instant) -> Self {
+        let mut doubted = announced.clone();
+        for (service, list) in &mut doubted {
+            list.retain(|host, endpoint| !has_instance(&lists, service, host, endpoint));
+        }
+
+        Self {
+            lists,
+            doubted,
+            since: now,
+        }
+    }
+
+    /// Adds the awaited instances to `announced`, and removes the doubted ones. Returns when to do
+    /// that again, or `None` if no such instance is left.
+    pub(super) fn correct(
+        &mut self,
+        announced: &mut BackendLists,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.remove_doubted(announced, now);
+        self.add_awaited(announced, now);
+
+        // A doubted instance is better than none, for which the balancer would keep its last list.
+        for (service, doubted) in &self.doubted {
+            let list = announced.entry(service.clone()).or_default();
+            if list.is_empty() {
+                list.clone_from(doubted);
+            }
+        }
+
+        if !self.doubted.is_empty() {
+            return Some(self.since + EXPIRY);
+        }
+        if !self.lists.is_empty() {
+            return Some(self.since + GRACE);
+        }
+        None
+    }
+
+    fn remove_doubted(&mut self, announced: &mut BackendLists, now: Instant) {
+        // Forget an announcement that has ended, because only a running announcer can write it again.
+        self.doubted.retain(|service, doubted| {
+            doubted.retain(|host, endpoint| has_instance(announced, service, host, endpoint));
+            now < self.since + EXPIRY && !doubted.is_empty()
+        });
+
+        for (service, list) in announced {
+            list.retain(|host, endpoint| !has_instance(&self.doubted, service, host, endpoint));
+        }
+    }
+
+    fn add_awaited(&mut self, announced: &mut BackendLists, now: Instant) {
+        // Forget an instance that has returned, so that its next withdrawal takes effect.
+        self.lists.retain(|service, awaited| {
+            if let Some(returned) = announced.get(service) {
+                awaited.retain(|host, _| !returned.contains_key(host));
+            }
+            now < self.since + GRACE && !awaited.is_empty()
+        });
+
+        for (service, awaited) in &self.lists {
+            announced
+                .entry(service.clone())
+                .or_default()
+                .extend(awaited.clone());
+        }
+    }
+}
+
+fn has_instance(lists: &BackendLists, service: &str, host: &str, endpoint: &str) -> bool {
+    let listed = lists.get(service).and_then(|list| list.get(host));
+    listed.is_some_and(|listed| listed == endpoint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn to_lists(hosts: &str) -> BackendLists {
+        let list = hosts
+            .chars()
+            .map(|host| (host.to_string(), format!("{host}:1")));
+        BackendLists::from([(String::from("shop"), list.collect())])
+    }
+
+    #[test]
+    fn an_instance_is_kept_until_it_has_returned_or_the_time_is_over() {
+        let start = Instant::now();
+        let mut awaited = LateInstances::new(to_lists("abc"), &to_lists("a"), start);
+
+        for (seconds, announced, listed) in [
+            (0, "a", "abc"),
+            (5, "ab", "abc"),
+            (6, "b", "bc"),
+            (30, "b", "b"),
+        ] {
+            let mut lists = to_lists(announced);
+            let due_at = awaited.correct(&mut lists, start + Duration::from_secs(seconds));
+            assert_eq!(lists, to_lists(listed));
+            assert_eq!(due_at.is_some(), seconds < 30);
+        }
+    }
+
+    #[test]
+    fn an_instance_from_a_backup_is_listed_once_it_is_known_to_run_or_is_the_last() {
+        let start = Instant::now();
+        let mut awaited = LateInstances::new(to_lists("a"), &to_lists("bc"), start);
+
+        for (seconds, announced, listed) in [
+            (0, "bc", "a"),
+            (1, "abc", "a"),
+            (2, "bc", "bc"),
+            (3, "ac", "a"),
+            (4, "abcd", "abd"),
+            (12, "abcd", "abcd"),
+        ] {
+            let mut lists = to_lists(announced);
+            let due_at = awaited.correct(&mut lists, start + Duration::from_secs(seconds));
+            assert_eq!(lists, to_lists(listed));
+            assert_eq!(due_at.is_some(), seconds < 12);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Determines the systemd units and announcers that cannot exist without a hook's files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use oxetcd_base::util::unit_file::list_directives;
+use oxetcd_hookfile::units::{SHARED_TYPES, UNIT_DIRECTORIES, is_shared_type, needs_daemon_reload};
+
+use crate::systemd::reload_daemon;
+
+/// The directory that exists only if systemd has booted the host.
+const SYSTEMD_MARKER: &str = "/run/systemd/system";
+
+/// The directory in which generators normally put their units.
+const GENERATED_DIRECTORY: &str = "/run/systemd/generator";
+
+const ANNOUNCER_DIRECTORY: &str = "/etc/etcd/announce.d";
+pub(crate) const ANNOUNCER: &str = "etcd-announce@";
+
+/// The types of units that are stopped, with the triggers of a service before the service.
+const STOPPED_TYPES: [&str; 4] = ["timer", "path", "socket", "service"];
+
+pub(crate) fn has_systemd() -> bool {
+    Path::new(SYSTEMD_MARKER).exists()
+}
+
+/// Lists the units that cannot exist without the `pruned` files, in the order in which to stop them.
+pub(crate) fn list_owned_units(is_service: bool, pruned: &[PathBuf]) -> Vec<String> {
+    let is_alias = |file: &Path| {
+        let target = file.read_link();
+        target.is_ok_and(|target| target.file_name() != file.file_name())
+    };
+    let files = Vec::from_iter(pruned.iter().filter(|file| !is_alias(file)).cloned());
+
+    let mut units = select_units(&files, Path::exists);
+    units.retain(|unit| is_service || !is_shared_type(unit));
+    if files.iter().any(|file| needs_daemon_reload(file)) {
+        units.extend(list_generated_services(&files));
+    }
+    units
+}
+
+/// Lists the services that a generator has made from one of `sources`, such as a Quadlet file.
+fn list_generated_services(sources: &[PathBuf]) -> BTreeSet<String> {
+    let is_generated_from_sources = |name: &String| {
+        let text = fs::read_to_string(Path::new(GENERATED_DIRECTORY).join(name));
+        let mut directives = list_directives(&text.unwrap_or_default()).into_iter();
+        directives.any(|found| found.name == "SourcePath" && sources.contains(&found.value.into()))
+    };
+
+    let entries = fs::read_dir(GENERATED_DIRECTORY)
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| name.ends_with(".service") && is_generated_from_sources(name))
+        .collect()
+}
+
+fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<String> {
+    let mut units = Vec::new();
+    for file in pruned {
+        let Some((directory, name)) = file.to_str().and_then(|path| path.rsplit_once('/')) else {
+            continue;
+        };
+
+        if directory == ANNOUNCER_DIRECTORY
+            && let Some(service) = name.strip_suffix(".conf")
+        {
+            units.push((0, format!("{ANNOUNCER}{service}.service")));
+        } else if UNIT_DIRECTORIES.contains(&directory)
+            && let Some((_, kind)) = name.rsplit_once('.')
+            && let Some(rank) = STOPPED_TYPES
+                .iter()
+                .chain(&SHARED_TYPES)
+                .position(|stopped| *stopped == kind)
+        {
+            // A file that only overrides a package's unit has not created that unit.
+            let mut places = UNIT_DIRECTORIES
+                .iter()
+                .map(|other| Path::new(other).join(name));
+            if !places.any(|place| !pruned.contains(&place) && exists(&place)) {
+                let rank = if name.starts_with(ANNOUNCER) {
+                    0
+                } else {
+                    rank + 1
+                };
+                units.push((rank, name.to_owned()));
+            }
+        }
+    }
+
+    units.sort();
+    units.into_iter().map(|(_, unit)| unit).collect()
+}
+
+/// Makes systemd forget the `pruned` unit files and drop-ins.
+pub(crate) async fn unload_pruned(pruned: &BTreeSet<PathBuf>) {
+    if pruned.iter().any(|file| needs_daemon_reload(file)) && has_systemd() {
+        // Ignore a failure, because the hook's command may have more privileges, as with `sudo`.
+        reload_daemon().await;
+    }
+}
+
+/// Returns the service that is no longer announced once `unit` has stopped.
+pub(crate) fn to_service(unit: &str) -> Option<&str> {
+    unit.trim_start_matches(ANNOUNCER).strip_suffix(".service")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_created_units_are_stopped_and_their_announcers_first() {
+        let pruned = [
+            "/etc/systemd/system/api.service",
+            "/etc/systemd/system/api.timer",
+            "/etc/etcd/announce.d/web.conf",
+            "/etc/systemd/system/etcd-announce@site.api.service",
+            "/etc/systemd/system/ssh.service",
+            "/etc/systemd/system/nginx.service.d/limits.conf",
+            "/etc/systemd/system/multi-user.target.wants/cron.service",
+            "/etc/systemd/system/srv.mount",
+            "/srv/examples/db.service",
+        ];
+        let exists = |path: &Path| path == Path::new("/usr/lib/systemd/system/ssh.service");
+
+        assert_eq!(
+            select_units(&pruned.map(PathBuf::from), exists),
+            [
+                "etcd-announce@site.api.service",
+                "etcd-announce@web.service",
+                "api.timer",
+                "api.service",
+                "srv.mount"
+            ]
+        );
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests of parsing hook definitions.
+
+mod file;
+mod site;

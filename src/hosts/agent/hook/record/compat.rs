@@ -1,0 +1,92 @@
+//! Converts from and to the state of releases 0.5.0 and 0.6.0, in which a site's announcer is one of
+//! the hook's files.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, announcer_unit};
+use oxetcd_hookfile::schema::announcer::HostLocation;
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::site::find_announcer;
+
+use super::state_file::RenderRecord;
+use crate::hook::output::directory::resolve;
+
+/// The directory of the adapted copy that release 0.6.0 makes. systemd prefers it to the unit itself.
+const COPY_DIRECTORY: &str = "/etc/systemd/system.control";
+
+/// Takes over the announcer that an older release has started, so that it needs no restart.
+pub(crate) fn adopt_announcer(record: &mut RenderRecord) {
+    let passed = record.parse_hook();
+    let Some(started) = &mut record.site.announcer else {
+        return;
+    };
+    let path = Path::new(UNIT_DIRECTORY).join(&started.name);
+    if started.host.is_none() {
+        started.host = read_location(&path);
+    }
+
+    let runs_written_file = record.files.remove(&path).as_ref() == Some(&started.digest);
+    if runs_written_file
+        && !record.is_command_pending
+        && let Some(passed) = passed
+        && let Some(announcer) = find_announcer(&passed)
+    {
+        started.digest = announcer.to_digest();
+    }
+}
+
+fn read_location(unit: &Path) -> Option<HostLocation> {
+    let text = fs::read_to_string(unit).ok()?;
+    let find = |start: &str| text.lines().find_map(|line| line.strip_prefix(start));
+
+    let key = find("Environment=ETCD_ANNOUNCE_KEY=")?;
+    Some(HostLocation {
+        name: key.rsplit('/').next()?.to_owned(),
+        address: find("Environment=ETCD_HOST_ADDRESS=")?.to_owned(),
+    })
+}
+
+/// Removes the adapted copy of `announcer`, and returns whether there was one.
+pub(crate) fn remove_copy(announcer: &str) -> bool {
+    fs::remove_file(Path::new(COPY_DIRECTORY).join(announcer)).is_ok()
+}
+
+/// Adds the announcer to the described `files` of an attempt, so that all releases compute the same digest.
+pub(super) fn add_announcer_item(files: &mut Vec<String>, hook: &Hook) {
+    if let Some(announcer) = find_announcer(hook) {
+        let path = announcer.to_path();
+        let item = format!("{} [420, 4294967295, 4294967295]", path.display());
+        files.insert(hook.templates.len().min(files.len()), item);
+    }
+}
+
+/// Lists the announcer in the `stored` form of `NAME.paths`. After a downgrade, the host would
+/// otherwise refuse to replace that unit, and never remove it. It ignores the entry of a missing unit.
+pub(super) fn add_announcer_path(stored: &mut Value, site: &str, service: &str) {
+    let path = format!("{UNIT_DIRECTORY}/{}", announcer_unit(site, service));
+    stored["paths"][&path] = json!({
+        "state": "named",
+        "resolved": resolve(Path::new(&path)),
+        "created": 0,
+        "named_at_ms": 0,
+        "is_directory": false,
+        "changes_kind": false,
+    });
+}
+
+/// Takes the announcer out of the `paths` that a service's `file` lists.
+pub(super) fn drop_announcer_path<T>(paths: &mut BTreeMap<PathBuf, T>, file: &Path) {
+    let start = format!("{UNIT_DIRECTORY}/etcd-announce@");
+    let end = format!(
+        ".{}.service",
+        file.file_stem().unwrap_or_default().display()
+    );
+    paths.retain(|path, _| {
+        let path = path.to_string_lossy();
+        !(path.starts_with(&start) && path.ends_with(&end))
+    });
+}

@@ -1,0 +1,49 @@
+//! Stores what a hook must remember across restarts, and compares it with the hook's present state.
+//!
+//! What was applied:
+//!
+//! - `state_file` says what a state hook last applied. `site` is its part for sites.
+//! - `origin` records which cluster the keys came from.
+//! - `registration` records which rollout the hook has joined.
+//! - `owned` records which paths the hook has created, and decides which to prune.
+//! - `inheritance` carries over the state of a renamed hook, and `compat` that of an older release.
+//!
+//! What a rollback restores:
+//!
+//! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
+//! - `lineage` chooses the version that a rollback restores.
+//! - `refusal` keeps the difference of a file that a site may not overwrite.
+//!
+//! What has changed since:
+//!
+//! - `drift` and `signature` detect edits by other programs, and `attributes` restores modes and owners.
+//! - `edits` has the digests that reveal edited settings, and `versions` compares a hook's definition
+//!   with the last one that passed.
+//! - `undo` recognizes a change that undoes another.
+//!
+//! Who may write:
+//!
+//! - `lock_file` keeps two processes from using one state file.
+//! - `claim` prevents two hooks from writing the same file, and `declared` knows whose file it is.
+
+pub(crate) mod attributes;
+pub(crate) mod backup;
+pub(crate) mod claim;
+pub(crate) mod compat;
+pub(crate) mod declared;
+pub(crate) mod drift;
+mod edits;
+pub(crate) mod good;
+pub(crate) mod inheritance;
+pub(crate) mod lineage;
+pub(crate) mod lock_file;
+pub(crate) mod origin;
+pub(crate) mod owned;
+pub(crate) mod refusal;
+pub(crate) mod registration;
+mod signature;
+pub(crate) mod site;
+pub(crate) mod state_file;
+pub(crate) mod unchecked;
+pub(crate) mod undo;
+mod versions;

@@ -1,0 +1,265 @@
+//! Handles edits to a hook whose definition is stored in a key.
+//!
+//! The hook reads its definition together with its other keys. It acts only while the stored
+//! definition matches the one that it is running.
+//!
+//! An edit can be faulty, so the host keeps the last working definition until the edit has
+//! succeeded there. Meanwhile, the host stays in the old definition's rollout, and a rollback runs
+//! the old commands.
+
+use std::sync::Arc;
+
+use oxetcd_base::access::site_layout::instances_prefix;
+use oxetcd_client::Client;
+use oxetcd_fleet::rollout::UntriedSteps;
+use oxetcd_fleet::rollout::order::HookOrder;
+use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::steps::{compare, compare_in_site, has_checks};
+use oxetcd_template::watched::coverage::Coverage;
+use oxetcd_template::watched::subject::Subject;
+use oxetcd_template::watched::tree::{Tree, clean};
+use oxetcd_template::watched::v3::Warnings;
+
+use super::state_file::RenderRecord;
+use crate::hook::keys::state::read_part;
+use crate::hook::plan::state::StatePlan;
+
+impl StatePlan {
+    /// Returns the keys to watch. If the hook is defined in a key, that key is included, unless
+    /// this host has lost read access to it.
+    pub(in crate::hook) fn watched_subjects(&self) -> Vec<Subject> {
+        let mut subjects = self.subjects();
+
+        if let Some(source) = &self.hook.source
+            && !self.hook.is_detached
+            && !subjects.iter().any(|subject| subject.has_key(&source.key))
+        {
+            subjects.push(Subject {
+                key: source.key.clone(),
+                ..self.subject
+            });
+        }
+        subjects
+    }
+
+    pub(crate) fn list_watched_keys(&self) -> Vec<String> {
+        let subjects = self.watched_subjects().into_iter();
+        subjects.map(|subject| subject.key).collect()
+    }
+
+    /// Returns whether the hook's definition in `tree` differs from the running version.
+    pub(crate) fn is_outdated_in(&self, tree: &Tree) -> bool {
+        !self.hook.is_detached && self.differs_from_key(tree)
+    }
+
+    /// Returns whether the key that defines this hook may have changed unnoticed. This can happen
+    /// only if the host has lost read access to the key, and has therefore stopped watching it.
+    pub(crate) async fn may_be_replaced(&self, client: &Client) -> bool {
+        let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
+            return false;
+        };
+
+        // Assume that the key has changed if this definition has not yet succeeded here. The
+        // definition could have failed on another host and been reverted, which this host cannot
+        // see without read access.
+        if self.is_untried(&RenderRecord::peek(&self.state)) {
+            return true;
+        }
+
+        // The host could have regained read access by now, so try to read the key and compare it
+        // with the running definition.
+        let subject = Subject {
+            api: source.api,
+            key: source.key.clone(),
+            recursive: false,
+        };
+        let tree = read_part(client, &subject, 0, None, &mut Warnings::default()).await;
+        tree.is_ok_and(|tree| tree.coverage == Coverage::Whole && self.differs_from_key(&tree))
+    }
+
+    fn differs_from_key(&self, tree: &Tree) -> bool {
+        self.hook.source.as_ref().is_some_and(|source| {
+            let value = tree.find(&clean(&source.key)).and_then(|node| node.bytes());
+            value != Some(source.text.as_bytes())
+        })
+    }
+
+    /// Returns the digest of the watched keys. Excludes the key that stores the hook's definition,
+    /// so that editing the definition does not by itself run the command.
+    pub(crate) fn digest_values(&self, tree: &Tree) -> String {
+        let count = self.subjects().len();
+        if tree.parts().len() <= count {
+            return tree.digest().to_owned();
+        }
+        Tree::join(tree.parts()[..count].to_vec())
+            .digest()
+            .to_owned()
+    }
+
+    /// Returns the hook version that last succeeded on this host, if it differs from the version in this plan.
+    pub(in crate::hook) fn read_previous_version(&self) -> Option<Hook> {
+        let present = self.hook.source.as_ref()?;
+        let passed = RenderRecord::peek(&self.state).hook?;
+
+        if passed == *present || passed.api != present.api {
+            return None;
+        }
+        passed.parse().ok()
+    }
+
+    /// Inherits `rollout` and `on-failure: rollback` from the hook's previous version. An edit that
+    /// removes those settings is thus still applied in turns, and rolled back if it fails.
+    pub(in crate::hook) fn succeed(&mut self, previous: Self) {
+        // A site's hook has other hosts than the hand-written one, so they share no rollout.
+        if let Some(limit) = previous.at_once
+            && previous.hook.site_name() == self.hook.site_name()
+        {
+            self.at_once = Some(
+                self.at_once
+                    .map_or(limit, |configured| configured.min(limit)),
+            );
+            // Stay in the existing rollout, even if the edit changes the watched key.
+            self.rollout_subject = previous.subject.clone();
+        }
+
+        self.rolls_back |= previous.rolls_back;
+        self.stops &= !previous.rolls_back;
+        self.previous = Some(Arc::new(previous));
+    }
+
+    /// Returns the settings of this version and the previous one that determine the order of hooks.
+    pub(crate) fn to_order(&self) -> HookOrder {
+        let previous = self.previous.iter();
+        HookOrder {
+            after: self.hook.after.clone(),
+            was_after: previous.flat_map(|plan| plan.hook.after.clone()).collect(),
+            prunes: self.hook.prunes,
+            backends: self.list_instance_prefixes(true),
+            ..HookOrder::default()
+        }
+    }
+
+    /// Returns the directories of the instances that this version lists, and perhaps the previous one.
+    pub(crate) fn list_instance_prefixes(&self, includes_previous: bool) -> Vec<String> {
+        let mut sites = Vec::from_iter(&self.hook.site);
+        if includes_previous && let Some(previous) = &self.previous {
+            sites.extend(&previous.hook.site);
+        }
+
+        let mut prefixes = Vec::new();
+        for site in sites {
+            prefixes.extend(
+                site.backends
+                    .iter()
+                    .map(|service| instances_prefix(&site.name, service)),
+            );
+        }
+        prefixes.sort();
+        prefixes.dedup();
+        prefixes
+    }
+
+    /// Returns whether a site takes over this hook's files, or returns them to a hand-written hook.
+    pub(crate) fn is_adopting(&self, record: &RenderRecord) -> bool {
+        let previous = self
+            .find_previous(record)
+            .and_then(|previous| previous.hook.site_name());
+        self.is_untried(record) && previous != self.hook.site_name()
+    }
+
+    /// Returns whether an edited hook must now restart to use its new rollout and rollback
+    /// settings. The hook inherits the old settings until the edit has succeeded on this host.
+    pub(crate) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
+        let has_inherited = self.at_once != self.hook.at_once
+            || self.rolls_back != self.hook.rolls_back
+            || self.rollout_subject != self.subject;
+        has_inherited && !self.is_untried(record)
+    }
+
+    /// Returns whether the hook is defined in a key, and its current definition has not yet succeeded on this host.
+    pub(crate) fn is_untried(&self, record: &RenderRecord) -> bool {
+        self.hook.source.is_some() && self.hook.source != record.hook
+    }
+
+    /// Returns the plan of the previous hook version, or `None` once the current version has succeeded on this host.
+    pub(crate) fn find_previous(&self, record: &RenderRecord) -> Option<&Self> {
+        if self.is_untried(record) {
+            self.previous.as_deref()
+        } else {
+            None
+        }
+    }
+
+    /// Returns the settings to use for a rollback. If the hook's definition was edited, the command
+    /// and `verify` come from the last definition that succeeded. The output paths always come from
+    /// the current definition.
+    pub(crate) fn for_rollback(&self, record: &RenderRecord) -> Arc<Self> {
+        let mut plan = self.clone();
+        if let Some(previous) = self.find_previous(record) {
+            plan.spec = Arc::clone(&previous.spec);
+            plan.verify.clone_from(&previous.verify);
+            plan.probe.clone_from(&previous.probe);
+            plan.hook = Arc::clone(&previous.hook);
+            plan.previous = None;
+        }
+
+        plan.set_limits(record.evidence.to_rollback_limits(plan.limits()));
+        Arc::new(plan)
+    }
+
+    /// Returns the settings for the turn of a change, if that turn keeps the earlier time limits.
+    /// An untried limit would otherwise fail a good change.
+    pub(crate) fn with_earlier_limits(&self, record: &RenderRecord) -> Option<Arc<Self>> {
+        // The change that edits the limits must meet them, because its undo also restores them.
+        let limits = self.limits();
+        let edits_limits = self
+            .find_previous(record)
+            .is_some_and(|previous| previous.limits() != limits);
+        if edits_limits || record.has_never_passed() || !record.evidence.defers_limits(limits) {
+            return None;
+        }
+
+        let mut plan = self.clone();
+        plan.set_limits(record.evidence.to_rollback_limits(limits));
+        Some(Arc::new(plan))
+    }
+
+    /// Returns which steps (checks or command) must run to test a new or edited hook definition,
+    /// even if the rendered files are already up to date.
+    pub(crate) fn find_untried_steps(&self, record: &RenderRecord) -> UntriedSteps {
+        // Only the command makes the service use what `prepare` has installed.
+        if self.must_prepare(record) {
+            return UntriedSteps::Command;
+        }
+
+        let steps = self.compare_with_passed(record);
+        if self.has_stale_announcer(record) {
+            return steps.max(UntriedSteps::Checks);
+        }
+        steps
+    }
+
+    fn compare_with_passed(&self, record: &RenderRecord) -> UntriedSteps {
+        if !self.is_untried(record) {
+            return UntriedSteps::None;
+        }
+
+        match record.hook.as_ref().map(|passed| passed.parse()) {
+            // A plan cannot know how long the steps took here, so a time limit restarts nothing.
+            Some(Ok(passed)) if passed.site.is_some() || self.is_service() => {
+                compare_in_site(&passed, &self.hook)
+            }
+            Some(Ok(passed)) => {
+                let limit_test = record.evidence.find_limit_test(&self.to_definition());
+                compare(&passed, &self.hook).max(limit_test)
+            }
+            Some(Err(_)) => UntriedSteps::Command,
+            // No definition of this hook has succeeded here yet, so force only its checks. Forcing
+            // its command could restart a service whose files are already up to date.
+            None if has_checks(&self.hook) || self.is_service() => UntriedSteps::Checks,
+            // The files may be left from an undone attempt whose announcement was refused.
+            None if !self.named_services().is_empty() => UntriedSteps::Checks,
+            None => UntriedSteps::None,
+        }
+    }
+}

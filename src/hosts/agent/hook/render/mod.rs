@@ -1,0 +1,17 @@
+//! Renders a hook's templates in memory, without changing any file.
+//!
+//! - `installed` reads and checks the templates on this host, for `oxetcd_hookfile::render`.
+//! - `prepare` renders all of them from one snapshot of the keys.
+//! - `latest` cancels a rendering when newer keys arrive.
+//! - `secrecy` keeps the text of secret templates out of messages.
+//! - `empty_source` waits while a template file is empty because it is being overwritten.
+//! - `balancer_inputs` keeps the inputs from which a balancer renders other instances.
+//! - `checkout` renders the hooks of a checkout, for `etcdctl render`.
+
+pub(crate) mod balancer_inputs;
+pub(crate) mod checkout;
+pub(crate) mod empty_source;
+pub(crate) mod installed;
+pub(crate) mod latest;
+pub(crate) mod prepare;
+pub(crate) mod secrecy;

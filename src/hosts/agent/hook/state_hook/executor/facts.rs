@@ -1,0 +1,51 @@
+//! Reads the deployer's settings and facts from the hook's plan and state file.
+
+use oxetcd_rollout::host::contact::ContactCheck;
+use oxetcd_rollout::host::deployer::{Deployer, HostFacts, Settings};
+
+use crate::hook::install::deploy::Applier;
+use crate::hook::render::prepare::Prepared;
+
+pub(super) fn start_deployer(applier: &Applier) -> Deployer {
+    let Applier { plan, record, .. } = applier;
+    // Only a turn keeps `before-start` from running on several hosts at once.
+    let must_migrate = record.has_never_passed() && plan.has_before_start();
+
+    let site = plan.hook.site.as_ref();
+    let settings = Settings {
+        options: plan.options(),
+        definition: plan.to_definition(),
+        is_from_key: plan.hook.source.is_some(),
+        withholds: plan.withholds(),
+        names_services: !plan.named_services().is_empty(),
+        healthy_for: plan.hook.healthy_for,
+        canary_healthy_for: site.and_then(|site| site.canary_healthy_for),
+        needs_first_turn: record.had_other_key
+            || plan.is_from_change
+            || plan.must_prepare(record)
+            || must_migrate,
+    };
+    let facts = HostFacts {
+        has_missing_file: plan.signature_of_files().contains(&None),
+        ..applier.to_recorded_facts()
+    };
+
+    let progress = record.progress.clone().unwrap_or_default();
+    let mut deployer = Deployer::new(settings, progress, record.evidence.clone(), &facts);
+    if record.is_command_pending && !record.site.contact.is_empty() {
+        let check = ContactCheck::new(&record.site.contact, plan.contact_timeout());
+        deployer.resume_contact_check(check);
+    }
+    deployer
+}
+
+/// Returns the index of the keys that the hook last applied, according to its state file.
+/// Returns 0 unless that index is known to be valid in the current cluster.
+pub(super) fn find_saved_index(applier: &Applier, prepared: &Prepared) -> u64 {
+    let record = &applier.record;
+    if record.has_other_history(&applier.client, prepared.index) {
+        0
+    } else {
+        record.index
+    }
+}

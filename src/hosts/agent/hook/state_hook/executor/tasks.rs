@@ -1,0 +1,175 @@
+//! Carries out the deployer's tasks between trials: requests, the test of `verify`, and repairs.
+
+use std::time::{Duration, Instant};
+
+use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
+use oxetcd_fleet::rollout::{Obstacle, Request, RolloutStep};
+use oxetcd_rollout::host::Status;
+use oxetcd_rollout::host::deployer::{RepairResult, VerifyResult};
+
+use super::Executor;
+use crate::hook::install::deploy::process::TurnProcess;
+use crate::hook::install::deploy::{Applier, ApplyError};
+use crate::hook::install::site::in_place;
+use crate::hook::process::command::Outcome;
+use crate::hook::process::shutdown::Stage;
+use crate::hook::record::drift::save_edits;
+use crate::hook::status;
+
+/// The pause before a new host gives up the last good values, if the halt blocks those too.
+const FALLBACK_PAUSE: Duration = Duration::from_secs(1);
+
+impl Executor {
+    pub(super) async fn take_step(&mut self, request: Request) {
+        let is_ask = matches!(request.step, RolloutStep::Ask { .. });
+        self.turn
+            .take_step(&self.applier, &mut self.deployer, request)
+            .await;
+
+        let status = self.deployer.machine().status();
+        if is_ask && matches!(status, Status::Waiting(Obstacle::Halted { .. })) {
+            Box::pin(self.fall_back()).await;
+        }
+    }
+
+    /// Falls back to the last key values that rolled out successfully. A new host does this while
+    /// the rollout of the current values is halted.
+    async fn fall_back(&mut self) {
+        self.turn.lacks_last_good = false;
+        if let Some(present) = self.turn.deferred.take() {
+            // An earlier call switched to the last good values, but the halt blocks those too.
+            // Switch back to the current values.
+            self.prepared = Some(present);
+            // Pause, so that the hook does not switch between the two versions in a busy loop.
+            tokio::time::sleep(FALLBACK_PAUSE).await;
+            return self.observe().await;
+        }
+
+        if self.claims.get().is_some()
+            && let Some(prepared) = self
+                .turn
+                .render_last_good(&self.applier, &self.deployer)
+                .await
+        {
+            self.turn.deferred = self.prepared.replace(prepared);
+            self.observe().await;
+        }
+    }
+
+    /// Tests an edited `verify` by running it once, and reports the result. Does not run the hook's
+    /// main command. The test keeps a mistake in `verify` from being blamed on the next key change.
+    pub(super) async fn try_edited_verify(&mut self) {
+        self.update(|status| status.running_since = Some(status::now()));
+        self.applier.refresh_context();
+        let outcome = run_verify(&self.applier, || self.has_newer_rendering()).await;
+        self.update(|status| status.running_since = None);
+
+        let result = match outcome {
+            Some(outcome) if outcome.is_success() => {
+                self.print("the edited verify has passed");
+                VerifyResult::Passed
+            }
+            Some(outcome) => VerifyResult::Failed(self.reject_verify(&outcome).await),
+            None => VerifyResult::Cancelled,
+        };
+        self.deployer.tested_verify(result, Instant::now());
+    }
+
+    /// Reports the failure of an edited `verify`, and returns the reason.
+    async fn reject_verify(&self, outcome: &Outcome) -> String {
+        let reason = format!("edited verify: {}", outcome.summary());
+        let cause = FailureCause::new(CauseKind::Other, TurnStep::Health);
+        let prepared = self.prepared.as_ref();
+        let output = self.applier.runner.output.take();
+        self.failures
+            .report(&self.applier, prepared, cause, reason.clone(), output)
+            .await;
+        self.update(|status| status.fail(reason.clone(), status::now()));
+
+        if self.deployer.find_verify_failure() != Some(&reason) {
+            self.print(&format!(
+                "the edited verify {outcome}; nothing was restarted; correct the hook file, or repair the service"
+            ));
+        }
+        reason
+    }
+
+    /// Writes missing or externally edited output files again, without running the hook's command.
+    pub(super) async fn restore_files(&mut self) {
+        let applier = &mut self.applier;
+        if applier.plan.is_service() {
+            applier.warn_on_error(applier.on_disk(save_edits).await);
+        }
+
+        let result = applier.restore().await;
+        self.end_repair(result.map(|()| true));
+    }
+
+    pub(super) async fn rewrite_files(&mut self) {
+        let result = match self.prepared.clone() {
+            Some(prepared) => self.applier.rewrite(prepared).await,
+            None => Ok(false),
+        };
+        self.end_repair(result);
+    }
+
+    pub(super) async fn repair_in_place(&mut self, may_reload: bool) {
+        self.applier.refresh_context();
+        let result = match Box::pin(self.restore_and_reload(may_reload)).await {
+            Ok(()) if in_place::stays_down(&mut self.applier).await => RepairResult::Down,
+            Ok(()) => RepairResult::Repaired,
+            Err(error) => RepairResult::Failed(self.fail(&error)),
+        };
+
+        self.deployer.repaired(result, Instant::now());
+        self.observe().await;
+    }
+
+    async fn restore_and_reload(&mut self, may_reload: bool) -> Result<(), ApplyError> {
+        let prepared = self.prepared.clone().expect("drift has rendered files");
+        let paths = in_place::restore_paths(&self.applier, prepared).await?;
+        self.note_drift().await;
+
+        let mut loaded = in_place::load_system_files(&self.applier, &paths).await;
+        if may_reload {
+            loaded = loaded.and(in_place::reload_units(&self.applier, &paths).await);
+        }
+
+        // Only warn, because the files are restored, and `status` asks for a restart anyway.
+        if let Err(error) = loaded {
+            self.print(&format!(
+                "warning: cannot load the restored files: {}",
+                error.summary()
+            ));
+        }
+        Ok(())
+    }
+
+    fn end_repair(&mut self, is_written: Result<bool, ApplyError>) {
+        if let Err(error) = &is_written {
+            self.print(&format!("warning: {error}"));
+        }
+        self.deployer.restored(is_written.unwrap_or(false));
+    }
+}
+
+/// Runs `verify` once. Returns `None` if the run is cancelled, which happens when the hook
+/// stops or its rendered files change.
+async fn run_verify(applier: &Applier, has_newer_rendering: impl Fn() -> bool) -> Option<Outcome> {
+    let verify = applier.plan.verify.as_ref()?;
+    let mut process = TurnProcess::start_verify(applier, verify);
+
+    loop {
+        if let Some(outcome) = process.wait(Stage::Running).await {
+            return Some(outcome);
+        }
+        if let Some(limit) = verify.timeout {
+            process.enforce(limit);
+        }
+
+        if applier.is_stopping() || has_newer_rendering() {
+            process.terminate().await;
+            return None;
+        }
+    }
+}

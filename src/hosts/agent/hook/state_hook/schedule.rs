@@ -1,0 +1,187 @@
+//! Schedules the debouncing and retries of a state hook. This module does no I/O, and takes the
+//! time as a parameter.
+//!
+//! An event only marks the hook as changed. The hook acts once nothing has changed for `wait.min`,
+//! or after `wait.max` at the latest. A failed rendering is retried with exponential backoff, until
+//! it succeeds or a new change arrives.
+
+use std::time::{Duration, Instant};
+
+use oxetcd_base::util::backoff::Backoff;
+use oxetcd_hookfile::schema::wait::Wait;
+
+/// The delay before the first retry. It doubles with each further retry.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+
+/// The debounce state of pending changes: when the first one arrived, and when to apply them.
+#[derive(Clone, Copy, Debug)]
+struct Changed {
+    first: Instant,
+    due: Instant,
+}
+
+#[derive(Clone, Debug)]
+struct Failed {
+    /// The digest of the rendering error. A different error resets `tries`, and so the retry delay.
+    digest: String,
+    tries: u32,
+    retry_at: Instant,
+}
+
+/// The debounce and retry state that decides when a hook renders next.
+#[derive(Clone, Debug)]
+pub(super) struct Schedule {
+    wait: Wait,
+    changed: Option<Changed>,
+    failed: Option<Failed>,
+}
+
+impl Schedule {
+    pub(crate) fn new(wait: Wait) -> Self {
+        Self {
+            wait,
+            changed: None,
+            failed: None,
+        }
+    }
+
+    /// Records a change of the keys or files, and schedules a rendering after the debounce delay.
+    pub(super) fn mark_changed(&mut self, now: Instant) {
+        let first = self.changed.map_or(now, |changed| changed.first);
+        let due = (now + self.wait.min).min(first + self.wait.max);
+        self.changed = Some(Changed { first, due });
+    }
+
+    /// Schedules an immediate attempt to render the files. Used when the hook may have missed key
+    /// changes.
+    pub(super) fn mark_unknown(&mut self, now: Instant) {
+        self.changed = Some(Changed {
+            first: now,
+            due: now,
+        });
+    }
+
+    /// Schedules an immediate attempt when the cluster asks the hook to reread its keys. Does
+    /// nothing if a change is already being debounced.
+    pub(super) fn mark_probed(&mut self, now: Instant) {
+        if self.changed.is_none() {
+            self.mark_unknown(now);
+        }
+    }
+
+    /// Returns the time of the next attempt; none if there is nothing to do.
+    pub(crate) fn due_at(&self) -> Option<Instant> {
+        let changed = self.changed.map(|changed| changed.due);
+        let retry = self.failed.as_ref().map(|failed| failed.retry_at);
+        changed.into_iter().chain(retry).min()
+    }
+
+    /// Returns whether the hook is due to render. If so, also resets the debounce state.
+    pub(crate) fn begin(&mut self, now: Instant) -> bool {
+        let is_due = self.due_at().is_some_and(|due| due <= now);
+        if is_due {
+            self.changed = None;
+        }
+        is_due
+    }
+
+    /// Records a successful attempt, which cancels any pending retry.
+    pub(crate) fn succeed(&mut self) {
+        self.failed = None;
+    }
+
+    /// Records that rendering failed. `digest` identifies the error. Returns the number of
+    /// consecutive failures with that error, and the delay before the retry.
+    pub(crate) fn fail(&mut self, digest: &str, now: Instant) -> (u32, Duration) {
+        let before = self.failed.take().filter(|failed| failed.digest == digest);
+        let tries = before.map_or(0, |failed| failed.tries).saturating_add(1);
+        let delay = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX).delay_after(tries - 1);
+        self.failed = Some(Failed {
+            digest: digest.to_owned(),
+            tries,
+            retry_at: now + delay,
+        });
+        (tries, delay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn schedule() -> (Schedule, Instant) {
+        let wait = Wait {
+            min: 2 * SECOND,
+            max: 7 * SECOND,
+        };
+        (Schedule::new(wait), Instant::now())
+    }
+
+    #[test]
+    fn a_burst_is_one_action_after_the_quiet_period() {
+        let (mut schedule, begin) = schedule();
+        assert_eq!(schedule.due_at(), None);
+        for index in 0..1000 {
+            schedule.mark_changed(begin + Duration::from_millis(index));
+        }
+        let last = begin + Duration::from_millis(999);
+        assert!(!schedule.begin(last + SECOND));
+        assert_eq!(schedule.due_at(), Some(last + 2 * SECOND));
+        assert!(schedule.begin(last + 2 * SECOND));
+        assert_eq!(schedule.due_at(), None);
+    }
+
+    #[test]
+    fn constant_changes_wait_no_longer_than_the_maximum() {
+        let (mut schedule, begin) = schedule();
+        let mut now = begin;
+        while !schedule.begin(now) {
+            schedule.mark_changed(now);
+            now += SECOND;
+        }
+        assert_eq!(now, begin + 7 * SECOND);
+    }
+
+    #[test]
+    fn a_failure_is_retried_with_growing_delays_until_it_succeeds() {
+        let (mut schedule, mut now) = schedule();
+        schedule.mark_unknown(now);
+        for (tries, delay) in [
+            (1, 1),
+            (2, 2),
+            (3, 4),
+            (4, 8),
+            (5, 16),
+            (6, 32),
+            (7, 60),
+            (8, 60),
+        ] {
+            assert!(schedule.begin(now));
+            assert_eq!(schedule.fail("a", now), (tries, delay * SECOND));
+            assert!(!schedule.begin(now + delay * SECOND - Duration::from_millis(1)));
+            now += delay * SECOND;
+        }
+        assert!(schedule.begin(now));
+        schedule.succeed();
+        assert_eq!(schedule.due_at(), None);
+    }
+
+    #[test]
+    fn a_change_ends_the_delay_only_if_there_is_something_else_to_do() {
+        let (mut schedule, begin) = schedule();
+        schedule.mark_unknown(begin);
+        assert!(schedule.begin(begin));
+        for _ in 0..6 {
+            schedule.fail("a", begin);
+        }
+        schedule.mark_changed(begin + SECOND);
+        let due = begin + 3 * SECOND;
+        assert!(schedule.begin(due));
+        assert_eq!(schedule.due_at(), Some(begin + 32 * SECOND));
+        assert_eq!(schedule.fail("b", due), (1, SECOND));
+    }
+}

@@ -1,0 +1,102 @@
+//! Warnings about a state hook whose file is valid, but which will probably not do what its author meant.
+
+use std::os::unix::fs::MetadataExt;
+
+use crate::hook::output::link;
+use crate::hook::output::{self, NEW};
+use crate::hook::plan::state::{BALANCER_WARNING, FilePlan, StatePlan};
+use crate::hook::record::state_file::RenderRecord;
+
+impl StatePlan {
+    /// Returns the warnings for `hook check`, and for the log when the hook starts.
+    pub fn warnings(&self) -> Vec<String> {
+        let useless = self
+            .hook
+            .turn
+            .list_warnings(self.at_once.is_some(), self.verify.is_some());
+        let mut warnings: Vec<String> = useless.into_iter().map(String::from).collect();
+
+        if self.at_once.is_some() && self.follows_services() {
+            warnings.push(BALANCER_WARNING.to_owned());
+        }
+        if let Some(Err(missing)) = self.hook_check().map(|check| check.check())
+            && !self.awaits_prepare()
+        {
+            warnings.push(missing.to_string());
+        }
+
+        for file in self.files.iter().filter(|file| file.is_file()) {
+            warnings.extend(self.warn_of_paths(file));
+            warnings.extend(warn_of_missing_placeholder(file));
+        }
+        warnings.extend(self.suggest_hook_check());
+        warnings
+    }
+
+    /// Returns whether `prepare` or a package may still create missing programs and directories.
+    fn awaits_prepare(&self) -> bool {
+        let record = RenderRecord::peek(&self.state);
+        let may_install = !self.hook.packages().is_empty() && self.is_untried(&record);
+        may_install || self.hook.prepare.is_some() && self.must_prepare(&record)
+    }
+
+    fn warn_of_paths(&self, file: &FilePlan) -> Vec<String> {
+        let dest = file.dest.display();
+        let mut warnings = Vec::from_iter(link::warn(&file.dest, file.mode));
+
+        for place in file.list_places() {
+            let is_created = file.creates_dirs || self.owns_directory_of(&place);
+            let is_missing = place.parent().is_some_and(|directory| !directory.is_dir());
+            if is_missing && !is_created && !self.awaits_prepare() {
+                warnings.push(output::missing_directory(&place).to_string());
+            }
+        }
+
+        let is_private = file
+            .dest
+            .metadata()
+            .is_ok_and(|found| found.mode() & 0o004 == 0);
+        // A site knows which of its files use a secret, and makes those private.
+        let may_have_secret = !self.more_keys.is_empty() && !self.is_service();
+        if may_have_secret && file.mode.is_none() && !is_private {
+            warnings.push(format!(
+                "all users can read {dest}, which combines several keys; set `mode`, such as \"0640\" if it has a password"
+            ));
+        }
+
+        if let Some(source) = file.template_path()
+            && source.metadata().is_ok_and(|found| found.len() == 0)
+        {
+            warnings.push(format!(
+                "the template {} is empty, so {dest} will be empty too; if that is intended, use `inline: \"\"`",
+                source.display()
+            ));
+        }
+        warnings
+    }
+
+    fn suggest_hook_check(&self) -> Option<String> {
+        if self.files.len() < 2 || self.hook.files.check.is_some() {
+            return None;
+        }
+
+        let checked = self.files.iter().find(|file| file.check.is_some())?;
+        Some(format!(
+            "the check of {} cannot see the hook's other new files, and does not run when only they change; if the files depend on \
+             each other, add a hook-level `check` beside `command`, which runs with all new files in place",
+            checked.dest.display()
+        ))
+    }
+}
+
+fn warn_of_missing_placeholder(file: &FilePlan) -> Option<String> {
+    if file.check.as_ref()?.command(NEW).concat().contains(NEW) {
+        return None;
+    }
+
+    Some(format!(
+        "the check of {} has no {{{{path}}}}, so it probably tests the old file and not the new one; add {{{{path}}}}, or make it \
+         a hook-level `check` beside `command`, which runs with the new file in place",
+        file.dest.display()
+    ))
+}

@@ -61,7 +61,7 @@ pub(crate) fn check_depth(depth: usize) -> Result<(), Error> {
 }
 
 /// Returns the first line break or control character, other than a tab.
-pub fn find_control(text: &str) -> Option<char> {
+pub(crate) fn find_control(text: &str) -> Option<char> {
     text.chars().find(|letter| {
         letter.is_control() && *letter != '\t' || matches!(letter, '\u{2028}' | '\u{2029}')
     })

@@ -22,7 +22,6 @@
 //! This module never prints directly. Log messages go through a `PrintLine` that the caller
 //! provides.
 
-pub mod confd;
 mod event_hook;
 mod install;
 mod keys;

@@ -68,7 +68,7 @@ pub(super) fn print(values: &[Value]) -> Result<String, Error> {
 }
 
 /// A parsed `printf` format: literal segments, each with the verb (such as `%s`) that follows it.
-pub struct Format<'f>(Vec<(&'f str, Option<Verb<'f>>)>);
+pub(crate) struct Format<'f>(Vec<(&'f str, Option<Verb<'f>>)>);
 
 struct Verb<'f> {
     flags: &'f str,
@@ -80,7 +80,7 @@ struct Verb<'f> {
 
 impl<'f> Format<'f> {
     /// Parses a Go `printf` format string, and checks that it is valid for `count` arguments.
-    pub fn parse(mut rest: &'f str, count: usize) -> Result<Self, &'static str> {
+    pub(crate) fn parse(mut rest: &'f str, count: usize) -> Result<Self, &'static str> {
         const COUNT: &str = "the format is for another number of arguments";
         const VERBS: &str = "a format may have the verbs v, s, q, t, d, b, o, x, X and f, with the flags -, + and 0";
 

@@ -1,9 +1,11 @@
-//! Implements confd's functions, which a template calls after its conversion from Go's syntax.
+//! Converts confd's templates from Go's syntax, and implements the functions that they then call.
 //!
+//! - `conversion` translates a template to Jinja.
 //! - `view` has the functions that read keys, and `library` has the others.
 //! - `format` and `value` follow Go's rules for printing and for types.
 
-pub mod format;
+pub mod conversion;
+mod format;
 mod library;
 mod value;
 mod view;

@@ -7,11 +7,12 @@ use std::path::{self, Path, PathBuf};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-use oxetcd_agent::hook::confd::{Remark, Resource, Settings};
 use oxetcd_base::api::Api;
 use oxetcd_base::util::user_file;
 use oxetcd_system::host::stderr;
+use oxetcd_template::confd::conversion::Remark;
 
+use super::formats::{Resource, Settings};
 use super::print_remark;
 use crate::hook::read_api;
 use crate::{Exit, args};

@@ -7,13 +7,14 @@ use std::path::{self, Path, PathBuf};
 use clap::ArgMatches;
 use serde_json::json;
 
-use oxetcd_agent::hook::confd::{Connection, Remark};
 use oxetcd_client::LocalDaemon;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_system::host::atomic_file::{self, Attributes};
 use oxetcd_system::host::stderr;
+use oxetcd_template::confd::conversion::Remark;
 
 use super::confd::{Confd, list_resources, to_parent};
+use super::formats::Connection;
 use crate::hook::{create_directory, host_hooks};
 use crate::{Exit, GlobalOptions};
 

@@ -1,16 +1,17 @@
 //! `etcdctl hook convert`: converts a template resource of confd, or its whole installation, to hooks.
 //!
-//! `confd` reads confd's files, and `installation` writes ours.
+//! `confd` reads confd's files, `formats` converts them, and `installation` writes ours.
 
 mod confd;
+mod formats;
 mod installation;
 
 use std::path::Path;
 
 use clap::{ArgMatches, Command};
 
-use oxetcd_agent::hook::confd::Remark;
 use oxetcd_system::host::stderr;
+use oxetcd_template::confd::conversion::Remark;
 
 use super::api_option;
 use crate::terminal::output;

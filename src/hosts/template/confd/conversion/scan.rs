@@ -4,7 +4,7 @@
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 /// A token of a Go template: literal text, trimmed white space, or a `{{ ... }}` action.
-pub(super) enum Piece<'t> {
+pub enum Piece<'t> {
     Text(&'t str),
     /// White space that is removed by an adjacent `{{-` or `-}}`.
     Trimmed(&'t str),
@@ -14,7 +14,7 @@ pub(super) enum Piece<'t> {
 
 /// Splits a Go template into literal text and `{{ ... }}` actions. An unterminated action gets the
 /// invalid content `{{`, so that the parser rejects it later.
-pub(super) fn scan(mut rest: &str) -> Vec<Piece<'_>> {
+pub fn scan(mut rest: &str) -> Vec<Piece<'_>> {
     let mut pieces = Vec::new();
     let mut line = 1;
     while let Some((text, after)) = rest.split_once("{{") {

@@ -1,6 +1,6 @@
 //! Builds the Jinja source of a converted template.
 
-use oxetcd_template::text::find_control;
+use crate::text::find_control;
 
 /// An output buffer for the text and Jinja tags of a converted Go template.
 ///
@@ -70,7 +70,7 @@ impl Writer {
 
 /// Quotes `text` as a Jinja string literal. Appends `| safe` if the text has control characters,
 /// because the template engine prints those only in a string that is marked as safe.
-pub(super) fn quote(text: &str) -> String {
+pub fn quote(text: &str) -> String {
     let escapes = [
         ('\\', r"\\"),
         ('\'', r"\'"),

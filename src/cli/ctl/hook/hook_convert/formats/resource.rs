@@ -11,20 +11,18 @@ use oxetcd_base::yaml::scalar::parse_integer;
 use oxetcd_hookfile::render::check_syntax;
 use oxetcd_hookfile::schema::field::KEYS_MAX;
 use oxetcd_hookfile::schema::file::parse;
+use oxetcd_template::confd::conversion::{Piece, REMARKS_MAX, Remark, quote, scan, translate};
 use oxetcd_template::quote::escape_for_yaml;
 use oxetcd_template::watched::tree::{Tree, clean, is_within};
 
-use super::scan::{Piece, scan};
-use super::template::translate;
-use super::writer::quote;
-use super::{REMARKS_MAX, Remark, parse_table, to_lowercase};
+use super::{parse_table, to_lowercase};
 
 /// The `[template]` table of a confd resource. Empty strings and negative IDs mean "not set".
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Resource {
+pub(crate) struct Resource {
     /// The path of the template, relative to confd's templates directory.
-    pub src: String,
+    pub(crate) src: String,
     dest: String,
     keys: Vec<String>,
     prefix: String,
@@ -39,12 +37,12 @@ pub struct Resource {
 
 #[derive(Debug, thiserror::Error)]
 #[error("not a template resource of confd: {0}")]
-pub struct ResourceError(String);
+pub(crate) struct ResourceError(String);
 
 impl Resource {
     /// Parses a confd template resource from TOML. A non-empty `prefix`, which is confd's global
     /// key prefix, overrides the resource's own prefix.
-    pub fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
+    pub(crate) fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
         let mut file = parse_table(text).map_err(|error| ResourceError(error.to_string()))?;
         let Some(Value::Table(table)) = file.remove("template") else {
             return Err(ResourceError(String::from("it has no table [template]")));
@@ -66,19 +64,19 @@ impl Resource {
     }
 
     /// Returns whether a TOML text has the table of a resource.
-    pub fn is_in(text: &str) -> bool {
+    pub(crate) fn is_in(text: &str) -> bool {
         parse_table(text).is_ok_and(|file| file.contains_key("template"))
     }
 
     /// Removes `check_cmd` and `reload_cmd`, as confd's `sync-only` does.
-    pub fn remove_commands(&mut self) {
+    pub(crate) fn remove_commands(&mut self) {
         self.check_cmd.clear();
         self.reload_cmd.clear();
     }
 
     /// Generates a hook file whose inline template is the Go template `text`, translated to Jinja.
     /// Also returns remarks for the user about the conversion.
-    pub fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
+    pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
         let (mut template, mut remarks) = translate(text, &self.header());
         let mut errors = Vec::new();
         if remarks.is_empty() {
@@ -217,7 +215,7 @@ impl Resource {
     }
 
     /// Returns whether the resource's keys form several disjoint subtrees.
-    pub fn has_separate_keys(&self) -> bool {
+    pub(crate) fn has_separate_keys(&self) -> bool {
         keep_outermost(self.full_keys()).len() > 1
     }
 

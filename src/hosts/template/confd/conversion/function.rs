@@ -1,6 +1,6 @@
 //! Translates the function calls of a Go template to Jinja. Most become method calls on the `confd` object.
 
-use oxetcd_template::confd::format::Format;
+use crate::confd::format::Format;
 
 use super::expression::Expression;
 use Kind::{Other, Pair, Pairs, SortedPairs, Text, Texts};

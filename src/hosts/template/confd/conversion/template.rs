@@ -74,7 +74,7 @@ struct Translation {
 
 /// Translates a Go template to Jinja, and inserts the Jinja statement `header` before the
 /// template's body.
-pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
+pub fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
     let pieces = scan(text);
     let mut this = Translation::default();
     this.names

@@ -4,18 +4,19 @@ use toml::{Table, Value};
 
 use oxetcd_base::api::Api;
 use oxetcd_base::util::user_file::excerpt;
+use oxetcd_template::confd::conversion::{REMARKS_MAX, Remark};
 
-use super::{REMARKS_MAX, Remark, parse_table};
+use super::parse_table;
 
 /// The settings of `confd.toml` that hooks need, with the defaults of confd. Empty strings mean "not set".
 #[derive(Default)]
-pub struct Settings {
+pub(crate) struct Settings {
     /// The directory that has `conf.d` and `templates`.
-    pub confdir: String,
-    pub prefix: String,
+    pub(crate) confdir: String,
+    pub(crate) prefix: String,
     /// Whether confd runs neither `check_cmd` nor `reload_cmd`.
-    pub is_sync_only: bool,
-    pub connection: Connection,
+    pub(crate) is_sync_only: bool,
+    pub(crate) connection: Connection,
     backend: String,
     is_noop: bool,
     is_watching: bool,
@@ -27,19 +28,19 @@ pub struct Settings {
 
 /// How confd reaches etcd.
 #[derive(Clone, Default)]
-pub struct Connection {
+pub(crate) struct Connection {
     nodes: Vec<String>,
-    pub ca_file: String,
-    pub cert_file: String,
-    pub key_file: String,
+    pub(crate) ca_file: String,
+    pub(crate) cert_file: String,
+    pub(crate) key_file: String,
     username: String,
-    pub password: String,
+    pub(crate) password: String,
 }
 
 /// An invalid `confd.toml`. The message quotes no value, because that may be a password.
 #[derive(Debug, thiserror::Error)]
 #[error("not a configuration of confd: {0}")]
-pub struct SettingsError(String);
+pub(crate) struct SettingsError(String);
 
 impl Settings {
     /// Parses the text of `confd.toml`.
@@ -47,7 +48,7 @@ impl Settings {
     /// # Errors
     ///
     /// The text is not TOML, or a setting has the wrong type.
-    pub fn parse(text: &str) -> Result<Self, SettingsError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, SettingsError> {
         let table = parse_table(text).map_err(|error| SettingsError(error.to_string()))?;
         let mut table = Remaining(table);
 
@@ -79,7 +80,7 @@ impl Settings {
     }
 
     /// Returns the keyspace that confd 0.16.0 reads, or `None` if its backend is not etcd.
-    pub fn api(&self) -> Option<Api> {
+    pub(crate) fn api(&self) -> Option<Api> {
         match self.backend.as_str() {
             "" | "etcd" => Some(Api::V2),
             "etcdv3" => Some(Api::V3),
@@ -88,7 +89,7 @@ impl Settings {
     }
 
     /// Returns what every converted hook does differently from confd.
-    pub fn list_differences(&self, is_api_given: bool) -> Vec<Remark> {
+    pub(crate) fn list_differences(&self, is_api_given: bool) -> Vec<Remark> {
         let mut remarks = Vec::new();
         match self.api() {
             None if !is_api_given => remarks.push(Remark::error(format!(
@@ -115,7 +116,7 @@ impl Settings {
     }
 
     /// Returns remarks about the settings that a converted installation lacks, apart from those of the connection.
-    pub fn list_omissions(&self) -> Vec<Remark> {
+    pub(crate) fn list_omissions(&self) -> Vec<Remark> {
         let describe = |name: &String| format!("`{}` has no counterpart; left out", excerpt(name));
         let mut remarks = Vec::from_iter(self.left_out.iter().map(describe).map(Remark::note));
 
@@ -129,7 +130,7 @@ impl Settings {
 
     /// Returns the connection that confd makes, or `None` if the defaults of hooks do as well. Adds a remark about each
     /// setting that the result lacks.
-    pub fn to_connection(&self, api: Api, remarks: &mut Vec<Remark>) -> Option<Connection> {
+    pub(crate) fn to_connection(&self, api: Api, remarks: &mut Vec<Remark>) -> Option<Connection> {
         let mut connection = self.connection.clone();
         if self.api().is_none() {
             remarks.push(Remark::note(
@@ -162,12 +163,12 @@ impl Settings {
     }
 
     /// Returns whether the file has a setting that a resource lacks.
-    pub fn has_any(&self) -> bool {
+    pub(crate) fn has_any(&self) -> bool {
         !self.backend.is_empty() || !self.confdir.is_empty() || self.has_connection()
     }
 
     /// Returns whether the file has any setting about the connection.
-    pub fn has_connection(&self) -> bool {
+    pub(crate) fn has_connection(&self) -> bool {
         let connection = &self.connection;
         self.has_srv
             || !connection.nodes.is_empty()
@@ -178,7 +179,7 @@ impl Settings {
 
 impl Connection {
     /// Generates `client.conf`. The caller writes the password, if there is one, to `password_file`.
-    pub fn to_client_config(&self, password_file: &str) -> String {
+    pub(crate) fn to_client_config(&self, password_file: &str) -> String {
         let urls = Vec::from_iter(self.nodes.iter().map(|node| self.to_url(node)));
         let mut text = format!(
             "# Converted from confd.\npeers = {}\n# Like confd, use only these addresses.\nno_sync = true\n",

@@ -22,3 +22,6 @@ pub mod site;
 pub mod steps;
 pub mod units;
 pub mod wanted;
+
+#[cfg(test)]
+mod tests;

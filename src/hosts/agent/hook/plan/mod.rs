@@ -10,8 +10,6 @@ mod owners;
 mod resolver;
 mod secrecy_cache;
 pub(crate) mod state;
-#[cfg(test)]
-mod tests;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

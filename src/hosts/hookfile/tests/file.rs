@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use oxetcd_hookfile::schema::advice::list_advice;
-use oxetcd_hookfile::schema::file::parse;
-use oxetcd_hookfile::units::list_named_units;
+use crate::schema::advice::list_advice;
+use crate::schema::file::parse;
+use crate::units::list_named_units;
 
 /// The problems of a text, one line each.
 fn problems(text: &str) -> Vec<String> {
@@ -131,7 +131,7 @@ fn a_rollback_needs_files_and_something_that_can_fail() {
 fn a_hold_needs_verify() {
     let text = |rest: &str| format!("key: /a\ncommand: x\nonce: true\nhealthy-for: {rest}\n");
     for (rest, seconds) in [("0", 0), ("2m\nverify: x", 120)] {
-        let hold = oxetcd_hookfile::schema::file::parse(&text(rest))
+        let hold = crate::schema::file::parse(&text(rest))
             .expect("valid")
             .healthy_for;
         assert_eq!(hold.map(|hold| hold.as_secs()), Some(seconds));

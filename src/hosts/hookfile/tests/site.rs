@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::api::Api;
-use oxetcd_hookfile::schema::file::{Hook, KeySource, parse};
-use oxetcd_hookfile::schema::key_hook::parse_key_hook;
-use oxetcd_hookfile::steps::predict_steps;
+
+use crate::schema::file::{Hook, KeySource, parse};
+use crate::schema::key_hook::parse_key_hook;
+use crate::steps::predict_steps;
 
 const SHOP: &str = r#"
 key: /sites/p/services/shop

@@ -42,6 +42,21 @@ const PARENTS_OF_ROOMS: &[&str] = &[
     "src/hosts/agent/",
 ];
 
+/// The folders of the agent's hooks, along the way of a change. Each may use only those after it.
+const HOOK_FOLDERS: &[&str] = &[
+    "service",
+    "state_hook",
+    "event_hook",
+    "install",
+    "render",
+    "keys",
+    "record",
+    "plan",
+    "output",
+    "process",
+    "status",
+];
+
 /// The files at which the messages and the state of older releases arrive or leave. Only they may call a converter in `compat`.
 const BOUNDARIES: &[&str] = &[
     "src/hosts/agent/announce/check.rs",
@@ -78,6 +93,13 @@ fn the_module_graph_has_no_circle() {
     }
     complaints.extend(circles(&files));
     report(&complaints);
+}
+
+#[test]
+fn each_folder_of_the_hooks_uses_only_those_after_it() {
+    let agent = "src/hosts/agent/";
+    let files = Modules::read(agent, &sources(agent)).arrows();
+    report(&check_order(&files, "src/hosts/agent/hook/", HOOK_FOLDERS));
 }
 
 #[test]
@@ -250,6 +272,41 @@ fn rooms(files: &Arrows, parent: &str) -> Arrows {
         }
     }
     rooms
+}
+
+/// Returns a complaint for each arrow that runs against `order`, which lists the folders below `parent`
+/// from the top down. A folder that `order` lacks, or a file beside the folders, is a complaint too.
+fn check_order(files: &Arrows, parent: &str, order: &[&str]) -> Vec<String> {
+    let find_position = |file: &str| {
+        let (folder, _) = file.strip_prefix(parent)?.split_once('/')?;
+        order.iter().position(|listed| *listed == folder)
+    };
+
+    let mut complaints = Vec::new();
+    let mut missing = BTreeSet::from_iter(order.iter().copied());
+    for (from, targets) in files {
+        if !from.starts_with(parent) || *from == format!("{parent}mod.rs") {
+            continue;
+        }
+        let Some(position) = find_position(from) else {
+            complaints.push(format!("{from}: move it into one of {order:?}"));
+            continue;
+        };
+        missing.remove(order[position]);
+
+        for (to, name) in targets {
+            if find_position(to).is_some_and(|target| target < position) {
+                complaints.push(format!(
+                    "{from}: {name} is in an earlier folder; move the item down, or its user up"
+                ));
+            }
+        }
+    }
+
+    for folder in missing {
+        complaints.push(format!("{parent}{folder} was not found"));
+    }
+    complaints
 }
 
 /// Each set of nodes that can all reach each other, as a sentence.
@@ -496,6 +553,34 @@ mod can_fail {
             ("src/a/one.rs", "use super::A;\nimpl A {}\nfn g() {}"),
         ]);
         assert!(split.is_empty(), "{split:?}");
+    }
+
+    #[test]
+    fn an_import_against_the_order_of_folders_is_found() {
+        let sources = [
+            (
+                "src/a/mod.rs",
+                "mod high;\nmod low;\npub use high::one::One;",
+            ),
+            ("src/a/high/mod.rs", "use super::low::Low;\npub mod one;"),
+            ("src/a/high/one.rs", "pub struct One;"),
+            ("src/a/low/mod.rs", "use crate::a::One;\npub struct Low;"),
+            ("src/a/loose.rs", "struct Loose;"),
+        ]
+        .map(|(path, text)| Source {
+            path: path.to_owned(),
+            text: text.to_owned(),
+        });
+        let files = Modules::read("src/", &sources).arrows();
+
+        assert_eq!(
+            check_order(&files, "src/a/", &["high", "low", "gone"]),
+            [
+                r#"src/a/loose.rs: move it into one of ["high", "low", "gone"]"#,
+                "src/a/low/mod.rs: a::One is in an earlier folder; move the item down, or its user up",
+                "src/a/gone was not found",
+            ]
+        );
     }
 
     #[test]

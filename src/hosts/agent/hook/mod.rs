@@ -36,15 +36,14 @@ pub mod status;
 
 pub use super::inherit::{DEFAULT_API, export_variables, use_own_api};
 
-pub use event_hook::queue::Rules;
+pub use event_hook::listing::list_changes;
 pub use event_hook::run::RunError;
 pub use install::units::warn_of_units;
 pub use keys::elsewhere::{find_if_empty, find_unwatched, has_keys};
-pub use keys::listing::list_changes;
 pub use keys::read_error::ReadError;
 pub use keys::state::{read_part, read_state};
 pub use plan::state::StatePlan;
-pub use plan::{HookPlan, OnFailure, Plan};
+pub use plan::{HookPlan, OnFailure, Plan, Rules};
 pub use process::command::CommandSpec;
 pub use process::open_files::raise_open_files;
 pub use process::shutdown::Shutdown;

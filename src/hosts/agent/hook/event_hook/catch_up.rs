@@ -14,9 +14,9 @@ use oxetcd_template::watched::v3;
 
 use super::changes::Batch;
 use super::ledger::Ledger;
+use super::listing;
 use super::queue::Item;
 use super::relist::Listing;
-use crate::hook::keys::listing;
 use crate::hook::keys::read_error::ReadError;
 use crate::hook::keys::watch::{self, Update};
 

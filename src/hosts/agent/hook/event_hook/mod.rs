@@ -1,13 +1,14 @@
 //! Runs one event hook or `exec-watch`, which executes a command for each change of the watched keys.
 //!
 //! - `run` has the main loop, and `queue` schedules the commands.
-//! - `changes` converts watch responses to events.
+//! - `changes` converts watch responses to events, and `listing` reads all keys.
 //! - `ledger` tracks the handled changes. `state` is its file, which `saver` writes.
 //! - `catch_up` and `relist` find the changes that a watch has missed.
 
 mod catch_up;
 mod changes;
 pub(super) mod ledger;
+pub(crate) mod listing;
 pub(super) mod queue;
 pub(super) mod relist;
 pub(super) mod run;

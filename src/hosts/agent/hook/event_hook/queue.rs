@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::watch::Change;
 
+use crate::hook::plan::Rules;
+
 /// The maximum number of waiting and running changes. At this limit, the watch stops reading events.
 pub(crate) const CHANGES_MAX: usize = 1024;
 
@@ -27,16 +29,6 @@ const DEBOUNCES_MAX: u32 = 10;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-
-/// The options that control when an event hook's commands run and are retried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
-    pub concurrency: usize,
-    /// The time for which a key must stay unchanged before the command runs for its latest change.
-    /// Zero runs the command for every change.
-    pub debounce: Duration,
-    pub retries: u32,
-}
 
 /// A queued key change for which the hook's command has yet to run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,9 +24,7 @@ use oxetcd_template::watched::v3::{Range, Warnings, has_nul, to_index, to_text};
 
 use super::ledger::{KeyUpdate, KnownKeys, Version};
 use super::queue::Item;
-
-/// The lowest index that a store can have after a restore or a recovery.
-pub(in crate::hook) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
+use crate::hook::record::origin::RESTORED_INDEX_MIN;
 
 /// A snapshot of the watched keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -9,20 +9,19 @@
 //! Each handled change then appends a line, which is synced before the change leaves the queue. An
 //! incomplete last line was never synced and is ignored.
 
-use std::ffi::OsString;
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
-use oxetcd_base::util::file_lock::FileLock;
-use oxetcd_system::host::atomic_file;
 use oxetcd_template::watched::subject::Subject;
 
 use super::ledger::{KeyUpdate, Ledger, Version};
-use crate::hook::record::lock_file;
+use crate::hook::record::error::StateError;
+use crate::hook::record::lock_file::Lock;
+use crate::hook::record::state_file::replace_file;
 
 /// The format identifiers in the state file's header, for v2 and v3 watches.
 const FORMAT_V2: &str = "etcdctl exec-watch 1";
@@ -82,29 +81,6 @@ pub(crate) struct EventStateFile {
     lines: usize,
 }
 
-/// An exclusive lock on a state file, released on drop.
-pub(crate) struct Lock {
-    _file: FileLock,
-}
-
-impl Lock {
-    /// Locks the state file at `path`, using the lock file `<path>.lock`.
-    ///
-    /// # Errors
-    ///
-    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has the lock.
-    pub(crate) fn take(path: &Path) -> Result<Self, StateError> {
-        let mut lock_path = OsString::from(path);
-        lock_path.push(".lock");
-
-        match lock_file::lock(Path::new(&lock_path)) {
-            Ok(file) => Ok(Self { _file: file }),
-            Err(TryLockError::WouldBlock) => Err(StateError::InUse(path.to_owned())),
-            Err(TryLockError::Error(error)) => Err(StateError::Lock(lock_path.into(), error)),
-        }
-    }
-}
-
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Loaded {
     Missing,
@@ -112,37 +88,6 @@ pub(crate) enum Loaded {
     Ledger(Ledger),
     /// The file was written by a watch with a different key, API or `recursive` setting.
     OtherSubject(Subject),
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum StateError {
-    #[error("cannot open {0}: {1}")]
-    Lock(PathBuf, io::Error),
-    #[error("{0} is in use by another process")]
-    InUse(PathBuf),
-    #[error("cannot read {0}: {1}")]
-    Read(PathBuf, io::Error),
-    /// The header line is missing or names an unsupported format.
-    #[error(
-        "{0}: not a state file of exec-watch, or of another version; remove it to start from the current state"
-    )]
-    Format(PathBuf),
-    /// The state file of a state hook has an unknown format, presumably from a later release.
-    #[error(
-        "{0} was written by a later release; upgrade, or remove it to start from the present files"
-    )]
-    Later(PathBuf),
-    /// A line of the state file cannot be parsed. Holds the file's path, the 1-based line number
-    /// and the parse error.
-    #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
-    Damaged(PathBuf, usize, serde_json::Error),
-    /// The state file belongs to a watch of different keys. Holds its path, the keys that it
-    /// records, and the keys now watched.
-    #[error("{0} is the state of a watch of {1}, not of {2}; remove it, or use another file")]
-    OtherSubject(PathBuf, Subject, Subject),
-    /// A write of the state file failed when the hook started or stopped.
-    #[error("cannot save the state: {0}")]
-    Write(io::Error),
 }
 
 impl EventStateFile {
@@ -209,17 +154,6 @@ impl EventStateFile {
         self.file = Some(file);
         Ok(())
     }
-}
-
-/// Atomically replaces `path` with a file that contains `text`, and that only its owner may access.
-/// Blocks until the file is synced.
-///
-/// # Errors
-///
-/// Fails if the new file cannot be written, synced or renamed, which leaves the old file in place.
-/// Also fails if the directory cannot be synced after the rename.
-pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
-    atomic_file::write(path, text.as_bytes(), atomic_file::PRIVATE)
 }
 
 /// Serializes `ledger` as a complete state file.

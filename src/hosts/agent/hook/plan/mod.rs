@@ -1,15 +1,17 @@
 //! Resolves a hook's definition into its *plan*: the settings with which it runs on this host.
 //!
 //! - This file has the plan of an event hook or `exec-watch`, and `state` has that of a state hook.
+//! - `units` has the types in which a plan holds the decisions about its units.
 //! - `owners` accepts the owners that a step has yet to create.
 //! - `effective` completes a definition with what only this host knows.
 //! - `resolver` and `secrecy_cache` are the caches that a plan keeps between renderings.
 
 mod effective;
-mod owners;
+pub(crate) mod owners;
 mod resolver;
 mod secrecy_cache;
 pub(crate) mod state;
+pub(crate) mod units;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -20,7 +22,6 @@ use oxetcd_hookfile::schema::directory::{HookDirectory, HookError};
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_template::watched::subject::Subject;
 
-use crate::hook::event_hook::queue::Rules;
 use crate::hook::process::command::CommandSpec;
 use crate::hook::process::user::{User, UserError};
 use state::StatePlan;
@@ -55,6 +56,16 @@ pub struct Plan {
     /// timeout, are logged regardless.
     pub prints_codes: bool,
     pub state: Option<PathBuf>,
+}
+
+/// The options that control when an event hook's commands run and are retried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rules {
+    pub concurrency: usize,
+    /// The time for which a key must stay unchanged before the command runs for its latest change.
+    /// Zero runs the command for every change.
+    pub debounce: Duration,
+    pub retries: u32,
 }
 
 /// The action to take when a command has failed and has no retries left.
@@ -116,27 +127,6 @@ impl HookPlan {
 
         let state = state.join(format!("{name}.state"));
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
-    }
-
-    pub fn for_run(&self, directory: &Path, state: &Path) -> Self {
-        let mut plan = self.clone();
-        if let Self::State(present) = &mut plan
-            && present.lacks_owner
-            && let Ok(complete) = present.with_owners()
-        {
-            **present = complete;
-        }
-
-        // If the hook is defined in a key, inherit `rollout` and `on-failure: rollback` from its
-        // last working definition. An edit that removes these settings is thus still applied in
-        // turns, and rolled back if it fails.
-        if let Self::State(present) = &mut plan
-            && let Some(hook) = present.read_previous_version()
-            && let Ok(Self::State(previous)) = Self::new(&present.name, &hook, directory, state)
-        {
-            present.succeed(*previous);
-        }
-        plan
     }
 
     pub fn spec(&self) -> &CommandSpec {

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::site::SystemFile;
 
 use super::state::StatePlan;
-use crate::hook::install::setup;
 use crate::hook::process::command::CommandSpec;
 use crate::hook::process::user::UserError;
 
@@ -28,7 +28,7 @@ impl StatePlan {
             Err(UserError::NotFound(_) | UserError::GroupNotFound(_))
         );
         let follows_service = hook.site.is_some() && !hook.after.is_empty();
-        let may_get_owner = hook.prepare.is_some() || setup::is_needed(hook) || follows_service;
+        let may_get_owner = hook.prepare.is_some() || needs_setup(hook) || follows_service;
         if !lacks_owner || !may_get_owner {
             return complete;
         }
@@ -60,4 +60,11 @@ impl StatePlan {
         plan.is_from_change = self.is_from_change;
         Ok(plan)
     }
+}
+
+/// Returns whether each change of `hook` begins by looking for missing packages or users.
+pub(crate) fn needs_setup(hook: &Hook) -> bool {
+    let mut kinds = hook.list_dests().map(SystemFile::from_path);
+    let has_users = hook.site.is_some() && kinds.any(|kind| kind == Some(SystemFile::Sysusers));
+    has_users || !hook.packages().is_empty()
 }

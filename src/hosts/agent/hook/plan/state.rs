@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use oxetcd_hookfile::copies::list_implied_directories;
-use oxetcd_hookfile::schema::announcer::Announcer;
 use oxetcd_hookfile::schema::directory::HookDirectory;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::path_item::{PathItem, PathKind};
@@ -17,7 +16,6 @@ use oxetcd_hookfile::schema::settings::{OnDrift, VarsKey};
 use oxetcd_hookfile::schema::site::DEFAULT_HEALTH_TIMEOUT;
 use oxetcd_hookfile::schema::template::{Check, Template, TemplateText};
 use oxetcd_hookfile::schema::wait::Wait;
-use oxetcd_hookfile::site::find_announcer;
 use oxetcd_rollout::host::Options;
 use oxetcd_rollout::host::evidence::Limits;
 use oxetcd_system::host::atomic_file::Owner;
@@ -27,13 +25,11 @@ use oxetcd_template::watched::subject::Subject;
 
 use super::resolver::Resolver;
 use super::secrecy_cache::SecrecyCache;
-use crate::hook::install::units::UnitTurn;
-use crate::hook::install::units::unit_files::UnitFiles;
+use super::units::{UnitFiles, UnitTurn};
 use crate::hook::output::directory::resolve;
-use crate::hook::output::{self, Signature, WriteError};
+use crate::hook::output::{self, WriteError};
 use crate::hook::process::command::CommandSpec;
 use crate::hook::process::user::{self, UserError};
-use crate::hook::status::hold::ACCEPT;
 
 /// The file name extension of the empty marker file that `hook retry` creates to request another
 /// attempt.
@@ -352,51 +348,6 @@ impl StatePlan {
         }
 
         spec
-    }
-
-    /// Returns whether one of the hook's input files, such as a template, has changed. `signature`
-    /// is the earlier file metadata to compare with.
-    pub(crate) fn has_other_sources(&self, signature: &Signature) -> bool {
-        let sources = self.files.len()..;
-        signature.get(sources.clone()) != self.signature().get(sources)
-    }
-
-    /// Returns the metadata of the hook's files. Callers compare it with an earlier result to
-    /// detect changes.
-    ///
-    /// The output files come first. The list also covers the hook's source files, such as
-    /// templates, and its announcer. Running `etcdctl hook retry` or `hook accept` changes the result too, because
-    /// these commands signal the hook through files.
-    pub(crate) fn signature(&self) -> Signature {
-        // Resolve a symlinked template, so that an edit of the link's target is detected.
-        let templates = self
-            .files
-            .iter()
-            .filter_map(FilePlan::template_path)
-            .map(|path| path.canonicalize().unwrap_or_default());
-
-        let retry = self.rolls_back.then(|| self.retry_path());
-        let hook_file = self
-            .at_once
-            .map(|_| self.directory.join(format!("{}.yaml", self.name)));
-        let others = retry
-            .into_iter()
-            .chain(hook_file)
-            .chain([self.state.with_extension(ACCEPT)]);
-
-        let mut signature = self.signature_of_writes();
-        signature.extend(output::signature(
-            &templates.chain(others).collect::<Vec<_>>(),
-        ));
-        signature
-    }
-
-    /// Returns the first part of [`Self::signature`], which covers the paths that a turn writes.
-    pub(crate) fn signature_of_writes(&self) -> Signature {
-        let announcer = find_announcer(&self.hook).map(Announcer::to_path);
-        let mut signature = self.signature_of_files();
-        signature.extend(output::signature(announcer.as_slice()));
-        signature
     }
 
     /// Returns the output paths, with symbolic links in their directories resolved.

@@ -12,6 +12,13 @@ use super::state_file::{NO_VERIFY, RenderRecord};
 use crate::hook::plan::state::StatePlan;
 
 impl StatePlan {
+    /// Returns whether the host has begun to install one of the listed packages, and the service
+    /// has not passed with that package since.
+    pub(crate) fn has_untried_packages(&self, record: &RenderRecord) -> bool {
+        let mut listed = self.hook.packages().iter();
+        listed.any(|package| record.site.new_packages.contains(package))
+    }
+
     pub(crate) fn to_definition(&self) -> Definition {
         Definition {
             verify: self.digest_verify(),

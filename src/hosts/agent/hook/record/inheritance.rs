@@ -6,9 +6,9 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::steps::has_new_start_command;
 
 use super::claim::to_lock_path;
+use super::error::StateError;
 use super::lock_file;
 use super::state_file::{RecordFile, RenderRecord};
-use crate::hook::event_hook::state::StateError;
 use crate::hook::plan::state::StatePlan;
 use crate::saved_file;
 

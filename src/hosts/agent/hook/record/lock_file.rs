@@ -1,11 +1,37 @@
 //! Creates lock files that only their owner can open. `flock` needs only read access, so a
 //! world-readable lock file would let any user block a hook.
 
+use std::ffi::OsString;
 use std::fs::{self, File, Metadata, TryLockError};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use oxetcd_base::util::file_lock::FileLock;
+
+use super::error::StateError;
+
+/// An exclusive lock on a state file, released on drop.
+pub(crate) struct Lock {
+    _file: FileLock,
+}
+
+impl Lock {
+    /// Locks the state file at `path`, using the lock file `<path>.lock`.
+    ///
+    /// # Errors
+    ///
+    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has the lock.
+    pub(crate) fn take(path: &Path) -> Result<Self, StateError> {
+        let mut lock_path = OsString::from(path);
+        lock_path.push(".lock");
+
+        match lock(Path::new(&lock_path)) {
+            Ok(file) => Ok(Self { _file: file }),
+            Err(TryLockError::WouldBlock) => Err(StateError::InUse(path.to_owned())),
+            Err(TryLockError::Error(error)) => Err(StateError::Lock(lock_path.into(), error)),
+        }
+    }
+}
 
 /// Locks a file, and creates it if necessary. The lock lasts until the returned guard is dropped.
 ///

@@ -3,6 +3,7 @@
 //! What was applied:
 //!
 //! - `state_file` says what a state hook last applied. `site` is its part for sites.
+//! - `error` has the reasons why a state file cannot be used.
 //! - `origin` records which cluster the keys came from.
 //! - `registration` records which rollout the hook has joined.
 //! - `owned` records which paths the hook has created, and decides which to prune.
@@ -33,6 +34,7 @@ pub(crate) mod compat;
 pub(crate) mod declared;
 pub(crate) mod drift;
 mod edits;
+pub(crate) mod error;
 pub(crate) mod good;
 pub(crate) mod inheritance;
 pub(crate) mod lineage;

@@ -15,7 +15,6 @@ use oxetcd_template::watched::tree::{Tree, is_within};
 
 use super::drift::is_left_alone;
 use super::state_file::RenderRecord;
-use crate::hook::event_hook::relist::RESTORED_INDEX_MIN;
 use crate::hook::output::is_in_place;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::status::Hold;
@@ -27,6 +26,9 @@ const FORMAT: u32 = 1;
 /// The maximum number of key names that `Origin` records per watched subtree. For a larger subtree,
 /// it records an evenly spaced sample.
 const KEYS_MAX: usize = 1000;
+
+/// The lowest index that a store can have after a restore or a recovery.
+pub(crate) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The cluster and the keys from which a hook last rendered its files.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -19,8 +19,9 @@ use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
 use oxetcd_template::watched::subject::Subject;
 
+use super::error::StateError;
+use super::lock_file::Lock;
 use super::state_file::RenderRecord;
-use crate::hook::event_hook::state::{Lock, StateError};
 use crate::saved_file;
 
 /// The format version of the `.rollout` files, which record the rollouts that this host's hooks

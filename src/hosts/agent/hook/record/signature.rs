@@ -4,11 +4,60 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use oxetcd_hookfile::schema::announcer::Announcer;
+use oxetcd_hookfile::site::find_announcer;
+
 use super::owned::OwnedPaths;
 use crate::hook::output::{self, Signature};
 use crate::hook::plan::state::{FilePlan, StatePlan};
+use crate::hook::status::hold::ACCEPT;
 
 impl StatePlan {
+    /// Returns whether one of the hook's input files, such as a template, has changed. `signature`
+    /// is the earlier file metadata to compare with.
+    pub(crate) fn has_other_sources(&self, signature: &Signature) -> bool {
+        let sources = self.files.len()..;
+        signature.get(sources.clone()) != self.signature().get(sources)
+    }
+
+    /// Returns the metadata of the hook's files. Callers compare it with an earlier result to
+    /// detect changes.
+    ///
+    /// The output files come first. The list also covers the hook's source files, such as
+    /// templates, and its announcer. Running `etcdctl hook retry` or `hook accept` changes the result too, because
+    /// these commands signal the hook through files.
+    pub(crate) fn signature(&self) -> Signature {
+        // Resolve a symlinked template, so that an edit of the link's target is detected.
+        let templates = self
+            .files
+            .iter()
+            .filter_map(FilePlan::template_path)
+            .map(|path| path.canonicalize().unwrap_or_default());
+
+        let retry = self.rolls_back.then(|| self.retry_path());
+        let hook_file = self
+            .at_once
+            .map(|_| self.directory.join(format!("{}.yaml", self.name)));
+        let others = retry
+            .into_iter()
+            .chain(hook_file)
+            .chain([self.state.with_extension(ACCEPT)]);
+
+        let mut signature = self.signature_of_writes();
+        signature.extend(output::signature(
+            &templates.chain(others).collect::<Vec<_>>(),
+        ));
+        signature
+    }
+
+    /// Returns the first part of [`Self::signature`], which covers the paths that a turn writes.
+    pub(crate) fn signature_of_writes(&self) -> Signature {
+        let announcer = find_announcer(&self.hook).map(Announcer::to_path);
+        let mut signature = self.signature_of_files();
+        signature.extend(output::signature(announcer.as_slice()));
+        signature
+    }
+
     /// Returns metadata that changes whenever one of the hook's paths is edited, replaced or
     /// removed. It has one element for each item, which is `None` if the path is wrongly missing.
     pub(crate) fn signature_of_files(&self) -> Signature {

@@ -4,6 +4,7 @@
 //! hook with `verify`, rollback or `rollout`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,8 +19,9 @@ use oxetcd_rollout::host::evidence::HookEvidence;
 use oxetcd_rollout::host::preparation::Preparation;
 use oxetcd_system::host::atomic_file;
 
+use super::error::StateError;
+use super::lock_file::Lock;
 use super::site::SiteRecord;
-use crate::hook::event_hook::state::{Lock, StateError, replace_file};
 use crate::hook::plan::state::{RETRY, StatePlan};
 use crate::saved_file;
 use crate::services::LocalService;
@@ -383,6 +385,17 @@ impl RecordFile {
 pub(crate) fn list_passed_hooks(state: &Path) -> Vec<Hook> {
     let records = saved_file::list_alike(state).map(|path| RenderRecord::peek(&path));
     records.filter_map(|record| record.parse_hook()).collect()
+}
+
+/// Atomically replaces `path` with a file that contains `text`, and that only its owner may access.
+/// Blocks until the file is synced.
+///
+/// # Errors
+///
+/// Fails if the new file cannot be written, synced or renamed, which leaves the old file in place.
+/// Also fails if the directory cannot be synced after the rename.
+pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
+    atomic_file::write(path, text.as_bytes(), atomic_file::PRIVATE)
 }
 
 #[cfg(test)]

@@ -7,22 +7,44 @@
 //! succeeded there. Meanwhile, the host stays in the old definition's rollout, and a rollback runs
 //! the old commands.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use oxetcd_base::access::site_layout::instances_prefix;
-use oxetcd_client::Client;
 use oxetcd_fleet::rollout::UntriedSteps;
 use oxetcd_fleet::rollout::order::HookOrder;
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::site::find_announcer;
 use oxetcd_hookfile::steps::{compare, compare_in_site, has_checks};
-use oxetcd_template::watched::coverage::Coverage;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::{Tree, clean};
-use oxetcd_template::watched::v3::Warnings;
 
 use super::state_file::RenderRecord;
-use crate::hook::keys::state::read_part;
+use crate::hook::plan::HookPlan;
 use crate::hook::plan::state::StatePlan;
+
+impl HookPlan {
+    pub fn for_run(&self, directory: &Path, state: &Path) -> Self {
+        let mut plan = self.clone();
+        if let Self::State(present) = &mut plan
+            && present.lacks_owner
+            && let Ok(complete) = present.with_owners()
+        {
+            **present = complete;
+        }
+
+        // If the hook is defined in a key, inherit `rollout` and `on-failure: rollback` from its
+        // last working definition. An edit that removes these settings is thus still applied in
+        // turns, and rolled back if it fails.
+        if let Self::State(present) = &mut plan
+            && let Some(hook) = present.read_previous_version()
+            && let Ok(Self::State(previous)) = Self::new(&present.name, &hook, directory, state)
+        {
+            present.succeed(*previous);
+        }
+        plan
+    }
+}
 
 impl StatePlan {
     /// Returns the keys to watch. If the hook is defined in a key, that key is included, unless
@@ -52,32 +74,7 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether the key that defines this hook may have changed unnoticed. This can happen
-    /// only if the host has lost read access to the key, and has therefore stopped watching it.
-    pub(crate) async fn may_be_replaced(&self, client: &Client) -> bool {
-        let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
-            return false;
-        };
-
-        // Assume that the key has changed if this definition has not yet succeeded here. The
-        // definition could have failed on another host and been reverted, which this host cannot
-        // see without read access.
-        if self.is_untried(&RenderRecord::peek(&self.state)) {
-            return true;
-        }
-
-        // The host could have regained read access by now, so try to read the key and compare it
-        // with the running definition.
-        let subject = Subject {
-            api: source.api,
-            key: source.key.clone(),
-            recursive: false,
-        };
-        let tree = read_part(client, &subject, 0, None, &mut Warnings::default()).await;
-        tree.is_ok_and(|tree| tree.coverage == Coverage::Whole && self.differs_from_key(&tree))
-    }
-
-    fn differs_from_key(&self, tree: &Tree) -> bool {
+    pub(crate) fn differs_from_key(&self, tree: &Tree) -> bool {
         self.hook.source.as_ref().is_some_and(|source| {
             let value = tree.find(&clean(&source.key)).and_then(|node| node.bytes());
             value != Some(source.text.as_bytes())
@@ -237,6 +234,12 @@ impl StatePlan {
             return steps.max(UntriedSteps::Checks);
         }
         steps
+    }
+
+    /// Returns whether the announcer has to be started, restarted or stopped.
+    pub(crate) fn has_stale_announcer(&self, record: &RenderRecord) -> bool {
+        let mut stopped = record.site.stopped_announcers.iter();
+        !record.site.has_started(find_announcer(&self.hook)) || stopped.any(|file| file.exists())
     }
 
     fn compare_with_passed(&self, record: &RenderRecord) -> UntriedSteps {

@@ -2,6 +2,7 @@
 //!
 //! - `installed` reads and checks the templates on this host, for `oxetcd_hookfile::render`.
 //! - `prepare` renders all of them from one snapshot of the keys.
+//! - `removals` lists the paths that a rendering removes, restores or leaves behind.
 //! - `latest` cancels a rendering when newer keys arrive.
 //! - `secrecy` keeps the text of secret templates out of messages.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
@@ -14,4 +15,5 @@ pub(crate) mod empty_source;
 pub(crate) mod installed;
 pub(crate) mod latest;
 pub(crate) mod prepare;
+pub(crate) mod removals;
 pub(crate) mod secrecy;

@@ -23,7 +23,6 @@ use oxetcd_rollout::host::Progress;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
-use crate::hook::event_hook::state::StateError;
 use crate::hook::install::deploy::{Applier, ApplyError};
 use crate::hook::keys::state::read_parts;
 use crate::hook::output::{NEW, to_temporary};
@@ -31,6 +30,7 @@ use crate::hook::plan::state::StatePlan;
 use crate::hook::process::shutdown::Shutdown;
 use crate::hook::record::backup;
 use crate::hook::record::claim::claim;
+use crate::hook::record::error::StateError;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::inheritance::inherit_pending_command;
 use crate::hook::record::lock_file;

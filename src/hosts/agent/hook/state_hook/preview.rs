@@ -18,8 +18,8 @@ use oxetcd_template::watched::v3::Warnings;
 use crate::hook::keys::state::{KeyReadError, read_parts};
 use crate::hook::output::has_attributes;
 use crate::hook::plan::state::{BALANCER_WARNING, StatePlan};
-use crate::hook::record::owned::list_prunable;
 use crate::hook::render::prepare::{look_up_host, prepare};
+use crate::hook::render::removals::list_prunable;
 use crate::hook::render::secrecy::{SecretTemplates, hide_secrets};
 
 /// The number of unchanged lines that a diff shows before and after each change.

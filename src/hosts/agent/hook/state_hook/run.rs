@@ -43,6 +43,7 @@ use crate::hook::record::{compat, undo};
 use crate::hook::render::empty_source::wait_for_sources;
 use crate::hook::render::latest::HookRenderer;
 use crate::hook::render::prepare::{Prepared, SourceCheck};
+use crate::hook::render::removals;
 use crate::hook::sleep_until;
 use crate::hook::status::HookStatus;
 use crate::hook::status::hold;
@@ -354,7 +355,7 @@ impl Run {
             }
 
             // Ask even for a hook without files, because its undone version may have had some.
-            if owned::depends_on_undo(&plan, &prepared) {
+            if removals::depends_on_undo(&plan, &prepared) {
                 // Without an answer, keep the files. They are then named as leftovers.
                 let asking = Box::pin(undo::find_for_hook(&renderer.client, &plan, prepared.index));
                 if let (Some(last), Ok(wanted)) = (asking.await, &prepared.files)
@@ -466,8 +467,8 @@ impl Run {
     fn find_leftovers(&mut self) {
         let leftovers = match &*self.targets.borrow() {
             Some(prepared) => {
-                let left = owned::list_left_by(&self.plan, prepared);
-                let described = owned::describe_left(&self.plan, prepared, &left);
+                let left = removals::list_left_by(&self.plan, prepared);
+                let described = removals::describe_left(&self.plan, prepared, &left);
                 self.notify.update(&self.plan.name, |status| {
                     status.notices.leftovers = described
                 });

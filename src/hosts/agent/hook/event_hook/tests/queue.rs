@@ -1,7 +1,8 @@
 use std::time::{Duration, Instant};
 
 use super::{removed_directory, set};
-use crate::hook::event_hook::queue::{CHANGES_MAX, Completion, Queue, Rules};
+use crate::hook::event_hook::queue::{CHANGES_MAX, Completion, Queue};
+use crate::hook::plan::Rules;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -5,8 +5,9 @@ use oxetcd_template::watched::subject::Subject;
 
 use crate::hook::event_hook::ledger::{KeyUpdate, KnownKeys, Ledger};
 use crate::hook::event_hook::state::{
-    EventStateFile, Loaded, StateError, format_all, format_change, format_handled,
+    EventStateFile, Loaded, format_all, format_change, format_handled,
 };
+use crate::hook::record::error::StateError;
 
 fn subject(key: &str) -> Subject {
     Subject {

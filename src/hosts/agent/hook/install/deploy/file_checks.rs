@@ -8,10 +8,10 @@ use oxetcd_base::util::digest::digest;
 use oxetcd_fleet::report::TurnStep;
 
 use super::{Applier, ApplyError, StagedChange, in_thread};
-use crate::hook::event_hook::state::Lock;
 use crate::hook::output::{NewFile, write_new};
 use crate::hook::plan::state::FilePlan;
 use crate::hook::process::command::{CommandSpec, Outcome};
+use crate::hook::record::lock_file::Lock;
 use crate::hook::render::prepare::Prepared;
 
 /// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After

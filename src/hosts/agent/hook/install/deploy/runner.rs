@@ -11,12 +11,13 @@ use tokio::time::{sleep, timeout};
 use oxetcd_fleet::report::TurnStep;
 
 use super::ApplyError;
-use crate::hook::event_hook::state::{Lock, StateError};
 use crate::hook::plan::TIMEOUT;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::{self, CommandSpec, Input, Outcome};
 use crate::hook::process::shutdown::{Stage, run_until};
 use crate::hook::process::unconfined;
+use crate::hook::record::error::StateError;
+use crate::hook::record::lock_file::Lock;
 use crate::hook::status::tail::OutputTail;
 use crate::systemd::UnitState;
 

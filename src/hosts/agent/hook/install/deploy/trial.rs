@@ -10,10 +10,10 @@ use super::good_files::GoodFiles;
 use super::stage::save_old_files;
 use super::{Applier, ApplyError, StagedChange, in_thread};
 use crate::hook::install::balancer::Installed;
-use crate::hook::install::setup;
 use crate::hook::install::site::in_place::classify_update;
 use crate::hook::install::units::owned_units::{ANNOUNCER, list_owned_units};
 use crate::hook::output::{NewFile, is_in_place, open_file};
+use crate::hook::plan::owners::needs_setup;
 use crate::hook::process::environment::hook_variables;
 use crate::hook::record::drift::{has_loss_of_turn, is_left_alone, may_commit_edit};
 use crate::hook::record::good::FileSet;
@@ -34,7 +34,7 @@ impl Applier {
                 ),
             is_command_pending: self.record.is_command_pending,
             has_never_passed: self.record.has_never_passed(),
-            must_prepare: self.plan.must_prepare(&self.record) || setup::is_needed(&self.plan.hook),
+            must_prepare: self.plan.must_prepare(&self.record) || needs_setup(&self.plan.hook),
             has_services: !self.record.services.is_empty(),
             has_previous_version: self.plan.find_previous(&self.record).is_some(),
             ..HostFacts::default()

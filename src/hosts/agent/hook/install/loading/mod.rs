@@ -21,10 +21,10 @@ use self::reload::ReloadWatch;
 use self::units::activate;
 use super::deploy::runner::CommandRunner;
 use super::setup;
-use super::units::UnitTurn;
 use super::units::owned_units::has_systemd;
 use super::units::unit_files::find_stale;
 use crate::hook::plan::state::StatePlan;
+use crate::hook::plan::units::UnitTurn;
 use crate::hook::process::command::{CommandSpec, Outcome};
 use crate::systemd::run_systemctl;
 

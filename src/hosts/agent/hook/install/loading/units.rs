@@ -7,7 +7,8 @@ use oxetcd_fleet::rollout::advice::quote;
 
 use crate::hook::install::deploy::runner::{CommandRunner, add_own_limits, to_systemctl};
 use crate::hook::install::units::find_units;
-use crate::hook::install::units::plan::{Call, UnitChange, UnitVerb};
+use crate::hook::install::units::plan::{Call, UnitVerb};
+use crate::hook::plan::units::UnitChange;
 use crate::hook::process::command::Outcome;
 use crate::systemd::{UnitState, run_systemctl};
 

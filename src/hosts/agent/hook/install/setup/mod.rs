@@ -23,8 +23,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use oxetcd_hookfile::schema::file::Hook;
-use oxetcd_hookfile::schema::site::SystemFile;
 use oxetcd_rollout::host::Progress;
 
 use super::deploy::in_thread;
@@ -32,13 +30,6 @@ use super::deploy::runner::CommandRunner;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::Outcome;
 use crate::hook::record::state_file::RenderRecord;
-
-/// Returns whether each change of `hook` begins by looking for missing packages or users.
-pub(crate) fn is_needed(hook: &Hook) -> bool {
-    let mut kinds = hook.list_dests().map(SystemFile::from_path);
-    let has_users = hook.site.is_some() && kinds.any(|kind| kind == Some(SystemFile::Sysusers));
-    has_users || !hook.packages().is_empty()
-}
 
 /// Applies the `changed` `sysctl.d` and `tmpfiles.d` files, and starts the unlisted daemons of new
 /// packages. Call this once the files of a change or a rollback are in place, before its command.

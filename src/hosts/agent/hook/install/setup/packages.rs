@@ -16,7 +16,7 @@ use super::owed_starts::{self, OwedStarts};
 use crate::hook::output::WriteError;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::unconfined;
-use crate::hook::record::state_file::{RenderRecord, list_passed_hooks};
+use crate::hook::record::state_file::list_passed_hooks;
 
 /// The name and the text of each script. They cannot be in /run, which may be mounted with `noexec`.
 const SCRIPTS: [(&str, &str); 2] = [
@@ -26,13 +26,6 @@ const SCRIPTS: [(&str, &str); 2] = [
 const INSTALLER: &str = "packages.sh";
 
 impl StatePlan {
-    /// Returns whether the host has begun to install one of the listed packages, and the service
-    /// has not passed with that package since.
-    pub(crate) fn has_untried_packages(&self, record: &RenderRecord) -> bool {
-        let mut listed = self.hook.packages().iter();
-        listed.any(|package| record.site.new_packages.contains(package))
-    }
-
     /// Returns whether a package has asked to restart one of the service's units, and no turn has passed since.
     pub(crate) fn owes_restart(&self) -> bool {
         locate_skipped(self).exists()

@@ -29,12 +29,6 @@ impl StatePlan {
         (self.is_service() || record.site.announcer.is_some()) && is_announcer_path(dest)
     }
 
-    /// Returns whether the announcer has to be started, restarted or stopped.
-    pub(crate) fn has_stale_announcer(&self, record: &RenderRecord) -> bool {
-        let mut stopped = record.site.stopped_announcers.iter();
-        !record.site.has_started(find_announcer(&self.hook)) || stopped.any(|file| file.exists())
-    }
-
     /// Returns the names of the services that must be announced after a change.
     pub(crate) fn list_arriving_services(&self) -> Vec<String> {
         match &self.hook.site {

@@ -20,8 +20,8 @@ use std::path::PathBuf;
 
 use oxetcd_hookfile::schema::file::Hook;
 
-pub(crate) use self::plan::UnitTurn;
-use self::plan::{UnitChange, UnitVerb};
+use self::plan::UnitVerb;
+use crate::hook::plan::units::UnitChange;
 use crate::systemd::UnitState;
 
 /// Returns whether the first turn of `hook` may restart or reload a unit that is running.

@@ -6,24 +6,12 @@ use std::path::{Path, PathBuf};
 use oxetcd_hookfile::units::UnitFile;
 
 use super::owned_units::ANNOUNCER;
+use crate::hook::plan::units::{UnitChange, UnitTurn};
 use crate::systemd::{Activity, UnitState};
 
 /// The units that systemd makes every service require. No change concerns them, and a query for them
 /// would delay each turn.
 const IMPLICIT_DEPENDENCIES: [&str; 2] = ["sysinit.target", "system.slice"];
-
-/// The activation that replaces the hook's command in one turn.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct UnitTurn {
-    pub(crate) change: UnitChange,
-    /// Whether the turn interrupts the service, so that the host leaves its balancers.
-    pub(crate) withdraws: bool,
-    /// Whether all listed units are running, and keep running.
-    pub(crate) only_reloads: bool,
-    pub(crate) runs_before_start: bool,
-    /// The droppable parts that must pass the health check with their changed files, if they stay wanted.
-    pub(crate) changed_parts: Vec<String>,
-}
 
 impl UnitTurn {
     /// Returns the command line that the turn amounts to, if it reloads the units.
@@ -32,28 +20,6 @@ impl UnitTurn {
         let words = command.into_iter().chain(self.change.listed.clone());
         self.change.reloads.then(|| words.collect())
     }
-}
-
-/// The planner's input: a service's units, its files, and the paths that have changed.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct UnitChange {
-    /// The units of `restart` or `reload`, in their order.
-    pub(crate) listed: Vec<String>,
-    /// All paths of the service.
-    pub(crate) shipped: BTreeSet<PathBuf>,
-    /// The paths that have changed since the units last loaded their files.
-    pub(crate) changed: BTreeSet<PathBuf>,
-    /// Whether a reload is enough for a unit whose own files are unchanged.
-    pub(crate) reloads: bool,
-    /// Whether the listed units must also start at boot.
-    pub(crate) enables: bool,
-    /// Whether a hand-written hook names the units. A unit that is turned off then stays so, and the
-    /// activation checks that the others survive, because no health check follows.
-    pub(crate) is_hand_written: bool,
-    /// The units that ran before the change, and that a failed attempt may have stopped.
-    pub(crate) ran_before: BTreeSet<String>,
-    /// The parts that a listed unit wanted before the change, and that it may no longer want afterwards.
-    pub(crate) droppable: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

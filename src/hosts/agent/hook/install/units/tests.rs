@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::plan::UnitChange;
+use crate::hook::plan::units::UnitChange;
 use crate::systemd::UnitState;
 
 const DIRECTORY: &str = "/etc/systemd/system";

@@ -2,21 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-use tokio::sync::Mutex;
 
 use oxetcd_hookfile::units::{self, UnitFile};
 
-use crate::hook::output::{Signature, signature};
+use crate::hook::output::signature;
+use crate::hook::plan::units::UnitFiles;
 use crate::systemd::{UnitState, reload_daemon};
-
-/// The metadata that a hook's unit files had at the hook's last `daemon-reload`.
-///
-/// `NeedDaemonReload` is no substitute, because it describes only one unit. A template or a drop-in
-/// for a whole type has no such unit.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct UnitFiles(Arc<Mutex<Signature>>);
 
 impl UnitFiles {
     /// Runs `daemon-reload` if a unit file among `dests` has changed. Returns the units that are

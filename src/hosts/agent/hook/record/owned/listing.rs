@@ -1,46 +1,20 @@
-//! Lists the paths that a hook is about to remove, or has left behind.
+//! Lists the paths that a hook has left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use oxetcd_fleet::report::Leftover;
+use oxetcd_hookfile::wanted::Rendered;
 
 use super::neighbors::Neighbors;
 use super::{OwnedPath, OwnedPaths, OwnedState};
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::backup::locate_displaced;
 use crate::hook::record::state_file::RenderRecord;
-use crate::hook::render::prepare::Prepared;
 
-/// Returns the paths that applying `prepared` removes once its removals are no longer deferred.
-pub(crate) fn list_prunable(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf> {
-    let Ok(wanted) = &prepared.files else {
-        return Vec::new();
-    };
-
-    let removals = prepared.removals.to_immediate();
-    Vec::from_iter(OwnedPaths::peek(&plan.state).list_removals(plan, wanted, &removals))
-}
-
-/// Returns the displaced paths that applying `prepared` restores along with its removals.
-pub(crate) fn list_restorable(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf> {
-    let Ok(wanted) = &prepared.files else {
-        return Vec::new();
-    };
-
-    let due = OwnedPaths::peek(&plan.state).list_restorations(plan, wanted, &prepared.removals);
-    due.into_iter()
-        .map(|restoration| restoration.original.dest)
-        .collect()
-}
-
-/// Returns whether `prepared` lacks a path that only an undo would remove or restore, and
-/// that the hook has not yet left behind.
-pub(crate) fn depends_on_undo(plan: &StatePlan, prepared: &Prepared) -> bool {
-    let Ok(wanted) = &prepared.files else {
-        return false;
-    };
-
+/// Returns whether `wanted` lacks a path that only an undo would remove or restore, and that the
+/// hook has not yet left behind.
+pub(crate) fn has_paths_to_undo(plan: &StatePlan, wanted: &[Rendered]) -> bool {
     let mut owned = OwnedPaths::peek(&plan.state);
     for path in wanted {
         owned.paths.remove(&path.dest);
@@ -53,6 +27,11 @@ pub(crate) fn depends_on_undo(plan: &StatePlan, prepared: &Prepared) -> bool {
     has_displaced || !plan.prunes() && !owned.list_dropped(wanted).is_empty()
 }
 
+/// Returns the existing paths of the hook that are not among `named`, and that no other hook has taken.
+pub(crate) fn list_unnamed(state: &Path, named: &BTreeSet<&Path>) -> Vec<PathBuf> {
+    list_existing(state, |dest, _| !named.contains(dest))
+}
+
 /// Returns the existing paths that the hook no longer names, and that no other hook has taken.
 pub(crate) fn list_left(state: &Path) -> Vec<PathBuf> {
     list_existing(state, |_, path| {
@@ -60,52 +39,9 @@ pub(crate) fn list_left(state: &Path) -> Vec<PathBuf> {
     })
 }
 
-/// Returns what [`list_left`] will return once `prepared` is applied.
-pub(crate) fn list_left_by(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf> {
-    let (Ok(wanted), None) = (&prepared.files, &prepared.hold) else {
-        return list_left(&plan.state);
-    };
-
-    let named = BTreeSet::from_iter(wanted.iter().map(|path| path.dest.as_path()));
-    let mut left = list_existing(&plan.state, |dest, _| !named.contains(dest));
-    if !left.is_empty() {
-        let mut pruned = BTreeSet::from_iter(list_prunable(plan, prepared));
-        pruned.extend(list_restorable(plan, prepared));
-
-        // A created path above a wanted one is, or becomes, its directory.
-        let owned = OwnedPaths::peek(&plan.state);
-        let parents = BTreeSet::from_iter(named.iter().copied().flat_map(Path::ancestors));
-        let is_parent = |dest: &Path| parents.contains(dest) && owned.has_created(dest);
-        left.retain(|dest| !pruned.contains(dest) && !is_parent(dest));
-    }
-    left
-}
-
 /// Returns all existing paths of the hook that no other hook has taken.
 pub(crate) fn list_present(state: &Path) -> Vec<PathBuf> {
     list_existing(state, |_, _| true)
-}
-
-/// Describes `left`, which [`list_left_by`] has returned, and the displaced paths that stay missing.
-pub(crate) fn describe_left(
-    plan: &StatePlan,
-    prepared: &Prepared,
-    left: &[PathBuf],
-) -> Vec<Leftover> {
-    let owned = OwnedPaths::peek(&plan.state);
-    let mut missing = owned.unrestored.clone();
-
-    if let (Ok(wanted), None) = (&prepared.files, &prepared.hold) {
-        missing = owned.list_missing();
-        for path in wanted {
-            missing.remove(&path.dest);
-        }
-        if !missing.is_empty() {
-            let restored = list_restorable(plan, prepared);
-            missing.retain(|dest, _| !restored.contains(dest));
-        }
-    }
-    owned.describe(&plan.name, &plan.state, left, &missing)
 }
 
 /// Describes `present`, which [`list_present`] has returned for the removed hook `name`, and the
@@ -117,7 +53,7 @@ pub(crate) fn describe_present(name: &str, state: &Path, present: &[PathBuf]) ->
 
 impl OwnedPaths {
     /// Returns the displaced paths at which nothing is now, each with the index of its displacement.
-    fn list_missing(&self) -> BTreeMap<PathBuf, u64> {
+    pub(crate) fn list_missing(&self) -> BTreeMap<PathBuf, u64> {
         let mut missing = self.unrestored.clone();
         for (dest, path) in &self.paths {
             if let Some(displaced) = &path.displaced {
@@ -129,7 +65,7 @@ impl OwnedPaths {
         missing
     }
 
-    fn describe(
+    pub(crate) fn describe(
         &self,
         hook: &str,
         state: &Path,

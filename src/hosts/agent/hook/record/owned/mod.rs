@@ -35,8 +35,7 @@ use crate::saved_file;
 
 pub(crate) use displaced::is_restoring_undo;
 pub(crate) use listing::{
-    depends_on_undo, describe_left, describe_present, list_left, list_left_by, list_present,
-    list_prunable, list_restorable,
+    describe_present, has_paths_to_undo, list_left, list_present, list_unnamed,
 };
 
 /// The version of the `NAME.paths` file format.
@@ -72,7 +71,7 @@ pub(crate) struct OwnedPaths {
     paths: BTreeMap<PathBuf, OwnedPath>,
     /// The paths that the hook has displaced and left missing, each with the index of that change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    unrestored: BTreeMap<PathBuf, u64>,
+    pub(crate) unrestored: BTreeMap<PathBuf, u64>,
     /// The directories that no item names, and that the hook has created or replaced. A replaced one
     /// has the mode, the user and the group with which it returns.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -140,7 +139,7 @@ struct Fingerprint {
 }
 
 impl Removals {
-    fn to_immediate(&self) -> Self {
+    pub(crate) fn to_immediate(&self) -> Self {
         Self {
             is_deferred: false,
             ..self.clone()
@@ -558,7 +557,7 @@ fn resolve_all(wanted: &[Rendered]) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hook::event_hook::state::replace_file;
+    use crate::hook::record::state_file::replace_file;
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {

@@ -21,7 +21,6 @@ use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_system::host::atomic_file::remove_if_exists;
 
 use self::reload::Reload;
-use crate::hook::event_hook::state::StateError;
 use crate::hook::install::deploy::process::TurnProcess;
 use crate::hook::install::deploy::runner::to_unit_call;
 use crate::hook::install::deploy::{Applier, ApplyError, StagedChange};
@@ -34,10 +33,12 @@ use crate::hook::output::Signature;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::CommandSpec;
 use crate::hook::process::shutdown::Stage;
+use crate::hook::record::error::StateError;
 use crate::hook::record::owned;
 use crate::hook::record::state_file::RecordFile;
 use crate::hook::record::unchecked::restore_old_files;
 use crate::hook::render::prepare::{Prepared, SourceCheck};
+use crate::hook::render::removals;
 use crate::systemd::UnitState;
 
 /// The retirement of one hook. It holds the lock of the hook's state file.
@@ -132,7 +133,7 @@ impl Retirement {
     pub(in crate::hook) fn find_work(&self) -> Result<Option<Vec<String>>, ApplyError> {
         restore_old_files(&self.plan)?;
 
-        let pruned = owned::list_prunable(&self.plan, &self.target);
+        let pruned = removals::list_prunable(&self.plan, &self.target);
         let mut units = Vec::from_iter(self.applier.record.site.find_obsolete_announcer(None));
         if units.is_empty() && self.list_changed().is_empty() {
             return Ok(None);
@@ -200,8 +201,8 @@ impl Retirement {
         }
 
         // A unit that the undone change has installed may be unable to run without its files.
-        let may_lack_files =
-            self.is_undone_in_site() && owned::list_restorable(&self.plan, &self.target).is_empty();
+        let may_lack_files = self.is_undone_in_site()
+            && removals::list_restorable(&self.plan, &self.target).is_empty();
         let must_load = has_passed && !may_lack_files || restarts && self.was_running();
 
         let changed = self.list_changed();
@@ -258,8 +259,8 @@ impl Retirement {
 
     /// Lists the paths that the retirement prunes or restores.
     fn list_changed(&self) -> BTreeSet<PathBuf> {
-        let mut changed = BTreeSet::from_iter(owned::list_prunable(&self.plan, &self.target));
-        changed.extend(owned::list_restorable(&self.plan, &self.target));
+        let mut changed = BTreeSet::from_iter(removals::list_prunable(&self.plan, &self.target));
+        changed.extend(removals::list_restorable(&self.plan, &self.target));
         changed
     }
 

@@ -16,9 +16,9 @@ use oxetcd_rollout::host::deployer::Deployer;
 
 use super::facts::find_saved_index;
 use crate::hook::install::deploy::Applier;
-use crate::hook::record::owned::list_prunable;
 use crate::hook::record::registration::REQUEST_TIMEOUT;
 use crate::hook::render::prepare::Prepared;
+use crate::hook::render::removals::list_prunable;
 use crate::hook::status::notify::Notify;
 use crate::hook::status::{Condition, HookStatus};
 

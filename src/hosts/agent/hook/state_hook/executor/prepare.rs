@@ -10,7 +10,6 @@ use oxetcd_fleet::report::TurnStep;
 use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
-use crate::hook::event_hook::state::Lock;
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
 use crate::hook::install::durability::sync_local;
 use crate::hook::install::setup::system_files::to_sysusers_command;
@@ -19,6 +18,7 @@ use crate::hook::output::WriteError;
 use crate::hook::process::command::CommandSpec;
 use crate::hook::process::shutdown::{Stage, run_until};
 use crate::hook::process::unconfined;
+use crate::hook::record::lock_file::Lock;
 
 /// The number of changes of a hook's key that are searched for an undo.
 const SEARCHED_CHANGES_MAX: usize = 64;

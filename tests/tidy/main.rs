@@ -5,6 +5,7 @@
 
 mod commands;
 mod crates;
+mod entrance;
 mod graph;
 mod layers;
 mod once;

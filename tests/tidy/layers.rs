@@ -303,7 +303,7 @@ fn each_layer_names_only_what_it_may() {
 fn a_site_is_pure_once_it_is_loaded() {
     let words = [IMPURE, ["HashMap", "HashSet"].as_slice()].concat();
     let readers = [
-        "src/hosts/site/load.rs",
+        "src/hosts/site/load/mod.rs",
         "src/hosts/site/git/",
         "src/hosts/site/keys_file/",
     ];

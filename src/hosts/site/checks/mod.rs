@@ -2,9 +2,18 @@
 //!
 //! - `table` has one row for each check.
 //! - `policy` drops the diagnostics that `allow` exempts.
+//! - Each other module finds one family of mistakes in the sources. The checks of rendered files are in `content`.
 
+pub(crate) mod conflicts;
+pub(crate) mod folding;
+pub(crate) mod loops;
+pub(crate) mod mounts;
 mod policy;
+pub(crate) mod siblings;
+pub(crate) mod slips;
 mod table;
+pub(crate) mod tags;
+pub(crate) mod unread;
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::unit_file::{Directive, find_unit_type};
 use super::{PLACEHOLDER, Problem};
 use crate::Check;
-use crate::spelling::is_misspelling;
+use crate::diagnostic::spelling::is_misspelling;
 
 /// The names in the common sections: those of `systemd --dump-configuration-items` in versions 252 and 257.
 static NAMES: LazyLock<BTreeMap<&str, BTreeSet<&str>>> = LazyLock::new(|| {

@@ -5,13 +5,13 @@
 use std::path::Path;
 
 use super::DIRECTORIES;
+use super::foreign::can_use;
+use super::sources::{ANSIBLE_CONFIG, Sources, is_ignored, is_leftover};
 use crate::checks::Check;
 use crate::diagnostic::Diagnostic;
-use crate::findings::Findings;
-use crate::foreign::can_use;
+use crate::diagnostic::findings::Findings;
 use crate::git::DifferenceKind;
 use crate::inventory::Inventory;
-use crate::sources::{ANSIBLE_CONFIG, Sources, is_ignored, is_leftover};
 
 const SKIPPED: &str = "the commit has this path, but the checkout lacks it; run git sparse-checkout disable, \
     or git update-index --no-skip-worktree and git restore for this path";

@@ -27,7 +27,8 @@ use oxetcd_template::watched::v3::Warnings;
 use super::template_inputs::TemplateInputs;
 use super::version::{Fault, Keys, ServiceVersion};
 use crate::content::{Marks, TagSyntax};
-use crate::{Check, Compiled, Diagnostic, undefined};
+use crate::diagnostic::undefined;
+use crate::{Check, Compiled, Diagnostic};
 
 pub(super) type Backends = BTreeMap<String, Vec<Backend>>;
 

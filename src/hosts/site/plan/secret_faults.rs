@@ -2,7 +2,7 @@
 
 use super::rendering::{HostRendering, Renderer};
 use super::version::Fault;
-use crate::undefined;
+use crate::diagnostic::undefined;
 
 /// The words in every message with which a rendering with masks gives up on a correct template.
 const MASK_REFUSAL: &str = "a secret";

@@ -10,7 +10,7 @@ use oxetcd_template::site::{SiteVars, VarValue};
 
 use super::template_inputs::count_in_tags;
 use super::version::Keys;
-use crate::spelling::is_misspelling;
+use crate::diagnostic::spelling::is_misspelling;
 use crate::supplied::Misreading;
 use crate::{Check, Compiled, Diagnostic, Place, SuppliedSecrets};
 

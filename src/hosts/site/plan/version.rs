@@ -14,8 +14,9 @@ use oxetcd_hookfile::schema::site::SiteSettings;
 use oxetcd_template::site::{Backend, to_backend};
 
 use super::binding::{is_role, match_hosts};
+use crate::compile::size;
 use crate::content::Problem;
-use crate::{Check, Compiled, Diagnostic, Place, size};
+use crate::{Check, Compiled, Diagnostic, Place};
 
 /// The address of a host whose real address is unknown. RFC 5737 reserves it for examples.
 pub(super) const STAND_IN_ADDRESS: &str = "192.0.2.1";

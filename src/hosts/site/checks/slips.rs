@@ -1,0 +1,308 @@
+//! Finds variables that are valid YAML, but do not have the value or the effect that they seem to have.
+//!
+//! Ansible's variable files must work unchanged, and may have variables for other purposes. So the rules
+//! for them are narrower than those for the site file.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::typed::{Typed, read_value};
+use oxetcd_template::site::is_reserved;
+
+use super::Check;
+use crate::diagnostic::findings::Findings;
+use crate::diagnostic::spelling::is_misspelling;
+use crate::diagnostic::undefined::UnusedVariable;
+use crate::load::sources::Sources;
+use crate::settings::GROUP;
+
+/// One mapping of variables.
+struct Definitions<'a> {
+    sources: &'a Sources,
+    file: &'a str,
+    mapping: &'a Node,
+    /// All mappings of the site.
+    mappings: &'a [(&'a str, Node)],
+    /// The names that any template or setting of the site can reach.
+    used: &'a BTreeSet<&'a str>,
+}
+
+/// Checks all definitions, and returns the unused ones.
+pub(crate) fn check(
+    sources: &Sources,
+    mappings: &[(&str, Node)],
+    used: &BTreeSet<&str>,
+    findings: &mut Findings,
+) -> Vec<UnusedVariable> {
+    let mut unused = Vec::new();
+    for (file, mapping) in mappings {
+        let definitions = Definitions {
+            sources,
+            file,
+            mapping,
+            mappings,
+            used,
+        };
+        definitions.check(findings, &mut unused);
+        definitions.check_numbers(findings);
+    }
+    unused
+}
+
+/// Returns whether YAML reads this unquoted text as a number with other digits, as with `1.10` and `0640`.
+fn loses_digits(text: &str) -> bool {
+    let is_number = |digits: &str, radix: u32| digits.chars().all(|digit| digit.is_digit(radix));
+    match text.split_once('.') {
+        Some((whole, fraction)) => {
+            is_number(whole, 10)
+                && is_number(fraction, 10)
+                && fraction.len() > 1
+                && fraction.ends_with('0')
+        }
+        None => text.len() > 1 && text.starts_with('0') && is_number(text, 8),
+    }
+}
+
+/// Returns the number that YAML reads from this unquoted text, if that number prints differently.
+fn find_altered_number(text: &str) -> Option<String> {
+    let is_numeric = |letter: char| letter.is_ascii_hexdigit() || "+-._:x".contains(letter);
+    if !text.chars().all(is_numeric) {
+        return None;
+    }
+
+    let typed = read_value(text).ok()?;
+    let printed = if let Typed::Integer(number) = typed {
+        number.to_string()
+    } else if let Typed::Float(number) = typed {
+        format!("{number:?}")
+    } else {
+        return None;
+    };
+    (printed != text).then_some(printed)
+}
+
+impl Definitions<'_> {
+    fn check(&self, findings: &mut Findings, unused: &mut Vec<UnusedVariable>) {
+        for (key, value) in self.mapping.pairs() {
+            if key.plain() == Some("<<") {
+                continue;
+            }
+            let name = key.scalar().unwrap_or_default();
+            let line = key.position.line;
+
+            if self.used.contains(name) {
+                self.check_value(name, line, value, findings);
+                continue;
+            }
+
+            unused.push(UnusedVariable {
+                name: name.to_owned(),
+                file: self.file.to_owned(),
+                line,
+            });
+            if let Some(remedy) = self.explain_unused(name) {
+                findings.report(
+                    Check::MistypedVariable,
+                    self.file,
+                    line,
+                    format!("nothing uses the variable {name}; {remedy}"),
+                );
+            } else if self.is_doubtful(name) {
+                let message = format!(
+                    "nothing uses the variable {name}; correct or remove it, or name it in a comment"
+                );
+                findings.report(Check::UnusedVariable, self.file, line, message);
+            }
+        }
+    }
+
+    /// Warns of the numbers in used variables that print differently. That includes the variables that `<<` merges.
+    fn check_numbers(&self, findings: &mut Findings) {
+        let entries = self.mapping.quiet_entries();
+        let values = BTreeMap::from_iter(entries.iter().map(|entry| (entry.written, entry.value)));
+
+        let mut pending = Vec::new();
+        for (name, value) in values {
+            let has_own_check = self
+                .mapping
+                .get(name)
+                .and_then(Node::plain)
+                .is_some_and(loses_digits);
+            if self.used.contains(name) && !has_own_check {
+                pending.push(value);
+            }
+        }
+
+        while let Some(node) = pending.pop() {
+            pending.extend(node.children());
+            pending.extend(node.pairs().iter().map(|(key, _)| key));
+
+            if let Some(text) = node.plain()
+                && let Some(number) = find_altered_number(text)
+            {
+                let message = format!(
+                    "YAML reads {text} as the number {number}; put it in quotes, or write {number}"
+                );
+                findings.report(Check::AlteredValue, self.file, node.position.line, message);
+            }
+        }
+    }
+
+    fn check_value(&self, name: &str, line: usize, value: &Node, findings: &mut Findings) {
+        if let Some(text) = value.plain().filter(|text| loses_digits(text)) {
+            let message = format!(
+                "YAML reads {text} as a number with other digits; put it in quotes, or omit the extra 0"
+            );
+            let check = if self.is_site_file() || name.ends_with("version") {
+                Check::AlteredNumber
+            } else {
+                Check::DoubtfulNumber
+            };
+            findings.report(check, self.file, line, message);
+        }
+
+        if value
+            .plain()
+            .is_some_and(|text| text.starts_with(['“', '‘']) && text.ends_with(['”', '’']))
+        {
+            findings.report(Check::TypographicQuotes, self.file, line, "typographic quotes become part of the value; use plain quotes, in their place or around them");
+        }
+
+        if value.value == Value::Null && !self.is_defaults() {
+            self.check_empty(name, line, findings);
+        }
+
+        if let Some((last_key, last)) = self
+            .mapping
+            .pairs()
+            .iter()
+            .rfind(|(key, _)| key.scalar() == Some(name))
+            && last.scalar() != value.scalar()
+            && !self.is_defaults()
+        {
+            let message = format!("{name} has another value in line {line}; keep only one");
+            findings.report(
+                Check::ConflictingValues,
+                self.file,
+                last_key.position.line,
+                message,
+            );
+        }
+    }
+
+    /// Reports a null that is not written out. In variable files, that is also a usual way to turn something off.
+    fn check_empty(&self, name: &str, line: usize, findings: &mut Findings) {
+        let text = self
+            .sources
+            .read_text(self.file, findings)
+            .unwrap_or_default();
+        let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+        if written.to_lowercase().contains("null") || written.contains(['~', '*']) {
+            return;
+        }
+
+        let message = format!(
+            "{name} has no value; write one, or \"\" or null, and put a value that begins with # in quotes"
+        );
+        let check = if self.is_site_file() {
+            Check::EmptyVariable
+        } else {
+            Check::DoubtfulNull
+        };
+        findings.report(check, self.file, line, message);
+    }
+
+    /// Returns the remedy for an unused variable that was evidently meant as something else.
+    fn explain_unused(&self, name: &str) -> Option<String> {
+        if self.is_defaults() {
+            return None;
+        }
+        let remedy = self.guess_intent(name)?;
+
+        // Test this last, because it searches all files of the site.
+        if self.used.contains("hostvars") && self.sources.count_mentions(name) > 1 {
+            return None;
+        }
+        Some(remedy)
+    }
+
+    /// Returns the remedy if `name` looks like a setting, an assignment or a typing error.
+    fn guess_intent(&self, name: &str) -> Option<String> {
+        if self.is_site_file()
+            && GROUP
+                .iter()
+                .any(|setting| setting.name == name && name != "role")
+        {
+            return Some(String::from("move this setting of the group out of `vars`"));
+        }
+        if name == "vars" {
+            return Some(String::from(
+                "write the variables at the top level of the file",
+            ));
+        }
+        if name.contains('=') {
+            return Some(String::from("write `name: value`"));
+        }
+
+        let meant = self.used.iter().find(|meant| is_misspelling(name, meant))?;
+
+        // Leave an undefined name to the rendering, because the template may be the one that is misspelled.
+        if !self.has_fallback(meant) {
+            return None;
+        }
+
+        // A name is deliberate if it stands beside the similar one, or also occurs elsewhere.
+        let is_built_in = is_reserved(meant) || *meant == "backends";
+        if is_built_in || self.mapping.get(meant).is_some() || self.sources.count_mentions(name) > 1
+        {
+            return None;
+        }
+        Some(format!(
+            "did you mean {meant}? If not, name {name} in a comment"
+        ))
+    }
+
+    /// Returns whether an unused variable may be a mistake, as when a misspelled name was copied to a second file.
+    fn is_doubtful(&self, name: &str) -> bool {
+        if self.is_defaults() || name.starts_with("ansible_") {
+            return false;
+        }
+
+        // A playbook may read the variable files, but nothing else reads the site file.
+        let may_replace = |meant: &&str| {
+            is_misspelling(name, meant)
+                && self.mapping.get(meant).is_none()
+                && self.has_fallback(meant)
+        };
+        if !self.is_site_file() && !self.used.iter().any(may_replace) {
+            return false;
+        }
+
+        let definitions = self
+            .mappings
+            .iter()
+            .filter(|(_, mapping)| mapping.get(name).is_some());
+        self.sources.count_mentions(name) <= definitions.count()
+    }
+
+    /// Returns whether templates can render without this mapping's value for `name`.
+    fn has_fallback(&self, name: &str) -> bool {
+        let is_defined = self
+            .mappings
+            .iter()
+            .any(|(_, mapping)| mapping.get(name).is_some());
+        let optional_uses = [" | default", "|default", " | d", "|d", " is defined"];
+        is_defined
+            || optional_uses
+                .iter()
+                .any(|ending| self.sources.count_mentions(&format!("{name}{ending}")) > 0)
+    }
+
+    fn is_site_file(&self) -> bool {
+        self.file == self.sources.site_file
+    }
+
+    fn is_defaults(&self) -> bool {
+        self.file.starts_with("services/") && self.file.ends_with("/defaults.yml")
+    }
+}

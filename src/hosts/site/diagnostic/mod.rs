@@ -1,0 +1,87 @@
+//! Errors and warnings about a site, each with its file and line.
+
+pub(crate) mod findings;
+pub(crate) mod spelling;
+pub(crate) mod syntax;
+pub(crate) mod undefined;
+
+use std::fmt;
+
+use oxetcd_base::yaml::report::escape_controls;
+
+use crate::checks::{Check, Release};
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Diagnostic {
+    /// The path of the file, relative to the site's directory.
+    pub file: String,
+    pub line: usize,
+    /// The check that has found the mistake. An error in the format, or a failure on a host, has none.
+    pub check: Option<Check>,
+    pub message: String,
+}
+
+impl Diagnostic {
+    pub(crate) fn new(check: Check, file: &str, line: usize, message: impl Into<String>) -> Self {
+        Self::error(file, line, message).with_check(check)
+    }
+
+    /// Creates an error that has no name, because nothing could exempt it.
+    pub(crate) fn error(file: &str, line: usize, message: impl Into<String>) -> Self {
+        Self {
+            file: file.to_owned(),
+            line: line.max(1),
+            check: None,
+            message: message.into(),
+        }
+    }
+
+    pub(crate) fn with_check(self, check: Check) -> Self {
+        Self {
+            check: Some(check),
+            ..self
+        }
+    }
+
+    pub fn is_error(&self) -> bool {
+        self.check.is_none_or(Check::is_error)
+    }
+
+    /// Returns a note on how to allow this, if that is possible.
+    pub fn describe_exemption(&self) -> Option<String> {
+        let name = self.check.filter(|check| check.can_allow())?.name();
+        let place = if self.file.starts_with("services/") {
+            "service.yaml"
+        } else {
+            "the site file"
+        };
+        Some(format!(
+            "note: if you mean it, add `allow: [{name}]` to {place}"
+        ))
+    }
+
+    /// Returns whether `--strict` refuses this in a site that has opted in to the checks of `release`.
+    pub fn fails_strict(&self, release: Release) -> bool {
+        self.check
+            .is_none_or(|check| check.is_error() || check.since() <= release)
+    }
+}
+
+impl fmt::Display for Diagnostic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let file = escape_controls(&self.file);
+        let severity = if self.is_error() { "error" } else { "warning" };
+        let message = escape_controls(&self.message);
+        write!(f, "{file}:{}: {severity}: {message}", self.line)?;
+
+        match self.check {
+            Some(check) => write!(f, " [{}]", check.name()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Returns the number of the first line of `text` that is wanted, or else 1.
+pub(super) fn find_line(text: &str, is_wanted: impl Fn(&str) -> bool) -> usize {
+    text.lines().position(is_wanted).unwrap_or(0) + 1
+}

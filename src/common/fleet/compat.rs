@@ -1,9 +1,25 @@
 //! Converts between typed results and the forms of older releases.
 //!
-//! Before 0.7.0, steps and state files have a failure only as text. Before 0.6.0, so do reports.
+//! Before 0.7.0, steps and state files have a failure only as text. Before 0.6.0, so do reports. Before 0.8.0,
+//! only the output has the result of a health check.
 
-use crate::report::REFUSAL;
-use crate::rollout::{Baseline, CauseKind, EarlierHealth, FailureCause, HookFacts, TurnStep};
+use crate::report::{REFUSAL, split_journals};
+use crate::rollout::{
+    Baseline, CauseKind, EarlierHealth, FailureCause, HealthResult, HookFacts, TurnStep,
+};
+
+/// The messages of a health check up to 0.7.0. Those of the command come first, because its output precedes them.
+const HEALTH_MESSAGES: [(&str, HealthResult); 9] = [
+    ("command failed (exit status: 126)", HealthResult::Other),
+    ("command failed (exit status: 127)", HealthResult::Other),
+    ("the `health` command failed", HealthResult::FailedCommand),
+    ("is not active", HealthResult::InactiveUnit),
+    ("connection refused", HealthResult::ClosedPort),
+    ("no response within", HealthResult::Unavailable),
+    ("response with status 502", HealthResult::Unavailable),
+    ("response with status 503", HealthResult::Unavailable),
+    ("response with status 504", HealthResult::Unavailable),
+];
 
 /// Fills in the fields that an older host lacks, or that an older member has dropped on the way.
 pub fn read_older_facts(mut facts: HookFacts) -> HookFacts {
@@ -40,6 +56,19 @@ pub fn read_cause(step: &str, reason: &str) -> FailureCause {
     } else if cause.kind == CauseKind::Write {
         cause.path = find_between(reason, "cannot write ", ": ").map(str::to_owned);
         cause.errno = find_between(reason, "(os error ", ")").and_then(|text| text.parse().ok());
+    }
+    cause
+}
+
+/// Derives the result of a health check from the `output` of its failure, if an older host or member has omitted it.
+pub fn add_health_result(mut cause: FailureCause, output: &str) -> FailureCause {
+    let is_of_health = matches!(cause.step, TurnStep::Health | TurnStep::Hold);
+    if is_of_health && cause.health.is_none() {
+        // Leave out the journals, in which a service may use the same words about its database.
+        let (step_output, _) = split_journals(output);
+        let mut messages = HEALTH_MESSAGES.into_iter();
+        let found = messages.find(|(message, _)| step_output.contains(message));
+        cause.health = found.map(|(_, result)| result);
     }
     cause
 }
@@ -124,6 +153,48 @@ mod tests {
                 "{reason}"
             );
         }
+    }
+
+    #[test]
+    fn the_outputs_of_release_0_7_0_have_their_health_results() {
+        use HealthResult::{ClosedPort, FailedCommand, InactiveUnit, Other, Unavailable};
+
+        for (output, expected) in [
+            ("10.0.0.4:80: connection refused", Some(ClosedPort)),
+            (
+                "http://10.0.0.4:80/: response with status 503",
+                Some(Unavailable),
+            ),
+            (
+                "http://10.0.0.4:80/: no response within 3 s",
+                Some(Unavailable),
+            ),
+            ("http://10.0.0.4:80/: response with status 404", None),
+            ("nginx.service is not active: failed", Some(InactiveUnit)),
+            (
+                "the `health` command failed (exit status: 127)",
+                Some(Other),
+            ),
+            (
+                "the replica is not active\n\nthe `health` command failed (exit status: 1)",
+                Some(FailedCommand),
+            ),
+            (
+                "response with status 500\n-- journal of shop --\ndb:5432: connection refused",
+                None,
+            ),
+        ] {
+            let cause = add_health_result(read_cause("verify", "verify: exit 1"), output);
+            assert_eq!(cause.health, expected, "{output}");
+        }
+    }
+
+    #[test]
+    fn a_reported_health_result_stays_even_if_it_is_unknown() {
+        let json = r#"{"kind":"other","step":"health","health":"of-a-later-release"}"#;
+        let reported = serde_json::from_str(json).expect("a cause");
+        let cause = add_health_result(reported, "connection refused");
+        assert_eq!(cause.health, Some(HealthResult::Other));
     }
 
     #[test]

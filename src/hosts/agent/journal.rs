@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use oxetcd_base::util::escape::escape_controls;
 use oxetcd_fleet::masking::Secrets;
-use oxetcd_fleet::report::JOURNAL_BYTES_MAX;
+use oxetcd_fleet::report::{JOURNAL_BYTES_MAX, JOURNAL_HEADING};
 
 use crate::process;
 
@@ -93,7 +93,7 @@ fn parse_message(entry: &str) -> Option<String> {
 
 /// Formats a heading for `unit`, followed by as many of the last lines of `text` as fit in `bytes_max`.
 fn format_section(unit: &str, text: &str, bytes_max: usize) -> String {
-    let heading = format!("-- journal of {unit} --");
+    let heading = format!("{JOURNAL_HEADING}{unit} --");
     let mut size = heading.len() + 1;
 
     let mut lines = Vec::new();

@@ -9,7 +9,7 @@ use oxetcd_hookfile::schema::key_hook::parse_key_hook;
 use oxetcd_template::site::{SiteVars, VarValue};
 
 use oxetcd_fleet::compat::read_cause;
-use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
+use oxetcd_fleet::report::{CauseKind, FailureCause, HealthResult, TurnStep};
 
 use super::{Compiled, HostFailure, SourceFile, Sources, compile, load};
 
@@ -507,38 +507,38 @@ fn the_type_of_a_failure_decides_and_not_its_words() {
 }
 
 #[test]
-fn only_a_service_that_may_be_starting_gets_the_advice_to_wait_longer() {
-    let compiled = compile_example(&[]);
-    for (step, output, is_advised) in [
-        (TurnStep::Health, "10.0.0.4:80: connection refused", true),
-        (TurnStep::Health, "response with status 503", true),
-        (TurnStep::Health, "response with status 404", false),
-        (TurnStep::Health, "response with status 500", false),
-        (TurnStep::Health, "more than 5 redirects", false),
-        (
-            TurnStep::Health,
-            "nginx.service is not active: failed",
-            false,
-        ),
-        (
-            TurnStep::Health,
-            "the `health` command failed (exit status: 127)",
-            false,
-        ),
-        (TurnStep::Hold, "response with status 503", false),
+fn the_result_of_a_health_check_chooses_the_setting_and_the_advice() {
+    use HealthResult::{ClosedPort, FailedCommand, InactiveUnit, Other, OtherAddress, Unavailable};
+    use TurnStep::{Health, Hold};
+
+    const WAIT: &str = "; if the service only needs longer to start, raise `health-timeout`";
+    const LISTEN: &str = "; the service must listen at the host's address, so bind it to {{ host.address }} or to all addresses";
+
+    let compiled = compile_example(&[(SHOP, "restart: shop\nport: 8000\nhealth: /up\n")]);
+    for (step, result, setting, advice) in [
+        (Health, ClosedPort, "port", WAIT),
+        (Health, Unavailable, "health", WAIT),
+        (Health, FailedCommand, "health", WAIT),
+        (Health, OtherAddress, "port", LISTEN),
+        (Health, InactiveUnit, "restart", ""),
+        (Health, Other, "health", ""),
+        (Hold, Unavailable, "health", ""),
     ] {
         let failure = HostFailure {
-            host: "h4",
-            cause: FailureCause::new(CauseKind::Other, step),
+            host: "h2",
+            cause: FailureCause {
+                health: Some(result),
+                ..FailureCause::new(CauseKind::Other, step)
+            },
             reason: "verify: exit 1",
-            output,
+            output: "db:5432: connection refused\nthe replica is not active",
             diffs: &[],
         };
-        let found = compiled.locate_failure("edge", &failure);
-        let has_advice = found
-            .iter()
-            .any(|error| error.message.contains("health-timeout"));
-        assert_eq!(has_advice, is_advised, "{output}");
+        let found = compiled.locate_failure("shop", &failure);
+        assert_eq!(
+            found[0].message,
+            format!("`{setting}` failed on h2{advice}")
+        );
     }
 }
 

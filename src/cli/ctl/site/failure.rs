@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_fleet::compat::read_cause;
+use oxetcd_fleet::compat::{add_health_result, read_cause};
 use oxetcd_fleet::rollout::{HookResult, HookStage};
 use oxetcd_site::plan::Plan;
 use oxetcd_site::{Compiled, HostFailure};
@@ -79,11 +79,13 @@ pub(super) async fn locate(
             .filter_map(|file| file.path.to_str().zip(file.diff.as_deref()))
             .collect();
 
+        let output = output.unwrap_or_default();
+        let cause = cause.unwrap_or_else(|| read_cause(&step.unwrap_or_default(), reason));
         let failure = HostFailure {
             host: &result.host,
-            cause: cause.unwrap_or_else(|| read_cause(&step.unwrap_or_default(), reason)),
+            cause: add_health_result(cause, &output),
             reason,
-            output: output.as_deref().unwrap_or_default(),
+            output: &output,
             diffs: &diffs,
         };
         for diagnostic in compiled.locate_failure(service, &failure) {

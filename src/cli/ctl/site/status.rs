@@ -7,7 +7,7 @@ use clap::ArgMatches;
 
 use oxetcd_base::access::site_layout::is_valid_name;
 use oxetcd_base::yaml::report::suggestion;
-use oxetcd_fleet::report::Level;
+use oxetcd_fleet::report::{Level, split_journals};
 use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
 use oxetcd_site::{Header, find_site_file, read_name_and_members};
@@ -186,8 +186,7 @@ fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
     let mut lines = vec![format!("{}: {}", finding.services.join(", "), finding.text)];
 
     // Shorten the two parts separately, because the journals of several units would displace the step's own error.
-    let journals_start = output.find("-- journal of ").unwrap_or(output.len());
-    let (own, journals) = output.split_at(journals_start);
+    let (own, journals) = split_journals(output);
     lines.extend(quote_end(own));
     lines.extend(quote_end(journals));
 

@@ -11,6 +11,9 @@ use crate::rollout::OUTPUT_BYTES_MAX;
 /// The maximum total size of the systemd journal lines that are reported with one failure.
 pub const JOURNAL_BYTES_MAX: usize = 4096;
 
+/// The start of the heading above each unit's journal, in the output of a failure.
+pub const JOURNAL_HEADING: &str = "-- journal of ";
+
 /// The last failure of a hook. It is kept after the hook recovers, so that operators can still look up the cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -87,6 +90,11 @@ impl ListedFailure {
         let result = self.reason.strip_prefix(&step).unwrap_or(&self.reason);
         format!("at {time}, in the step {step}{result}")
     }
+}
+
+/// Splits the output of a listed failure into that of the step and the journals.
+pub fn split_journals(output: &str) -> (&str, &str) {
+    output.split_at(output.find(JOURNAL_HEADING).unwrap_or(output.len()))
 }
 
 /// Escapes control characters in the output of a hook's failed command or check. If the output

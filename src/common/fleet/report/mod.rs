@@ -38,14 +38,15 @@ pub use self::facts::{
     StopCause,
 };
 pub use self::failure::{
-    JOURNAL_BYTES_MAX, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure, bound_output,
+    JOURNAL_BYTES_MAX, JOURNAL_HEADING, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure,
+    bound_output, split_journals,
 };
 pub use self::notices::{Drift, KeptMode, Leftover, Notices};
 pub use self::redirect::{HealthRedirect, RedirectTarget};
 pub use crate::hook_keys::HookSource;
 use crate::hook_source::SiteSource;
 use crate::rollout::progress::HookProgress;
-pub use crate::rollout::{CauseKind, FailureCause, StepOutput, TurnStep};
+pub use crate::rollout::{CauseKind, FailureCause, HealthResult, StepOutput, TurnStep};
 
 /// The words with which a hook reports that it lacks the rights to its keys. Clients search for
 /// them in the reports of agents of any release, so they must not change.

@@ -16,6 +16,9 @@ pub struct FailureCause {
     /// The time limit that has expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_ms: Option<u64>,
+    /// The result of the last health check, in the steps `Health` and `Hold`. Releases before 0.8.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<HealthResult>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,25 @@ pub enum CauseKind {
     ServiceDied,
     /// Any other failure of the step, such as a command's exit status.
     #[default]
+    #[serde(other)]
+    Other,
+}
+
+/// The result of a failed health check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HealthResult {
+    /// A unit is not active, or keeps crashing.
+    InactiveUnit,
+    /// Nothing listens on the port.
+    ClosedPort,
+    /// The port is open, but not at the host's address.
+    OtherAddress,
+    /// The service has not responded in time, or has responded with 502, 503 or 504.
+    Unavailable,
+    /// The `health` command has run, and has failed.
+    FailedCommand,
+    /// Any other result, such as the status 500 or a command that the shell cannot run.
     #[serde(other)]
     Other,
 }
@@ -78,6 +100,16 @@ impl FailureCause {
             step,
             ..Self::default()
         }
+    }
+}
+
+impl HealthResult {
+    /// Returns whether a correct service can give this result while it is still starting.
+    pub fn may_be_starting(self) -> bool {
+        matches!(
+            self,
+            Self::ClosedPort | Self::Unavailable | Self::FailedCommand
+        )
     }
 }
 

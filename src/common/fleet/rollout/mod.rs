@@ -57,7 +57,7 @@ mod untried;
 mod view;
 
 pub use baseline::{Baseline, EarlierHealth};
-pub use cause::{CauseKind, FailureCause, TurnStep};
+pub use cause::{CauseKind, FailureCause, HealthResult, TurnStep};
 pub use change::{Change, FleetRequest, REASON_MAX, Refusal};
 pub use change_queue::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 pub use instances::{

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::{Instant, timeout_at};
 
-use oxetcd_fleet::report::HealthRedirect;
+use oxetcd_fleet::report::{HealthRedirect, HealthResult};
 use oxetcd_hookfile::schema::probe::{PROBE_VARIABLE, Probe};
 
 use super::health::Reason;
@@ -59,7 +59,9 @@ impl<'a> Check<'a> {
         let deadline = Instant::now() + self.timeout;
         let Some(probe) = &self.probe else {
             let words = ["/bin/sh", "-c", self.command];
-            let explain = |status: ExitStatus| HealthFault::Failed(status.to_string());
+            let explain = |status: ExitStatus| {
+                HealthFault::Failed(HealthResult::FailedCommand, status.to_string())
+            };
             self.run_shell(&words, deadline, explain).await?;
             return Ok(None);
         };
@@ -79,7 +81,8 @@ impl<'a> Check<'a> {
 
     fn to_timeout(&self) -> HealthFault {
         let limit = self.timeout;
-        HealthFault::Failed(format!("timed out after the check-timeout of {limit:.1?}"))
+        let text = format!("timed out after the check-timeout of {limit:.1?}");
+        HealthFault::Failed(HealthResult::Unavailable, text)
     }
 
     /// Runs a command. Kills its process group when it exits or the future is dropped.

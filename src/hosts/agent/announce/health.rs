@@ -138,7 +138,7 @@ mod tests {
         });
         let mut seen = String::new();
         for result in results.chars() {
-            let fault = HealthFault::Failed(result.to_string());
+            let fault = HealthFault::Unknown(result.to_string());
             hysteresis.record((result == '+').then_some(()).ok_or(fault.into()));
             seen.push_str(&match hysteresis.health() {
                 CheckedHealth::Unknown => "?".to_owned(),

@@ -2,7 +2,8 @@
 
 use std::process::ExitStatus;
 
-use oxetcd_system::host::program::explain_exit;
+use oxetcd_fleet::report::HealthResult;
+use oxetcd_system::host::program::{CODE_NOT_EXECUTABLE, CODE_NOT_FOUND, explain_exit};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HealthFault {
@@ -14,8 +15,8 @@ pub enum HealthFault {
     #[error("{0}")]
     Unknown(String),
     /// The port or a command has failed.
-    #[error("{0}")]
-    Failed(String),
+    #[error("{1}")]
+    Failed(HealthResult, String),
 }
 
 impl HealthFault {
@@ -28,7 +29,21 @@ impl HealthFault {
         {
             text += &format!(": {cause}");
         }
-        Self::Failed(text)
+
+        let code = status.code().and_then(|code| u8::try_from(code).ok());
+        let result = match code {
+            Some(CODE_NOT_EXECUTABLE | CODE_NOT_FOUND) => HealthResult::Other,
+            Some(_) | None => HealthResult::FailedCommand,
+        };
+        Self::Failed(result, text)
+    }
+
+    pub(crate) fn to_result(&self) -> HealthResult {
+        match self {
+            Self::Inactive { .. } | Self::Crash(_) => HealthResult::InactiveUnit,
+            Self::Unknown(_) => HealthResult::Other,
+            Self::Failed(result, _) => *result,
+        }
     }
 }
 

@@ -10,12 +10,12 @@ use tokio::time::{Instant, timeout_at};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_client::resolve_location;
-use oxetcd_fleet::report::{HealthRedirect, RedirectTarget};
+use oxetcd_fleet::report::{HealthRedirect, HealthResult, RedirectTarget};
 use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
 use oxetcd_hookfile::schema::probe::{HeaderSource, Probe, StatusRule};
 use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectOptions, ProxyRule, connect_tcp};
+use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule, connect_tcp};
 
 use super::fault::HealthFault;
 
@@ -29,21 +29,44 @@ const BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ProbeFault {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
     #[error("{0}")]
-    Connection(String),
+    Request(String),
     #[error("no response within {} s", .0.as_secs_f64())]
     Timeout(Duration),
     #[error("response with status {0}")]
     Status(u16),
     #[error(
-        "response with status {status}, a redirect out of this instance to {url}; in `health`, set \
-         `headers` such as Host or X-Forwarded-Proto, or another `path`"
+        "response with status {status}, a redirect out of this instance to {url}; in `health`, set {remedy}"
     )]
-    ForeignRedirect { status: u16, url: String },
+    ForeignRedirect {
+        status: u16,
+        url: String,
+        remedy: String,
+    },
     #[error(
         "more than {REDIRECTS_MAX} redirects; if they need cookies, set `health` to a path that responds with 2xx"
     )]
     TooManyRedirects,
+}
+
+impl ProbeFault {
+    /// Returns the fault of a check that has failed in this way at `place`.
+    fn to_health_fault(&self, place: &str) -> HealthFault {
+        let result = match self {
+            Self::Connect(ConnectError::Refused) => HealthResult::ClosedPort,
+            Self::Connect(ConnectError::Timeout(_))
+            | Self::Timeout(_)
+            | Self::Status(502..=504) => HealthResult::Unavailable,
+            Self::Connect(_)
+            | Self::Request(_)
+            | Self::Status(_)
+            | Self::ForeignRedirect { .. }
+            | Self::TooManyRedirects => HealthResult::Other,
+        };
+        HealthFault::Failed(result, format!("{place}: {self}"))
+    }
 }
 
 struct Reply {
@@ -91,7 +114,7 @@ pub(super) async fn check_port(
     let Some(path) = &probe.path else {
         return match connect_tcp(&address, options).await {
             Ok(_) => Ok(None),
-            Err(error) => Err(HealthFault::Failed(format!("{address}: {error}"))),
+            Err(error) => Err(ProbeFault::Connect(error).to_health_fault(&address.to_string())),
         };
     };
 
@@ -109,7 +132,7 @@ pub(super) async fn check_port(
         if exchange.path != *path {
             place += &format!(", redirected to {}", strip_query(&exchange.path));
         }
-        HealthFault::Failed(format!("{place}: {fault}"))
+        fault.to_health_fault(&place)
     })
 }
 
@@ -166,7 +189,31 @@ impl Exchange<'_> {
         };
         let scheme = if server.tls { "https" } else { "http" };
         let url = format!("{scheme}://{}{}", to_authority(&server), strip_query(&path));
-        Err(ProbeFault::ForeignRedirect { status, url })
+        let remedy = self.suggest_remedy(&server);
+        Err(ProbeFault::ForeignRedirect {
+            status,
+            url,
+            remedy,
+        })
+    }
+
+    /// Names the settings that may avoid a redirect to `server`. A header that is already set cannot.
+    fn suggest_remedy(&self, server: &Address) -> String {
+        let mut missing = Vec::new();
+        if !self.headers.contains_key(HOST) {
+            missing.push("Host");
+        }
+        if server.tls && !self.headers.contains_key("x-forwarded-proto") {
+            missing.push("X-Forwarded-Proto");
+        }
+
+        if missing.is_empty() {
+            return String::from("a `path` that responds with 2xx");
+        }
+        format!(
+            "`headers` such as {}, or another `path`",
+            missing.join(" or ")
+        )
     }
 
     /// Returns the first response that is no redirect within the instance.
@@ -234,7 +281,7 @@ impl Exchange<'_> {
         let sending = async {
             let (tls, options) = (Connector::default(), self.options);
             let opened = Connection::open(address, &tls, &ProxyRule::Direct, options).await;
-            let mut connection = opened.map_err(to_fault)?;
+            let mut connection = opened?;
 
             if let Some(host) = self.headers.get(HOST) {
                 connection.set_host(host.clone());
@@ -279,5 +326,5 @@ fn strip_query(path: &str) -> &str {
 }
 
 fn to_fault(error: impl std::error::Error) -> ProbeFault {
-    ProbeFault::Connection(error.to_string())
+    ProbeFault::Request(error.to_string())
 }

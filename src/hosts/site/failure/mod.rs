@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
-use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
+use oxetcd_fleet::report::{CauseKind, FailureCause, HealthResult, TurnStep, split_journals};
 use oxetcd_fleet::site::is_sandboxed;
 
 use crate::content::strip_unit_directory;
@@ -23,19 +23,6 @@ const SETUP_FAILURES: [(&str, &str); 3] = [
     ("216/GROUP", "Group="),
     ("217/USER", "User="),
 ];
-
-/// The results of a health check that a service can give while it is still starting.
-const SIGNS_OF_START: [&str; 6] = [
-    "connection refused",
-    "no response within",
-    "response with status 502",
-    "response with status 503",
-    "response with status 504",
-    "the `health` command failed",
-];
-
-/// The results that more time cannot change: an ended unit, or a command that the shell cannot run.
-const SIGNS_OF_MISTAKE: [&str; 3] = ["is not active", "(exit status: 126)", "(exit status: 127)"];
 
 /// A host's report of a failed change.
 pub struct HostFailure<'a> {
@@ -124,14 +111,14 @@ impl Origins {
 
         let details = format!("{reason}\n{output}");
         let mut found = Vec::new();
-        let setting = list_suspects(failure)
+        let setting = list_suspects(cause)
             .iter()
             .find_map(|name| self.settings.get_key_value(name));
         if let Some((name, line)) = setting {
             found.push(Diagnostic::error(
                 &self.file,
                 *line,
-                format!("`{name}` failed on {host}{}", explain_limit(failure)),
+                format!("`{name}` failed on {host}{}", advise(cause)),
             ));
         }
 
@@ -191,7 +178,7 @@ impl Origins {
         let is_only_unit = matches!(&self.units[..], [unit] if count_mentions(unit, name) > 0);
 
         // Leave out the journals, because they also name the units that work.
-        let step_output = output.split("-- journal of ").next().unwrap_or_default();
+        let (step_output, _) = split_journals(output);
         is_only_unit || count_mentions(step_output, name) > 0
     }
 
@@ -376,17 +363,16 @@ fn can_render(line: &str, rendered: &str) -> bool {
     }
 }
 
-/// Names the setting whose time limit has ended the failed step, as the end of a sentence.
-fn explain_limit(failure: &HostFailure<'_>) -> String {
-    let cause = &failure.cause;
-    let is_of_health = matches!(cause.step, TurnStep::Health | TurnStep::Hold);
-    let may_be_starting = SIGNS_OF_START
-        .iter()
-        .any(|sign| failure.output.contains(sign))
-        && !SIGNS_OF_MISTAKE
-            .iter()
-            .any(|sign| failure.output.contains(sign));
+/// Returns the remedy for a failure as the end of a sentence, which is empty if no remedy is known.
+fn advise(cause: &FailureCause) -> String {
+    if cause.health == Some(HealthResult::OtherAddress) {
+        return String::from(
+            "; the service must listen at the host's address, so bind it to {{ host.address }} or to all addresses",
+        );
+    }
 
+    let is_of_health = matches!(cause.step, TurnStep::Health | TurnStep::Hold);
+    let may_be_starting = cause.health.is_some_and(HealthResult::may_be_starting);
     let advice = if cause.step == TurnStep::Health && may_be_starting {
         "if the service only needs longer to start, raise `health-timeout`"
     } else if !is_of_health && cause.kind == CauseKind::Timeout {
@@ -402,15 +388,16 @@ fn explain_limit(failure: &HostFailure<'_>) -> String {
 }
 
 /// Returns the settings that can cause a failure, the most specific first.
-fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
-    // These are the messages of `etcdctl site probe`, which checks the unit, the port and `health` in one step.
-    let has_printed = |text: &str| failure.output.contains(text);
-    let is_inactive = has_printed("is not active");
-    let is_port_closed = has_printed("connection refused")
-        && !has_printed("`health` command")
-        && !has_printed("response with status");
+fn list_suspects(cause: &FailureCause) -> &'static [&'static str] {
+    let FailureCause {
+        kind, step, health, ..
+    } = *cause;
+    let is_inactive = health == Some(HealthResult::InactiveUnit);
+    let is_port_closed = matches!(
+        health,
+        Some(HealthResult::ClosedPort | HealthResult::OtherAddress)
+    );
 
-    let FailureCause { kind, step, .. } = failure.cause;
     if kind == CauseKind::ServiceDied {
         return &["restart", "reload"];
     }

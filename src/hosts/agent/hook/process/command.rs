@@ -19,6 +19,7 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use oxetcd_fleet::report::HealthResult;
 use oxetcd_system::host::program::{self, CODE_NOT_EXECUTABLE, CODE_NOT_FOUND, Obstacle};
 
 use super::environment::Variables;
@@ -169,6 +170,8 @@ pub(crate) enum Outcome {
         code: i32,
         cause: String,
     },
+    /// The health check of a site's service has failed. It counts as the exit code 1, as in `etcdctl site probe`.
+    Unhealthy(HealthResult),
     /// A step of a site's turn, such as `before-start`, has failed. Holds its name, and how the step ended.
     InStep(&'static str, Box<Outcome>),
     /// The result of the command is unknown. Holds the reason.
@@ -199,7 +202,7 @@ impl Outcome {
             }
             Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
             Self::TimedOut(_) => CODE_TIMED_OUT,
-            Self::NotLoaded(_) => 1,
+            Self::NotLoaded(_) | Self::Unhealthy(_) => 1,
             Self::InStep(_, outcome) => outcome.code(),
             Self::Stopped => {
                 u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
@@ -214,6 +217,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exited(code) => write!(f, "exited with code {code}"),
+            Self::Unhealthy(_) => Self::Exited(1).fmt(f),
             Self::Signalled(signal) => match Signal::try_from(*signal) {
                 Ok(signal) => write!(f, "was killed by {signal}"),
                 Err(_) => write!(f, "was killed by signal {signal}"),
@@ -238,6 +242,7 @@ impl Outcome {
     pub(crate) fn summary(&self) -> String {
         match self {
             Self::Exited(code) => format!("exit {code}"),
+            Self::Unhealthy(_) => Self::Exited(1).summary(),
             Self::Signalled(signal) => Signal::try_from(*signal)
                 .map_or_else(|_| format!("signal {signal}"), |signal| signal.to_string()),
             Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),

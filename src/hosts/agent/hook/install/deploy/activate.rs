@@ -158,7 +158,7 @@ impl Activation {
             return false;
         }
 
-        self.failure = Some((Outcome::Exited(1), format!("{crash}\n")));
+        self.failure = Some((Outcome::Unhealthy(crash.to_result()), format!("{crash}\n")));
         self.turn.finished(false);
         self.observer.probe_cluster().await;
         true

@@ -1,6 +1,6 @@
 //! Gives each error of a change the type that the host reports beside its text.
 
-use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
+use oxetcd_fleet::report::{CauseKind, FailureCause, HealthResult, TurnStep};
 use oxetcd_rollout::host::turn::Loss;
 
 use super::ApplyError;
@@ -45,10 +45,10 @@ impl ApplyError {
             Self::Interrupted => plain(TurnStep::Command),
             Self::Verify(limit, outcome) => FailureCause {
                 limit_ms: limit.as_millis().try_into().ok(),
-                ..explain_outcome(TurnStep::Health, outcome)
+                ..explain_health(TurnStep::Health, outcome)
             },
             Self::Superseded => plain(TurnStep::Health),
-            Self::Relapse(_, outcome) => explain_outcome(TurnStep::Hold, outcome),
+            Self::Relapse(_, outcome) => explain_health(TurnStep::Hold, outcome),
             Self::Return(Loss::Died(_)) => {
                 FailureCause::new(CauseKind::ServiceDied, TurnStep::Return)
             }
@@ -56,6 +56,18 @@ impl ApplyError {
             Self::Contact(_) => plain(TurnStep::Contact),
         }
     }
+}
+
+/// Returns the cause of a health check that has failed in `step`.
+pub(crate) fn explain_health(step: TurnStep, outcome: &Outcome) -> FailureCause {
+    let mut cause = explain_outcome(step, outcome);
+
+    // Always state a result, because a client searches the output of a host that omits it.
+    cause.health = Some(HealthResult::Other);
+    if let Outcome::Unhealthy(result) = outcome {
+        cause.health = Some(*result);
+    }
+    cause
 }
 
 /// Returns the cause of a command that has failed in `step`, or in a step that `outcome` names.
@@ -124,6 +136,7 @@ mod tests {
         ] {
             let cause = FailureCause {
                 limit_ms: None,
+                health: None,
                 ..error.to_cause()
             };
             assert_eq!((cause.kind, cause.step), (kind, step), "{error}");

@@ -32,7 +32,7 @@ pub(super) async fn verify(
     let mut tracker = HealthTracker::default();
     let checking = Box::pin(tracker.check(probe, address));
     if let Err(fault) = runner.supervise(spec.timeout, checking).await? {
-        return fail(runner, &fault.to_string());
+        return fail(runner, "", &fault);
     }
 
     let Some(text) = &probe.command else {
@@ -43,14 +43,15 @@ pub(super) async fn verify(
     if let Err(Outcome::Exited(code @ 1..) | Outcome::ExitedBecause { code, .. }) = result {
         // A wait status has the exit code in its second byte.
         let fault = HealthFault::from_exit(text, ExitStatus::from_raw(code << 8));
-        return fail(runner, &format!("\n{fault}"));
+        return fail(runner, "\n", &fault);
     }
     result
 }
 
-/// Reports a failure with the output and the exit status of `etcdctl site probe`.
-fn fail(runner: &CommandRunner, message: &str) -> Result<(), Outcome> {
-    stderr::line(message);
+/// Reports `fault` with the output of `etcdctl site probe`, after the `separator` from any earlier output.
+fn fail(runner: &CommandRunner, separator: &str, fault: &HealthFault) -> Result<(), Outcome> {
+    let message = format!("{separator}{fault}");
+    stderr::line(&message);
     runner.output.push(format!("{message}\n").as_bytes());
-    Err(Outcome::Exited(1))
+    Err(Outcome::Unhealthy(fault.to_result()))
 }

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::report::{CauseKind, FailureCause, TurnStep};
+use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::{Obstacle, Request, RolloutStep};
 use oxetcd_rollout::host::Status;
 use oxetcd_rollout::host::deployer::{RepairResult, VerifyResult};
 
 use super::Executor;
+use crate::hook::install::deploy::cause::explain_health;
 use crate::hook::install::deploy::process::TurnProcess;
 use crate::hook::install::deploy::{Applier, ApplyError};
 use crate::hook::install::site::in_place;
@@ -78,7 +79,7 @@ impl Executor {
     /// Reports the failure of an edited `verify`, and returns the reason.
     async fn reject_verify(&self, outcome: &Outcome) -> String {
         let reason = format!("edited verify: {}", outcome.summary());
-        let cause = FailureCause::new(CauseKind::Other, TurnStep::Health);
+        let cause = explain_health(TurnStep::Health, outcome);
         let prepared = self.prepared.as_ref();
         let output = self.applier.runner.output.take();
         self.failures

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_client::{Client, Fault, RecordError};
 
-use super::source;
+use super::source::{Tag, list_tags};
 use super::text::invalid;
 
 const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is older than 0.3.0, or has no route to a member";
@@ -97,7 +97,7 @@ pub fn has_host_read(text: &str) -> bool {
     // The scope depth at which the template has defined its own `host`.
     let mut bound_at = None::<usize>;
 
-    for (_, tokens) in source::list_tags(text) {
+    for Tag { tokens, .. } in list_tags(text) {
         let find = |token: &str| {
             tokens
                 .iter()

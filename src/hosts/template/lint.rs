@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::util::user_file::excerpt;
 
-use super::source;
+use super::source::{Tag, list_tags};
 
 /// Filters that return a string when they are given a string.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
@@ -17,14 +17,8 @@ const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim",
 pub fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut variables = BTreeSet::new();
-    let mut line = 1;
-    let mut counted = 0;
 
-    for (start, tokens) in source::list_tags(text) {
-        line += text[std::mem::replace(&mut counted, start)..start]
-            .matches('\n')
-            .count();
-
+    for Tag { line, tokens, .. } in list_tags(text) {
         for at in (0..tokens.len()).filter(|at| matches!(tokens[*at], "if" | "elif")) {
             let (condition, _) =
                 split_before(&tokens[at + 1..], &["if", "else", "recursive", ",", ":"]);

@@ -1,11 +1,17 @@
-//! Rewrites a template's source to add checks that MiniJinja has no setting for. Line numbers are
-//! preserved. This module does no I/O.
+//! Finds the tags in a template's source, and rewrites the source to add checks that MiniJinja has no
+//! setting for. Line numbers are preserved. This module does no I/O.
 //!
 //! - Filters, slices and the operands of `~` are wrapped in the checks from `filters`, which catch
 //!   mistakes such as undefined values.
 //! - An expression or a chain of `elif`s is rejected if it is long enough to overflow the
 //!   compiler's stack.
+//!
+//! MiniJinja's tokenizer cannot replace this scanner, because it stops at the first invalid token. A
+//! variable of a site may have such a token, because a backslash in its strings is no escape.
 
+use std::ops::Range;
+
+use super::ansible;
 use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
 /// The limit that keeps a template from overflowing the stack of MiniJinja's compiler. It applies
@@ -19,7 +25,7 @@ const CHAIN_MAX: usize = 2000;
 const DEPTH_MAX: usize = 150;
 
 /// The Jinja keywords that have lower precedence than the concatenation operator `~`.
-const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "recursive"];
+pub const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "recursive"];
 
 /// The error for a template that is too complex. The field is the line at which a limit was
 /// exceeded.
@@ -28,6 +34,36 @@ const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "re
     "{0}: the template is too complex (at most {CHAIN_MAX} tokens in an expression, {CHAIN_MAX} elif, and {DEPTH_MAX} levels of nesting)"
 )]
 pub(crate) struct TooComplex(usize);
+
+/// An expression `{{ }}` or a statement `{% %}` of a template.
+pub struct Tag<'t> {
+    /// The tag's offsets in the template, including its delimiters.
+    pub range: Range<usize>,
+    /// The line on which the tag begins.
+    pub line: usize,
+    pub is_statement: bool,
+    /// The strings with their quotes, the numbers, the names, and each other character by itself.
+    pub tokens: Vec<&'t str>,
+}
+
+impl<'t> Tag<'t> {
+    /// Returns the first word of a statement, such as `for`.
+    pub fn keyword(&self) -> Option<&'t str> {
+        if !self.is_statement {
+            return None;
+        }
+        self.tokens.first().copied()
+    }
+
+    /// Counts the word `name`. It also counts in a string, because `vars['name']` reads that variable.
+    pub fn count_word(&self, name: &str) -> usize {
+        let words = self
+            .tokens
+            .iter()
+            .flat_map(|token| token.split(|letter| !is_word(letter)));
+        words.filter(|word| *word == name).count()
+    }
+}
 
 /// The snippets to insert into the template source, each with its byte offset.
 type Insertions = Vec<(usize, &'static str)>;
@@ -47,10 +83,16 @@ pub(crate) fn instrument(text: &str) -> Result<String, TooComplex> {
     Ok(result + &text[copied..])
 }
 
-/// Returns the offset and the tokens of each expression and statement. Stops early if the template is too complex.
-pub fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
-    let mut tags = Vec::new();
+/// Lists the closed tags outside of comments and raw blocks. Stops early if the template is too complex.
+pub fn list_tags(text: &str) -> Vec<Tag<'_>> {
+    let mut tags = Vec::<Tag<'_>>::new();
     let _ = scan(text, |start, end| {
+        let is_statement = text[..start].ends_with("{%");
+        let closing = if is_statement { "%}" } else { "}}" };
+        if !text[end..].starts_with(closing) {
+            return;
+        }
+
         let mut rest = text[start..end].trim_matches(['-', '+']).trim();
         let mut tokens = Vec::new();
         while !rest.is_empty() {
@@ -58,9 +100,23 @@ pub fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
             tokens.push(first);
             rest = rest[first.len()..].trim_start();
         }
-        tags.push((start, tokens));
+
+        let (counted, line) = tags
+            .last()
+            .map_or((0, 1), |last| (last.range.start, last.line));
+        tags.push(Tag {
+            range: start - 2..end + 2,
+            line: line + text[counted..start].matches('\n').count(),
+            is_statement,
+            tokens,
+        });
     });
     tags
+}
+
+/// Returns a site's template with the default delimiters, because its `#jinja2:` header may choose others.
+pub fn to_default_syntax(text: &str) -> String {
+    ansible::Source::parse(text).map_or_else(|_| text.to_owned(), |source| source.text)
 }
 
 /// Scans a template, and returns the snippets of code to insert as runtime checks, each with its
@@ -293,5 +349,52 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
         follows_operand = is_atom || ")]}".contains(token);
         at = start + token.len();
         before = token;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_ends_at_its_own_delimiter() {
+        for tag in [
+            "{{ base | combine({'tls': {'on': true}}, {'key': token}) }}",
+            r#"{{- '}}' ~ "\"}}" ~ token -}}"#,
+            "{% set text = '%}' ~ token %}",
+            "{%+ if '{{' in token %}",
+        ] {
+            let text = format!("a {{ b\n{tag} c }}}}");
+            let tags = list_tags(&text);
+            let found = tags.iter().map(|found| {
+                (
+                    &text[found.range.clone()],
+                    found.line,
+                    found.count_word("token"),
+                )
+            });
+            assert_eq!(Vec::from_iter(found), [(tag, 2, 1)]);
+        }
+    }
+
+    #[test]
+    fn a_comment_a_raw_block_and_an_unclosed_tag_have_no_expression() {
+        for text in [
+            "{# {{ token }} #}",
+            "{% raw %}{{ token }} {{ it's {% endraw %}",
+            "{{ token",
+            "{{ token }",
+        ] {
+            assert!(list_tags(text).iter().all(|tag| tag.is_statement), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_tag_has_the_line_on_which_it_begins() {
+        let tags = list_tags("{{ a\n}}{#\n#}{% if '\n' %}\n{{ b }}{{ c }}");
+        assert_eq!(
+            Vec::from_iter(tags.iter().map(|tag| tag.line)),
+            [1, 3, 5, 5]
+        );
     }
 }

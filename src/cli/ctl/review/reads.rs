@@ -36,17 +36,14 @@ pub(super) enum Target {
 
 impl Reads {
     pub(super) fn find(text: &str) -> Self {
-        let line_ends = Vec::from_iter(memchr::memchr_iter(b'\n', text.as_bytes()));
-        let to_line = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
         let mut reads = Self {
             has_host: has_host_read(text),
             ..Self::default()
         };
 
-        for (start, tokens) in list_tags(text) {
-            let is_in_statement = text[..start].ends_with("{%");
-            let closing = if is_in_statement { "%}" } else { "}}" };
-            let end = start + text[start..].find(closing).unwrap_or(0);
+        for tag in list_tags(text) {
+            let tokens = tag.tokens;
+            let last_line = tag.line + text[tag.range].matches('\n').count();
 
             for at in 0..tokens.len() {
                 let is_method = at > 0 && tokens[at - 1] == ".";
@@ -54,8 +51,8 @@ impl Reads {
                     reads.calls.push(ReadCall {
                         function: tokens[at].to_owned(),
                         target,
-                        lines: to_line(start)..=to_line(end),
-                        is_in_statement,
+                        lines: tag.line..=last_line,
+                        is_in_statement: tag.is_statement,
                     });
                 }
             }

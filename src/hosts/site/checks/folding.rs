@@ -1,5 +1,7 @@
 //! Warns of commands whose lines YAML joins. The shell would get the second command as arguments of the first.
 
+use oxetcd_template::source::list_tags;
+
 use super::Check;
 use crate::diagnostic::findings::Findings;
 use crate::service::{Field, Service};
@@ -14,10 +16,11 @@ const CONTINUATIONS: [&str; 9] = ["-", "&", "|", ";", ")", "}", "<", ">", "{%"];
 
 const QUOTES: [char; 2] = ['"', '\''];
 
-/// A word with its quotes, and the number of its line.
+/// A word with its quotes, the number of its line, and its offset.
 struct Word {
     text: String,
     line: usize,
+    offset: usize,
 }
 
 impl Word {
@@ -54,14 +57,12 @@ fn find_fold(field: &Field, document: &str) -> Option<usize> {
         pairs.take_while(|(parsed, written)| written.to_bare().starts_with(&parsed.to_bare())),
     );
 
-    let mut is_in_tag = false;
+    let tags = list_tags(&field.text);
     let mut commented_line = None;
     for ((last, written_last), (first, written_first)) in pairs.iter().zip(pairs.iter().skip(1)) {
-        let opening = last.text.rfind("{{").max(last.text.rfind("{%"));
-        let closing = last.text.rfind("}}").max(last.text.rfind("%}"));
-        if opening != closing {
-            is_in_tag = opening > closing;
-        }
+        let is_in_tag = tags
+            .iter()
+            .any(|tag| tag.range.start < first.offset && first.offset < tag.range.end);
 
         // A comment of the shell swallows the joined line, even an evident continuation.
         if last.text.starts_with('#') && !last.text.starts_with("#}") {
@@ -126,6 +127,7 @@ fn list_words(text: &str, first_line: usize) -> Vec<Word> {
                 .map(|word| Word {
                     text: word.to_owned(),
                     line,
+                    offset: word.as_ptr().addr() - text.as_ptr().addr(),
                 }),
         );
     }

@@ -354,6 +354,16 @@ fn a_variable_of_a_tasks_loop_gets_a_warning() {
         ),
         ("{% set item = 1 %}{{ item }}", None),
         (
+            "{{ {'a': {'b': 1}} | combine(ports[vhost] | d({})) }}",
+            Some(1),
+        ),
+        (
+            "{% raw %}{{ item }}{% endraw %}\n{{ item | d(1) }}",
+            Some(2),
+        ),
+        ("{{ \"it's\" }}\n{{ \"it's\" ~ item | d(1) }}", Some(2)),
+        ("{{ 'ports[vhost]' }}{{ 1 in [vhost] }}", None),
+        (
             "{% macro show(a=1, item=2) %}{{ item }}{% endmacro %}{{ show(item=1) }}",
             None,
         ),

@@ -1,5 +1,7 @@
 //! Improves the syntax errors for which a parser names neither the cause nor the line to correct.
 
+use oxetcd_template::source::list_tags;
+
 /// The statements of templates that always need an end.
 const BLOCKS: [&str; 6] = ["for", "if", "macro", "call", "filter", "with"];
 
@@ -59,26 +61,31 @@ pub(crate) fn find_open_bracket(text: &str, error_line: usize, cause: &str) -> O
 /// Returns the line and the name of the innermost statement that lacks its end.
 fn find_open_block(text: &str) -> Option<(usize, &str)> {
     let mut open: Vec<(usize, &str)> = Vec::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        for tag in line.split("{%").skip(1) {
-            let mut words = tag
-                .trim_start_matches(['-', '+', ' '])
-                .split(|letter: char| !letter.is_alphabetic());
-            let name = words.next().unwrap_or_default();
-
-            match name.strip_prefix("end") {
-                None if BLOCKS.contains(&name) => open.push((number, name)),
-                None | Some("set" | "block") => {}
-                // The engine has the right line for a misspelled or a surplus end.
-                Some(ended) if !open.iter().any(|(_, begun)| *begun == ended) => return None,
-                Some(ended) => {
-                    let innermost = open.pop()?;
-                    if innermost.1 != ended {
-                        return Some(innermost);
-                    }
+    for tag in list_tags(text) {
+        let name = tag.keyword().unwrap_or_default();
+        match name.strip_prefix("end") {
+            None if BLOCKS.contains(&name) => open.push((tag.line, name)),
+            None | Some("set" | "block" | "raw") => {}
+            // The engine has the right line for a misspelled or a surplus end.
+            Some(ended) if !open.iter().any(|(_, begun)| *begun == ended) => return None,
+            Some(ended) => {
+                let innermost = open.pop()?;
+                if innermost.1 != ended {
+                    return Some(innermost);
                 }
             }
         }
     }
     open.pop()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_statement_in_a_comment_or_a_raw_block_opens_and_closes_nothing() {
+        let text = "\n{% if a %}\n{# {% endif %} #}\n{% raw %}{% for %}{% endraw %}\n";
+        assert_eq!(find_open_block(text), Some((2, "if")));
+    }
 }

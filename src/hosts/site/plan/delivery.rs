@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use oxetcd_hookfile::wanted::Content;
+use oxetcd_template::source::list_tags;
 
 use super::rendering::{HostRendering, PathState, Probe, Renderer};
 use super::version::Fault;
@@ -171,7 +172,7 @@ impl Delivery<'_> {
 
         let trace = |tag: &str| self.renderer.trace_tag(key, template, tag);
         let has_encoder = |tag: &str| {
-            TagSyntax::new(tag, &[]).has_encoder
+            TagSyntax::new(list_tags(tag), &[]).has_encoder
                 || trace(tag).is_some_and(|syntax| syntax.has_encoder)
         };
         let list = |probe: Probe, real: Option<&str>| {

@@ -21,6 +21,7 @@ use oxetcd_template::engine::Options;
 use oxetcd_template::host::HostFacts;
 use oxetcd_template::sandbox::{Batch, Job, JobTemplate, Task};
 use oxetcd_template::site::{Backend, SiteInput, SiteVars, Uses, VarValue, scan};
+use oxetcd_template::source::list_tags;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
@@ -259,14 +260,17 @@ impl<'a> Renderer<'a> {
         let secrecy = self.secrecy.as_ref()?;
         let file_uses = secrecy.uses.get(key)?;
         let tag_uses = scan(key, tag, &secrecy.vars).ok();
-        let mut code = tag.to_owned();
+        let mut tags = list_tags(tag);
 
         // A local variable may come from any statement, and so from anything that the template reads.
         let uses = match &tag_uses {
             Some(uses) if uses.reads.is_subset(&file_uses.reads) => uses,
             Some(_) | None => {
-                let statements = template.split("{%").skip(1);
-                code.extend(statements.filter_map(|rest| rest.split("%}").next()));
+                tags.extend(
+                    list_tags(template)
+                        .into_iter()
+                        .filter(|tag| tag.is_statement),
+                );
                 file_uses
             }
         };
@@ -281,7 +285,7 @@ impl<'a> Renderer<'a> {
         let texts = values
             .flat_map(VarValue::list_scalars)
             .filter_map(VarValue::to_text);
-        Some(TagSyntax::new(&code, &Vec::from_iter(texts)))
+        Some(TagSyntax::new(tags, &Vec::from_iter(texts)))
     }
 
     fn to_job(&self, hook: &Hook, target: &str, host: HostFacts) -> Result<Job, Fault> {

@@ -558,6 +558,22 @@ fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
             "{% with p = password %}{{ p }}\npass: {{ p }}\n{% endwith %}",
         ),
         (
+            "{{ password }}\nkey = zqx\n",
+            "{{ password }}\n{{ {'tls': {'on': true}} | combine({'key': password}) | to_json }}\n",
+        ),
+        (
+            "{{ password }}\nkey = zqx\n",
+            "{{ password }}\npass: {{ '}}' ~ password }}\n",
+        ),
+        (
+            "{{ password }}\nkey = zqx\n{# pass: {{ password }} #}\n",
+            "{{ password }}\npass: {{ password }}\n",
+        ),
+        (
+            "{{ password }}\nkey = zqx\n{% raw %}{{ password }}{% endraw %}\n",
+            "{{ password }}\npass: {{ password }}\n",
+        ),
+        (
             "{{ db.pass }}\nzqx\n",
             "{{ db.pass }}\npass: {{ db.pass }}\n",
         ),
@@ -571,6 +587,23 @@ fn a_literal_that_a_stored_secret_replaces_is_not_shown() {
             assert!(Version::with_template(new).plan(&fleet, access).is_some());
         }
     }
+}
+
+#[test]
+fn a_use_between_other_delimiters_hides_the_literal_that_it_replaces() {
+    const HEADER: &str = "#jinja2: variable_start_string: '[%', variable_end_string: '%]'\n";
+
+    let mut fleet = Fleet::new();
+    fleet.write(PAGE, &format!("{HEADER}[% password %]\nkey = zqx\n"));
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+
+    fleet.write(
+        PAGE,
+        &format!("{HEADER}[% password %]\npass: [% password %]\n"),
+    );
+    let plan = format!("{:?}", fleet.plan());
+    assert!(plan.contains("+pass: ") && !plan.contains(CANARY), "{plan}");
 }
 
 #[test]

@@ -7,8 +7,8 @@ use oxetcd_base::util::ciphertext::find_ciphertext;
 use oxetcd_fleet::history::ByteString;
 use oxetcd_fleet::site::StoredSite;
 use oxetcd_template::site::{SiteVars, VarValue};
+use oxetcd_template::source::{Tag, list_tags};
 
-use super::template_inputs::count_in_tags;
 use super::version::Keys;
 use crate::diagnostic::spelling::is_misspelling;
 use crate::supplied::Misreading;
@@ -177,7 +177,8 @@ fn has_tag_with(value: &VarValue, name: &str) -> bool {
         .list_scalars()
         .into_iter()
         .filter_map(VarValue::to_text);
-    texts.any(|text| count_in_tags(&text, "{{", "}}", name) > 0)
+    let prints_name = |tag: &Tag<'_>| !tag.is_statement && tag.count_word(name) > 0;
+    texts.any(|text| list_tags(&text).iter().any(prints_name))
 }
 
 /// Lists each stored service with each of its secrets.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_template::site::{SiteVars, Uses, VarValue};
+use oxetcd_template::source::{list_tags, to_default_syntax};
 
 /// A template and its variables, with one line for each scalar, such as `users[0]: "shop"`.
 #[derive(Default, PartialEq)]
@@ -13,15 +14,25 @@ pub(super) struct TemplateInputs {
     pub(super) inventory: Option<String>,
     /// The names that the template assigns.
     pub(super) locals: BTreeSet<String>,
+    /// The templates in the values of the variables, each with its variable's name.
+    pub(super) definitions: Vec<(String, String)>,
 }
 
 impl TemplateInputs {
     /// Lists the inputs on `target`, except the secrets.
     pub(super) fn new(template: &str, uses: &Uses, vars: &SiteVars, target: &str) -> Self {
         let mut variables = String::new();
+        let mut definitions = Vec::new();
         for name in uses.words.difference(&vars.secrets) {
-            if let Some(value) = vars.find(target, name) {
-                variables += &format_variable(name, value);
+            let Some(value) = vars.find(target, name) else {
+                continue;
+            };
+            variables += &format_variable(name, value);
+
+            for scalar in value.list_scalars() {
+                if let VarValue::Template(text) = scalar {
+                    definitions.push((name.clone(), text.clone()));
+                }
             }
         }
 
@@ -40,12 +51,17 @@ impl TemplateInputs {
                 .contains("hostvars")
                 .then(|| format_inventory(vars)),
             locals: uses.locals.clone(),
+            definitions,
         }
     }
 
     /// Counts the word `name` in the tags of the template and of its variables.
     pub(super) fn count_uses(&self, name: &str) -> usize {
-        count_in_code(&self.template, name) + count_in_code(&self.variables, name)
+        let in_variables = self
+            .definitions
+            .iter()
+            .map(|(_, text)| count_word(text, name));
+        count_word(&to_default_syntax(&self.template), name) + in_variables.sum::<usize>()
     }
 
     /// Lists `name` and the variables that read it, also through other variables.
@@ -54,9 +70,8 @@ impl TemplateInputs {
         let mut pending = vec![name];
 
         while let Some(source) = pending.pop() {
-            for line in self.variables.lines() {
-                let (variable, value) = line.split_once([':', '[']).unwrap_or_default();
-                if count_in_code(value, source) > 0 && !aliases.contains(&variable) {
+            for (variable, text) in &self.definitions {
+                if count_word(text, source) > 0 && !aliases.contains(&variable.as_str()) {
                     aliases.push(variable);
                     pending.push(variable);
                 }
@@ -71,24 +86,11 @@ impl TemplateInputs {
     }
 }
 
-fn count_in_code(text: &str, name: &str) -> usize {
-    count_in_tags(text, "{{", "}}", name) + count_in_tags(text, "{%", "%}", name)
-}
-
-/// Counts the word `name` between the delimiters `open` and `close`.
-pub(super) fn count_in_tags(text: &str, open: &str, close: &str, name: &str) -> usize {
-    let words = list_tags(text, open, close).flat_map(list_words);
-    words.filter(|word| *word == name).count()
-}
-
-fn list_tags<'a>(text: &'a str, open: &str, close: &str) -> impl Iterator<Item = &'a str> {
-    let openings = text.split(open).skip(1);
-    openings.filter_map(move |rest| Some(rest.split_once(close)?.0))
-}
-
-fn list_words(code: &str) -> impl Iterator<Item = &str> {
-    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
-    code.split(is_separator).filter(|word| !word.is_empty())
+fn count_word(template: &str, name: &str) -> usize {
+    list_tags(template)
+        .iter()
+        .map(|tag| tag.count_word(name))
+        .sum()
 }
 
 fn format_inventory(vars: &SiteVars) -> String {

@@ -203,9 +203,8 @@ fn remove_names(detail: &str) -> &str {
 }
 
 /// Returns the content of the `{{ }}` or `{% %}` tag that contains the byte offset `at`.
-fn find_tag(source: &str, at: usize) -> Option<&str> {
-    let (before, after) = source.split_at_checked(at)?;
-    let start = before.rfind("{{").max(before.rfind("{%"))?;
-    let end = after.find("}}").into_iter().chain(after.find("%}")).min()?;
-    source.get(start + 2..at + end)
+fn find_tag(text: &str, at: usize) -> Option<&str> {
+    let tags = source::list_tags(text);
+    let range = &tags.iter().find(|tag| tag.range.contains(&at))?.range;
+    text.get(range.start + 2..range.end - 2)
 }

@@ -4,6 +4,7 @@
 //! around each `{{ }}` tag, outside all of its filters. Whatever a tag prints must arrive as it is, unless it is encoded.
 
 use oxetcd_base::util::environment_file::Reading;
+use oxetcd_template::source::{Tag, list_tags};
 
 use super::marks::{Alteration, BODY, CLOSE, Marks, OPEN, Span, remove_marks};
 use super::readers::Reader;
@@ -11,8 +12,8 @@ use super::readers::Reader;
 /// The filters that put quotes around a value.
 const ENCODERS: [&str; 4] = ["quote", "to_json", "to_nice_json", "tojson"];
 
-/// The ends of the calls whose first argument is a pattern, and so is never printed.
-const SEARCHES: [&str; 5] = ["split(", "strip(", "replace(", "search(", "findall("];
+/// The ends of the names of the functions whose first argument is a pattern, and so is never printed.
+const SEARCHES: [&str; 5] = ["split", "strip", "replace", "search", "findall"];
 
 /// The ways in which a template, rather than a secret, can put quotes, escapes or blanks into a tag's output.
 pub(crate) struct TagSyntax {
@@ -21,36 +22,34 @@ pub(crate) struct TagSyntax {
 }
 
 impl TagSyntax {
-    /// Examines the `code` that computes the output, and the texts of the `variables` that it may read.
-    pub(crate) fn new(code: &str, variables: &[String]) -> Self {
-        let mut code = code.to_owned();
+    /// Examines the `tags` that compute the output, and the texts of the `variables` that they may read.
+    pub(crate) fn new<'t>(mut tags: Vec<Tag<'t>>, variables: &'t [String]) -> Self {
         let mut is_handwritten = false;
         for variable in variables {
             is_handwritten |= variable.trim() != variable.as_str();
-            for (literal, tag) in split_tags(variable) {
+            for (literal, expression) in split_at_expressions(variable) {
                 is_handwritten |= literal.contains(['\'', '"', '\\']);
-                code += tag;
+                tags.extend(list_tags(expression));
             }
         }
 
-        let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-        let has_encoder = words.any(|word| ENCODERS.contains(&word));
-        is_handwritten |= has_fragile_literal(&code);
+        let calls_encoder = |tag: &Tag<'_>| ENCODERS.iter().any(|name| tag.count_word(name) > 0);
         Self {
-            has_encoder,
-            is_handwritten,
+            has_encoder: tags.iter().any(calls_encoder),
+            is_handwritten: is_handwritten || tags.iter().any(has_fragile_literal),
         }
     }
 }
 
-/// Returns whether `code` may print a string literal that has a quote, a backslash or an outer blank.
-fn has_fragile_literal(code: &str) -> bool {
-    let mut rest = code;
-    while let Some(start) = rest.find(['\'', '"'])
-        && let Some((literal, after)) = split_literal(&rest[start..])
-    {
-        let call = rest[..start].trim_end();
-        let is_pattern = SEARCHES.iter().any(|search| call.ends_with(*search));
+/// Returns whether `tag` may print a string literal that has a quote, a backslash or an outer blank.
+fn has_fragile_literal(tag: &Tag<'_>) -> bool {
+    tag.tokens.iter().enumerate().any(|(at, token)| {
+        let unquoted = token.strip_prefix(['\'', '"']);
+        let Some(literal) = unquoted.and_then(|rest| rest.strip_suffix(['\'', '"'])) else {
+            return false;
+        };
+        let is_pattern = matches!(tag.tokens[..at], [.., function, "("]
+            if SEARCHES.iter().any(|search| function.ends_with(*search)));
 
         // A backslash before a digit only refers to a group of a regular expression.
         let has_backslash = literal.match_indices('\\').any(|(at, _)| {
@@ -59,33 +58,14 @@ fn has_fragile_literal(code: &str) -> bool {
         });
         let is_fragile =
             has_backslash || literal.contains(['\'', '"']) || literal.trim() != literal;
-        if is_fragile && !is_pattern {
-            return true;
-        }
-        rest = after;
-    }
-    false
-}
-
-/// Splits off the string literal with which `code` begins, and returns its source without the quotes.
-fn split_literal(code: &str) -> Option<(&str, &str)> {
-    let quote = code.chars().next()?;
-    let inner = code.strip_prefix(['\'', '"'])?;
-
-    let mut is_escaped = false;
-    for (at, letter) in inner.char_indices() {
-        if letter == quote && !is_escaped {
-            return Some((&inner[..at], &inner[at + 1..]));
-        }
-        is_escaped = letter == '\\' && !is_escaped;
-    }
-    None
+        is_fragile && !is_pattern
+    })
 }
 
 /// Returns `template` with marks around each tag.
 pub(crate) fn mark_tags(template: &str) -> String {
     let mut marked = String::new();
-    for (number, (literal, tag)) in split_tags(template).into_iter().enumerate() {
+    for (number, (literal, tag)) in split_at_expressions(template).into_iter().enumerate() {
         marked += literal;
         if tag.is_empty() {
             continue;
@@ -113,7 +93,7 @@ pub(crate) fn list_altered_outputs<'t>(
     secrets: &Marks,
     has_encoder: &dyn Fn(&str) -> bool,
 ) -> Vec<Alteration<'t>> {
-    let parts = split_tags(template);
+    let parts = split_at_expressions(template);
     let (text, spans) = remove_marks(marked, parts.len());
     let reading = Reading::new(&text);
     let mut alterations = Vec::new();
@@ -186,44 +166,39 @@ fn locate_body(span: &mut Span, text: &str) -> String {
     written.to_owned()
 }
 
-/// Splits a template into literal texts, each with the tag after it. The last tag is empty.
-fn split_tags(template: &str) -> Vec<(&str, &str)> {
+/// Splits a template into its `{{ }}` tags, each with the text before it. The last tag is empty.
+fn split_at_expressions(template: &str) -> Vec<(&str, &str)> {
     let mut parts = Vec::new();
-    let mut rest = template;
-    while let Some(start) = rest.find("{{")
-        && let Some(after) = skip_tag(&rest[start..])
+    let mut end = 0;
+    for tag in list_tags(template)
+        .into_iter()
+        .filter(|tag| !tag.is_statement)
     {
-        let end = rest.len() - after.len();
-        parts.push((&rest[..start], &rest[start..end]));
-        rest = &rest[end..];
+        parts.push((
+            &template[end..tag.range.start],
+            &template[tag.range.clone()],
+        ));
+        end = tag.range.end;
     }
 
-    parts.push((rest, ""));
+    parts.push((&template[end..], ""));
     parts
 }
 
-/// Returns the text after the tag with which `text` begins. A mapping or a string literal in the tag may contain `}}`.
-fn skip_tag(text: &str) -> Option<&str> {
-    let mut depth = 0_usize;
-    let mut rest = text;
-    while let Some(at) = rest.find(['{', '}', '\'', '"']) {
-        rest = &rest[at..];
-        if let Some((_, after)) = split_literal(rest) {
-            rest = after;
-            continue;
-        }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-        if rest.starts_with('{') {
-            depth += 1;
-        } else if rest.starts_with('}') {
-            depth -= 1;
-        }
-        rest = &rest[1..];
-        if depth == 0 {
-            return Some(rest);
+    #[test]
+    fn braces_in_a_statement_a_comment_or_a_raw_block_are_no_tag() {
+        for text in [
+            "{% set start = '{{' %}{% set end = '}}' %}A=",
+            "{# Each {{ needs its end. #}A=",
+            "{% raw %}A={{ .Name }}{% endraw %}",
+        ] {
+            let template = format!("{text}{{{{ password }}}}\n");
+            let expected = [(text, "{{ password }}"), ("\n", "")];
+            assert_eq!(split_at_expressions(&template), expected);
         }
     }
-
-    // The text of a comment or a raw block need not be balanced.
-    text.split_once("}}").map(|(_, after)| after)
 }

@@ -95,8 +95,8 @@ fn escape_backslashes(text: &str) -> String {
     let mut copied = 0;
 
     let tags = list_tags(text).into_iter();
-    let expressions = tags.filter(|(start, _)| text[..*start].ends_with("{{"));
-    for token in expressions.flat_map(|(_, tokens)| tokens) {
+    let expressions = tags.filter(|tag| !tag.is_statement);
+    for token in expressions.flat_map(|tag| tag.tokens) {
         for quote in ['"', '\''] {
             if let Some(content) = token
                 .strip_prefix(quote)

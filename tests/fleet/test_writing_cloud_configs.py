@@ -22,7 +22,7 @@ def schema(programs):
 
 
 def test_the_first_example_is_the_one_that_hosts_boot_from():
-    shown = "\n".join(blocks("docs/reference/cloud-config.md")[0].lines) + "\n"
+    shown = "\n".join(blocks("docs/start/three-hosts.md")[0].lines) + "\n"
     assert yaml.safe_load(shown) == yaml.safe_load((EXAMPLES / "three-members.yaml").read_text())
 
 

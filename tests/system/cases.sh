@@ -107,8 +107,8 @@ case_package() {
   cp "$SYSTEM_DEB" "$(host_disk h1)/root/oxetcd_new.deb"
   guide h1 one-host/install >/dev/null
   within 20 is_active h1 etcd
-  within 10 guide h1 one-host/status
-  for block in one-host/keys one-host/ttl one-host/v3 one-host/hook one-host/preview one-host/start-hooks one-host/doctor; do
+  within 10 guide h1 systemctl/status
+  for block in one-host/keys one-host/ttl one-host/v3 one-host/hook one-host/start-hooks systemctl/doctor systemctl/logs; do
     guide h1 "$block" >/dev/null
   done
   within 20 guide h1 one-host/rendered
@@ -131,8 +131,9 @@ case_package() {
   host_run h1 'systemd-analyze security etcd.service' | awk '/Overall exposure/ { exit !($(NF-2) < 2.0) }'
 
   # A reload reads the options.
-  guide h1 one-host/option >/dev/null
+  guide h1 systemctl/option >/dev/null
   within 5 host_run h1 'journalctl -u etcd -o cat | grep -q "configuration reloaded"'
+  guide h1 systemctl/restart
   # It stops in time and has its data after a reboot.
   local begun
   begun=$(date +%s%N)
@@ -689,21 +690,20 @@ case_readme() {
     $(print_block docs/start/install.md "Install it" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
     { cat "$HOSTS_STATE/h2/apt" >&2; fail "not installed"; }
   within 20 is_active h2 etcd
-  host_run h2 "set -e; export PAGER=cat; $(print_block docs/start/install.md "Install it" 2)" >/dev/null
   # The first member, then this one.
   install h1
   print_peers_config 1 >"$(host_disk h1)/etc/default/etcd"
   host_run h1 systemctl restart etcd
-  host_run h2 "set -e; $(print_block docs/start/install.md "Install it" 3)"
+  host_run h2 "set -e; $(print_block docs/start/install.md "Install it" 2)"
   within 30 has_voters h2 2
   is "h1 n2" print_names h2
   within 10 host_run h2 'systemctl status etcd | grep -q "follower of h1\|leader of 2"'
   host_run h2 "set -e; $(print_block docs/operate/backup.md "Make backups" 1)" | grep -q '\.' || fail "no backup"
   # All units and paths in it exist.
-  for unit in $(print_section docs/start/install.md "Install it" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
+  for unit in $(print_section docs/operate/systemctl.md "The systemd units" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
     host_run h2 "systemctl cat ${unit/NAME/x}" >/dev/null || fail "no $unit"
   done
-  for path in $(print_section docs/start/install.md "Install it" | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
+  for path in $({ print_section docs/start/install.md "Install it"; cat docs/operate/systemctl.md; } | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
     case $path in /var/lib/cloud/*) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
   done
   printf 'key: /a\ncommand: touch /run/seen\n' >"$(host_disk h2)/etc/etcd/hooks.d/x.yaml"
@@ -724,7 +724,7 @@ case_readme() {
   printf '[template]\nsrc = "nginx.tmpl"\ndest = "/run/nginx.conf"\nkeys = ["/services"]\n' \
     >"$(host_disk h2)/etc/confd/conf.d/nginx.toml"
   echo 'server {{getv "/services"}};' >"$(host_disk h2)/etc/confd/templates/nginx.tmpl"
-  host_run h2 "set -e; $(print_block docs/reference/templates.md "Coming from confd" 1)" | grep -qx '+server 1;'
+  host_run h2 "set -e; $(guide_text from-confd/convert); $(guide_text from-confd/compare)" | grep -qx '+server 1;'
 
   # The section on cloud-config, with an equivalent document.
   cat >"$(host_disk h2)/root/user-data.yaml" <<END

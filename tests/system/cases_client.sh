@@ -74,6 +74,10 @@ END
   printf '%s\n' 'upstream shop {' '{{- range gets "/shop/*"}}' '  server {{.Value}}; # {{base .Key}}' '{{- end}}' '}' \
     >"$folder/templates/shop.tmpl"
   echo "$CLIENT_RENDERED" >"$(host_disk h1)/etc/shop.conf"
+
+  printf '%s\n' '[Service]' 'ExecStart=sleep infinity' '[Install]' 'WantedBy=multi-user.target' \
+    >"$(host_disk h1)/etc/systemd/system/confd.service"
+  host_run h1 systemctl enable --now --quiet confd
 }
 
 client_print_listeners() { host_run h1 'ss -Hlntu | tr -s " " | sort; systemctl show -P InvocationID etcd'; }
@@ -102,7 +106,7 @@ case_client() { # optional
   client_write_confd
 
   before=$(client_print_listeners)
-  guide h1 install/client >/dev/null
+  guide h1 from-confd/install >/dev/null
   is "$before" client_print_listeners
   is "" host_run h1 "systemctl list-units --plain --no-legend 'etcd-*'"
   succeeds 'dpkg --verify etcd-server etcd-client oxetcd-client | grep -v /etc/default/etcd || true; etcdctl version'
@@ -110,15 +114,16 @@ case_client() { # optional
   is "" host_run h1 'systemd-analyze verify --man=no etcd-hooks.service etcd-hook@x.service etcd-hooks-metrics.timer 2>&1'
   host_run h1 test -f /usr/share/man/man1/oxetcdctl-hook-convert.1.gz -a -f /usr/share/man/man5/etcd-hooks.5.gz
 
-  succeeds "$(print_block docs/reference/templates.md 'Coming from confd' 1)"
-  has_said 'log-level'
-  has_said 'oxetcdctl: web-shop: /etc/shop.conf is up to date'
+  says "$(guide h1 from-confd/convert)" log-level
+  guide h1 from-confd/compare >/dev/null
   is 600 host_run h1 stat -c %a /etc/etcd/client.password
 
   printf '%s\n' 'api: v3' 'key: /prod/shop' 'recursive: true' 'command: echo $ETCD_WATCH_VALUE >>/var/log/events' \
     >"$(host_disk h1)/etc/etcd/hooks.d/events.yaml"
-  succeeds 'echo start | tee /var/log/reloads >/var/log/events; oxetcdctl hook check; systemctl enable --now etcd-hooks'
+  succeeds 'echo start | tee /var/log/reloads >/var/log/events; oxetcdctl hook check'
+  guide h1 from-confd/switch >/dev/null
   within 30 client_is_up_to_date
+  guide h1 from-confd/status >/dev/null
   is "$CLIENT_RENDERED" host_run h1 cat /etc/shop.conf
   is $'start\nstart' client_print_runs
   client_check_follows 10.0.1.1:80

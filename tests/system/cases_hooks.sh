@@ -330,9 +330,9 @@ scenario_hooks_manual() {
   hooks_set /config/journal/size 500M
   within 60 hooks_run 'journalctl -u systemd-journald | grep -E "max 500(\.0)?M"'
 
-  hooks_add_example log reference/hooks 2
+  hooks_add_example log run/run-command 1
   hooks_set /orders/a/1 paid
-  within 60 hooks_run 'journalctl -u etcd-hooks | grep "/orders/a/1 is paid"'
+  within 60 hooks_run 'grep -x "set /orders/a/1 paid" /var/log/orders.log'
 
   hooks_run 'mkdir -p /etc/zookeeper/conf /srv/health; echo ok >/srv/health/health'
   hooks_start_unit zookeeper 'cat /etc/zookeeper/conf/zoo.cfg'
@@ -372,7 +372,7 @@ scenario_hooks_manual_balancers() {
   hooks_set /config/web/ticket.key secret
   hooks_set /config/web/www/index.html hello
   hooks_set /config/web/site.conf 'server { listen 82; root /srv/www; }'
-  hooks_add_example pages reference/hooks 3
+  hooks_add_example pages reference/hooks 2
   hooks_set /config/web/site.conf 'server { listen 83; root /srv/www; }'
   within 60 hooks_serves 127.0.0.1:83 hello
 

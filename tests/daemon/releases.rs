@@ -21,15 +21,16 @@ use crate::v3_keys::{Keys, encode};
 type Release = (&'static str, u8, u8);
 
 const FIRST: Release = ("3a6880d", 1, 1);
-const WITH_V3: [Release; 6] = [
+const WITH_V3: [Release; 7] = [
     ("cbf6df6", 3, 3),
     ("65ddf17c", 4, 4),
     ("6f24796d", 5, 5),
     ("41941692", 6, 6),
     ("c5af890b", 7, 7),
     ("02434693", 8, 8),
+    ("25ce26ff", 9, 8),
 ];
-const RELEASES: [Release; 8] = [
+const RELEASES: [Release; 9] = [
     FIRST,
     ("7bf539a", 2, 1),
     WITH_V3[0],
@@ -38,6 +39,7 @@ const RELEASES: [Release; 8] = [
     WITH_V3[3],
     WITH_V3[4],
     WITH_V3[5],
+    WITH_V3[6],
 ];
 
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";

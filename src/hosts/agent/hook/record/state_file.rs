@@ -431,6 +431,27 @@ mod tests {
         ));
     }
 
+    /// Release 0.7.0 wrote the lines: after a change, after a repair of drift, and during a turn.
+    #[test]
+    fn the_records_of_a_released_site_lose_no_field() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("db.rendered");
+        let fixture = include_str!("../../../../../tests/data/hook-state/site-0.7.0.rendered");
+
+        let mut pending = Vec::new();
+        for text in fixture.split_inclusive('\n') {
+            std::fs::write(&path, text).expect("written");
+            let (file, record) =
+                RecordFile::open(&path, "/sites/production/services/db").expect("read");
+            assert!(record.parse_hook().is_some());
+            pending.push(record.is_command_pending);
+
+            file.save(&record).expect("saved");
+            assert_eq!(std::fs::read_to_string(&path).expect("text"), text);
+        }
+        assert_eq!(pending, [false, false, true]);
+    }
+
     #[test]
     fn a_record_is_read_back_for_the_same_key() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -132,7 +132,7 @@ step_docs() {
 define boot gate 'root debug' "$package_tools" 'the package on booted hosts: a cloud-config, a hook, and a good and a bad apply'
 step_boot() { run_booted "$debug" shop:deploy,hosts hooks:bursts boot: readme cloud_init package; }
 
-define sites gate 'root debug' "$fleet_tools" "the files of the step \`fleet\` that tests/gate-files.txt lists"
+define sites gate 'root debug' "$fleet_tools" "the tests of the step \`fleet\` that tests/gate-files.txt lists"
 step_sites() {
   local files
   mapfile -t files < <(grep -v '^#' tests/gate-files.txt)

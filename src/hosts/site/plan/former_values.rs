@@ -10,7 +10,7 @@ use super::version::Keys;
 const REMARK: &str = "*** hides old text that may now be a secret";
 
 /// The start of a secret's expression in a diff.
-const MASK: &str = "<secret ";
+pub(super) const MASK: &str = "<secret ";
 
 /// Returns whether the added lines of `file` have more secrets than the removed lines.
 pub(super) fn has_gained_mask(file: &FileChange) -> bool {

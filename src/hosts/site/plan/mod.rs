@@ -14,7 +14,7 @@
 //! - `effect` compares two renderings, and `diff` formats the difference of a file.
 //! - `secret_files` compares the files that use a secret, if necessary by their `template_inputs`.
 //! - `secret_faults` tells the mistakes of a template from the effects of placeholders.
-//! - `former_values` hides the public values that become secrets.
+//! - `former_values` hides the public values that become secrets, and `copies` those that stay public.
 //! - `order` and `after` find the waits, and the balancers that follow.
 //! - `batches` describes the hosts that change side by side.
 //! - `addresses` compares the addresses of the site file with the cluster.
@@ -26,6 +26,7 @@ mod after;
 mod batches;
 mod binding;
 mod compat;
+mod copies;
 mod delivery;
 mod diff;
 mod effect;

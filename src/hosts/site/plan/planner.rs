@@ -23,7 +23,7 @@ use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{
-    addresses, binding, compat, delivery, former_values, modes, releases, secrets, takeover,
+    addresses, binding, compat, copies, delivery, former_values, modes, releases, secrets, takeover,
 };
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
@@ -182,6 +182,7 @@ fn compare_services(
             &planner.known_secrets,
             planner.has_unknown_secret,
         );
+        copies::hide(&mut planner.plan, &merged.keys, input);
     }
     findings.extend(planner.faults.locate(compiled));
 

@@ -653,6 +653,86 @@ fn the_check_of_a_service_that_leaves_a_host_shows_no_new_secret() {
     }
 }
 
+/// Returns a fleet in which `secret` is stored as `password`, beside a public file with `text`.
+fn apply_beside_public_file(secret: &str, text: &str) -> Fleet {
+    let mut fleet = Fleet::new();
+    fleet.write(PAGE, text);
+    fleet.write(
+        "services/shop/files/etc/login.j2",
+        "{{ password | to_json }}\n",
+    );
+    fleet.secrets =
+        SuppliedSecrets::parse("secrets", &format!("password: {secret}")).expect("valid secrets");
+
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+    fleet.secrets = SuppliedSecrets::default();
+    fleet
+}
+
+#[test]
+fn a_copy_of_a_secret_that_stays_public_is_masked_and_its_file_is_named() {
+    for (secret, old, new) in [
+        ("zqx1", "port 1\nkey zqx1\n", "port 2\nkey zqx1\n"),
+        ("zqx1", "port 1\n", "port 2\nlogin -pzqx1\n"),
+        ("zqx1", "port 1 zqx1\n", "port 2 zqx1\n"),
+        ("zqx@1", "port 1\n", "port 2\ndb://shop:zqx%401@db\n"),
+        ("zqx1", "port 1\n", "port 2\n{{ 'zq' ~ 'x1' }}\n"),
+        ("zqx1", "port 1\n", "port 2\n{{ password or 'zqx1' }}\n"),
+        (
+            "\"zqx1\\nzqx2\"",
+            "port 1\nzqx1\nzqx2\n",
+            "port 2\nzqx1\nzqx2\n",
+        ),
+    ] {
+        let mut fleet = apply_beside_public_file(secret, old);
+        fleet.write(PAGE, new);
+
+        // The stored value is also masked by the change that rotates it.
+        let rotated =
+            SuppliedSecrets::parse("secrets", "password: another").expect("valid secrets");
+        for supplied in [SuppliedSecrets::default(), rotated] {
+            fleet.secrets = supplied;
+            let plan = format!("{:?}", fleet.plan());
+            assert!(plan.contains("+port 2") && !plan.contains(CANARY), "{plan}");
+            assert!(
+                plan.contains("/srv/page of shop has a copy of the secret password"),
+                "{plan}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_copy_of_a_secret_is_masked_in_the_settings_of_another_service() {
+    let mut fleet = apply_beside_public_file("zqx1", "port 1\n");
+    fleet.write(
+        "services/edge/service.yaml",
+        "reload: nginx\nport: 80\ncheck: login zqx1\nhealth: ping zqx1\n",
+    );
+
+    let plan = format!("{:?}", fleet.plan());
+    assert!(
+        plan.contains("login ***") && !plan.contains(CANARY),
+        "{plan}"
+    );
+    assert!(plan.contains("`check` of edge has a copy"), "{plan}");
+}
+
+#[test]
+fn a_public_part_of_a_secret_is_no_copy() {
+    for secret in ["{user: alice, key: zqx1}", "\"alice\\nzqx1\""] {
+        let mut fleet = apply_beside_public_file(secret, "port 1\nuser alice\n");
+        fleet.write(PAGE, "port 2\nuser alice\n");
+
+        let plan = format!("{:?}", fleet.plan());
+        assert!(
+            plan.contains(" user alice") && !plan.contains("has a copy"),
+            "{plan}"
+        );
+    }
+}
+
 #[test]
 fn no_secret_reaches_a_file_through_another_template() {
     let mut fleet = Fleet::new();

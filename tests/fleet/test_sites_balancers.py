@@ -184,6 +184,36 @@ def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs
     assert set(json.loads(output.result())["hosts"].values()) == {"unchanged"}
 
 
+def test_a_balancer_drops_a_late_instance_that_stops_in_a_rebuilt_cluster(programs, processes):
+    site = BalancedSite(programs, processes, ["w1", "w2", "w3"])
+    w1, w2, w3 = site.hosts.values()
+    site.place(shop=["w1", "w2", "w3"], edge=["w3"])
+    site.write_shop()
+    site.write_edge()
+    site.apply()
+
+    kill_tree(site.member.process)
+    for host in w1, w2:
+        host.run("systemctl", "stop", "etcd-announce@production.shop")
+    shutil.rmtree(site.member.data)
+    site.fleet.start_member(site.member).wait_until_served()
+    site.ctl("site", "login", "--name", "admin.production")
+    output = site.start_apply()
+    wait_for(lambda: "shop/w3" in site.member.ctl("ls", "--recursive", "/"), "w3 returns", interval=0.5)
+    returned = site.read_json("get", "/services/production.shop/w3")["node"]["createdIndex"]
+    wait_for(lambda: has_followed(w3, returned), "the balancer has seen w3", interval=0.5)
+    assert w3.list_backends() == ["w1", "w2", "w3"]
+
+    # The end of the grace period would drop both late instances at once.
+    w1.run("systemctl", "stop", "shop")
+    wait_for(lambda: "w1" not in w3.list_backends(), "the balancer drops w1", interval=0.2)
+    assert w3.list_backends() == ["w2", "w3"]
+
+    w1.run("systemctl", "start", "shop")
+    w2.run("systemctl", "start", "etcd-announce@production.shop")
+    output.result()
+
+
 def test_a_renamed_service_keeps_running_and_a_renamed_unit_loses_no_request(programs, processes):
     site, w1, w2, _ = start_shop(programs, processes)
     before = [host.list_units()["shop"] for host in (w1, w2)]

@@ -131,7 +131,9 @@ impl Applier {
             let reason = "the cluster was replaced; apply the site";
             return Err(ApplyError::Postponed(reason.to_owned()));
         }
-        balancer.bridge_clusters(instances, &mut self.record.site);
+        balancer
+            .bridge_clusters(instances, &mut self.record.site)
+            .await;
 
         let mut services = self.plan.hook.backends().to_vec();
         if let Some(passed) = &balancer.passed {

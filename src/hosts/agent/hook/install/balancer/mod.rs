@@ -185,7 +185,11 @@ impl Balancer {
     }
 
     /// Adds the recorded instances that may yet appear in a new cluster, and omits those from a backup.
-    pub(super) fn bridge_clusters(&mut self, instances: &mut Instances, record: &mut SiteRecord) {
+    pub(super) async fn bridge_clusters(
+        &mut self,
+        instances: &mut Instances,
+        record: &mut SiteRecord,
+    ) {
         let Some(cluster) = &instances.cluster else {
             return;
         };
@@ -199,6 +203,7 @@ impl Balancer {
             let awaited = self.awaited.get_or_insert_with(|| {
                 LateInstances::new(record.backends.clone(), &instances.lists, now)
             });
+            awaited.forget_stopped().await;
             if let Some(due_at) = awaited.correct(&mut instances.lists, now) {
                 self.due_at = Some(due_at);
                 return;

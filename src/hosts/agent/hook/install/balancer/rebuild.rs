@@ -1,16 +1,28 @@
 //! Keeps a balancer's instances listed while they announce themselves in a rebuilt cluster.
 //!
 //! The workers regain their rights with the first apply, and their announcers return one by one.
-//! Without a grace period, the first instance would get all requests.
+//! Without a grace period, the first instance would get all requests. An instance that stops meanwhile
+//! has no announcement to withdraw, so only its closed port shows that.
 //!
 //! A restored cluster also has the announcements of its backup, whose instances may be long gone.
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
+
+use oxetcd_base::cluster::Address;
+use oxetcd_system::net::{ConnectError, ConnectOptions, connect_tcp};
+
 use crate::hook::record::site::BackendLists;
 
 /// The time that instances get to return. systemd restarts a refused announcer every 5 s.
 const GRACE: Duration = Duration::from_secs(30);
+
+/// The interval at which the ports of the awaited instances are tried.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The timeout of such a connection. It is short, because the balancer follows nothing meanwhile.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The time within which an announcement from a backup expires. Its TTL is 10 s.
 const EXPIRY: Duration = Duration::from_secs(12);
@@ -38,6 +50,19 @@ impl LateInstances {
         }
     }
 
+    /// Stops awaiting the instances whose ports refuse connections.
+    pub(super) async fn forget_stopped(&mut self) {
+        let endpoints = self.lists.values().flat_map(|list| list.values());
+        let probes =
+            endpoints.map(|endpoint| async move { (endpoint.clone(), is_closed(endpoint).await) });
+
+        for (endpoint, is_closed) in join_all(probes).await {
+            for list in self.lists.values_mut() {
+                list.retain(|_, awaited| !is_closed || *awaited != endpoint);
+            }
+        }
+    }
+
     /// Adds the awaited instances to `announced`, and removes the doubted ones. Returns when to do
     /// that again, or `None` if no such instance is left.
     pub(super) fn correct(
@@ -56,11 +81,11 @@ impl LateInstances {
             }
         }
 
+        if !self.lists.is_empty() {
+            return Some(now + PROBE_INTERVAL);
+        }
         if !self.doubted.is_empty() {
             return Some(self.since + EXPIRY);
-        }
-        if !self.lists.is_empty() {
-            return Some(self.since + GRACE);
         }
         None
     }
@@ -93,6 +118,21 @@ impl LateInstances {
                 .extend(awaited.clone());
         }
     }
+}
+
+/// Returns whether `endpoint` refuses a connection. Silence does not count, because a busy instance is silent too.
+async fn is_closed(endpoint: &str) -> bool {
+    let Ok(address) = Address::parse(&format!("http://{endpoint}")) else {
+        return false;
+    };
+    let options = ConnectOptions {
+        timeout: PROBE_TIMEOUT,
+        keepalive: None,
+    };
+    matches!(
+        connect_tcp(&address, options).await,
+        Err(ConnectError::Refused)
+    )
 }
 
 fn has_instance(lists: &BackendLists, service: &str, host: &str, endpoint: &str) -> bool {

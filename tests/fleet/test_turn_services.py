@@ -215,6 +215,33 @@ def test_an_interrupted_turn_leaves_the_balancer_before_it_repeats_its_command(p
     assert has_key(host)
 
 
+@pytest.mark.parametrize(("api", "is_answered_late"), [("v2", False), ("v3", True)])
+def test_a_repeated_rollback_keeps_the_last_instance_announced(programs, processes, api, is_answered_late):
+    # A failed check does not withdraw these announcements, so only the hook can.
+    site = Site(programs, processes, api, 2, announcer=("--ttl", "600", "--check-interval", "1", "--check-failures", "600"))
+    balancer = start_balancer(site, programs)
+    host = start_hook(site, services=["web"])
+    interrupt_return(balancer, host, "bad")
+
+    peer = site.backends[1]
+    peer.announcer.terminate()
+    wait_for(lambda: balancer.read() == "w1;", "the peer has left")
+
+    hold = host.flag("hold-first")
+    if is_answered_late:
+        kill_tree(host.daemon.process)
+    host.start()
+    host.wait_for_count("begins", "first", 2)
+    if is_answered_late:
+        host.daemon.start("-proxy", "on", "-peers", host.daemon.fleet.peers).wait_until_served()
+
+    wait_for_announcer(host, "announced")
+    assert has_key(host)
+
+    hold.unlink()
+    site.wait_for_phase("rolled-back", host)
+
+
 @pytest.mark.parametrize("api", ["v2"])
 def test_an_interrupted_rollback_needs_no_cluster_for_its_withdrawal(site, programs):
     balancer = start_balancer(site, programs)

@@ -60,8 +60,8 @@ impl<'a> LeaseWatch<'a> {
     /// Returns whether a hook has declared the key to be left over from an interrupted turn.
     pub(super) fn is_leftover(&self) -> bool {
         let label = self.entry.api.label(self.entry.key);
-        let mut leases = self.directory.iter().flat_map(|path| list_leases(path));
-        leases.any(|lease| lease.selection.leftovers.contains(&label))
+        self.list_binding()
+            .any(|lease| lease.selection.leftovers.contains(&label))
     }
 
     /// Returns whether any hook on this host is in its rollout turn. During its turn, a hook keeps
@@ -105,15 +105,21 @@ impl<'a> LeaseWatch<'a> {
 
     fn find_lease(&self, is_announced: bool) -> Option<Lease> {
         let Entry { api, key, .. } = self.entry;
-        let leases = list_leases(self.directory.as_ref()?);
 
-        leases.into_iter().find(|Lease { selection, .. }| {
+        self.list_binding().find(|Lease { selection, .. }| {
             let is_named = selection
                 .names
                 .iter()
                 .any(|name| matches_service_name(name, key, self.unit));
             selection.keys.contains(&api.label(key)) || (is_named && !is_announced)
         })
+    }
+
+    /// Lists the leases that do not spare the key.
+    fn list_binding(&self) -> impl Iterator<Item = Lease> {
+        let label = self.entry.api.label(self.entry.key);
+        let leases = self.directory.iter().flat_map(|path| list_leases(path));
+        leases.filter(move |lease| !lease.spared.contains(&label))
     }
 
     /// Adds an inotify watch on `directory`, or on its parent if `directory` does not exist yet.

@@ -77,6 +77,9 @@ pub(super) struct Lease {
     format: u32,
     pub(super) hook: String,
     pub(super) selection: Selection,
+    /// The keys to which `selection` does not apply, because no other instance can take their traffic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) spared: Vec<String>,
     /// The time at which announcers start to ignore this lease, in seconds on the monotonic clock.
     expires_at: u64,
 }
@@ -85,6 +88,27 @@ struct LeaseFile {
     directory: PathBuf,
     hook: String,
     selection: Selection,
+    spared: Vec<String>,
+}
+
+/// A handle with which another task exempts keys from a [`ServiceLease`].
+pub(crate) struct LeaseExemptions(Arc<Mutex<Option<LeaseFile>>>);
+
+impl LeaseExemptions {
+    pub(crate) fn has_lease_ended(&self) -> bool {
+        lock(&self.0).is_none()
+    }
+
+    /// Exempts `keys`, and no others, until the lease ends.
+    pub(crate) fn spare(&self, keys: Vec<String>) {
+        if let Some(file) = &mut *lock(&self.0)
+            && file.spared != keys
+        {
+            file.spared = keys;
+            // Ignore an error, because the next renewal writes the file again and reports it.
+            let _ = file.write();
+        }
+    }
 }
 
 impl ServiceLease {
@@ -123,12 +147,22 @@ impl ServiceLease {
             directory,
             hook: hook.to_owned(),
             selection: selection.clone(),
+            spared: Vec::new(),
         };
         file.write()?;
 
         let file = Arc::new(Mutex::new(Some(file)));
         tokio::spawn(renew(Arc::clone(&file)));
         Ok(Self { file, selection })
+    }
+
+    pub(crate) fn to_exemptions(&self) -> LeaseExemptions {
+        LeaseExemptions(Arc::clone(&self.file))
+    }
+
+    pub(crate) fn is_spared(&self, key: &String) -> bool {
+        let file = lock(&self.file);
+        file.as_ref().is_some_and(|file| file.spared.contains(key))
     }
 
     pub(crate) fn release(&mut self) {
@@ -239,6 +273,7 @@ impl LeaseFile {
             format: FORMAT,
             hook: self.hook.clone(),
             selection: self.selection.clone(),
+            spared: self.spared.clone(),
             expires_at: read_monotonic_seconds() + LEASE_TTL.as_secs(),
         };
 

@@ -2,23 +2,27 @@
 //! several attempts.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_fleet::report::{ANNOUNCED, Item, NOT_RUNNING};
-use oxetcd_fleet::rollout::TurnTerms;
+use oxetcd_fleet::rollout::{Group, QueueStatus, TurnTerms};
 
 use super::activate::TrialTerms;
 use super::{Applier, ApplyError};
-use crate::announce::withhold::{self, Selection};
-use crate::services::{list_announced, list_reported, read_complete_report};
+use crate::announce::withhold::{self, Selection, ServiceLease};
+use crate::services::{contains_key, list_announced, list_reported, read_complete_report};
 
 /// The longest wait for the announcement of an instance that a turn has left unchanged.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest wait for balancers to drop the announcements that an interrupted turn has left.
 const LEFTOVER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The interval, and the timeout, of the question whether a withdrawn instance still has a substitute.
+const SUBSTITUTE_INTERVAL: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -146,6 +150,34 @@ impl Applier {
         }
     }
 
+    /// Exempts each instance of an interrupted turn from the inherited lease, while the cluster says that
+    /// it has no substitute. This runs beside the rollback, which must not wait for the cluster.
+    pub(crate) fn spare_last_instances(&self, group: Group) {
+        let leftovers = self.lease.selection.leftovers.clone();
+        let exemptions = self.lease.to_exemptions();
+        let client = Arc::clone(&self.client);
+
+        // No rollout has this `probe`, so the member responds at once.
+        let outdated = QueueStatus {
+            probe: u64::MAX,
+            ..QueueStatus::default()
+        };
+
+        tokio::task::spawn_local(async move {
+            while !leftovers.is_empty() && !exemptions.has_lease_ended() {
+                let asking = Box::pin(client.watch_turn(Some(&group), &outdated));
+                if let Ok(Ok(status)) = timeout(SUBSTITUTE_INTERVAL, asking).await
+                    && let Some(terms) = status.terms
+                {
+                    let mut last = leftovers.clone();
+                    last.retain(|key| !contains_key(&terms.replaceable, key));
+                    exemptions.spare(last);
+                }
+                sleep(SUBSTITUTE_INTERVAL).await;
+            }
+        });
+    }
+
     /// Waits until balancers have dropped the announcements that an interrupted turn has left.
     ///
     /// A rollback may begin before the cluster has answered, so it withdraws the same keys as that turn.
@@ -167,8 +199,7 @@ impl Applier {
         let deadline = Instant::now() + LEFTOVER_TIMEOUT;
         while let Ok(report) = read_complete_report(&self.client).await {
             let mut announcers = report.items.services.iter();
-            let Some(leaving) = announcers.find(|item| is_leaving(item, &self.lease.selection))
-            else {
+            let Some(leaving) = announcers.find(|item| is_leaving(item, &self.lease)) else {
                 break;
             };
 
@@ -196,12 +227,12 @@ impl Applier {
 }
 
 /// Returns whether an announcer has yet to remove a leftover key, or is waiting for balancers to follow.
-fn is_leaving(announcer: &Item, selection: &Selection) -> bool {
-    let key = announcer.label();
+fn is_leaving(announcer: &Item, lease: &ServiceLease) -> bool {
+    let (key, selection) = (announcer.label(), &lease.selection);
     let Some(facts) = &announcer.announcer else {
         return false;
     };
-    if !selection.leftovers.contains(&key) {
+    if !selection.leftovers.contains(&key) || lease.is_spared(&key) {
         return false;
     }
 

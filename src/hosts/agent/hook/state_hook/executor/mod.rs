@@ -151,6 +151,12 @@ impl Executor {
         let mut stage = self.applier.stage.clone();
         let mut targets = self.targets.clone();
         self.applier.inherit_lease();
+        if let Some(registration) = &self.turn.registration
+            && self.deployer.is_rolling_back()
+        {
+            self.applier
+                .spare_last_instances(registration.group.clone());
+        }
 
         loop {
             Box::pin(self.catch_up(&mut targets)).await;

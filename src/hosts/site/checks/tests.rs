@@ -257,6 +257,7 @@ fn joined_commands_get_a_warning() {
         ),
         ("prepare: for a in b; do\n  c;\n  done", None),
         ("prepare: fetch {{ version if version\n  else 1 }}", None),
+        ("prepare: fetch {{ {1:{2:3}} and version\n  or 1 }}", None),
         ("prepare: \"fetch a \\\n  b\"", None),
     ] {
         let found = list(&[(SHOP, &format!("{SETTINGS}{setting}\n"))]);

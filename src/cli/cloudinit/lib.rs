@@ -19,6 +19,7 @@
 pub mod accounts;
 pub mod addresses;
 pub mod apply;
+mod arguments;
 mod boot_document;
 pub mod check;
 pub mod command;

@@ -1,9 +1,12 @@
 """The documents that `--from-file` and `--join` refuse, because they would break a working host. Needs root."""
 
+import fcntl
 import json
+import os
 import shutil
 
 import pytest
+from fixture.fleet import Fleet, Host
 from fixture.packaged_root import DOCUMENT, DROP_IN, PackagedRoot, embed, to_document
 from fixture.processes import run
 from fixture.sites import SiteFleet
@@ -94,7 +97,17 @@ def test_the_service_must_be_able_to_read_its_key(member):
     document = to_document(f"name: a, {make_certificate(member, 'one')}")
     assert "the user etcd cannot read /etc/one.key" in member.refuse(document, "--from-file")
 
-    key = (member.root / "etc/one.key").read_text()
+    # The group's permission helps only a group of the service.
+    path = member.root / "etc/one.key"
+    path.chmod(0o640)
+    assert "the user etcd cannot read /etc/one.key" in member.refuse(document, "--from-file")
+    assert "cannot read" in member.refuse(add_file(document, "/etc/one.key", path.read_text(), permissions="0640"), "--from-file")
+    member.write("etc/group", "ssl-cert:x:110:www,etcd\n")
+    for gid in 232, 110:
+        os.chown(path, 0, gid)
+        member.give("--from-file", document, "--dry-run")
+
+    key = path.read_text()
     member.give("--from-file", add_file(document, "/etc/one.key", key, permissions="0600", owner="etcd"))
 
 
@@ -187,6 +200,51 @@ def test_a_worker_stays_one(empty, flag, programs, processes):
     # A peer address shows that the host is meant to become a member.
     empty.give(flag, to_document(f"name: a, peers: [{other.peer}], peer-addr: {empty.peer}"), "--dry-run")
     empty.give(flag, to_document("name: a, proxy: 'off'"))
+
+
+def test_a_worker_takes_a_token_of_another_secret_only_if_its_members_have_that(empty, programs, processes):
+    fleet = Fleet(programs, processes, 1)
+    [member] = fleet.members
+    fleet.start_member(member).wait_until_served()
+    token, old, new = fleet.make_token(), fleet.secret, fleet.ctl("secret", "new")
+
+    def to_worker(token):
+        return to_document(f"name: a, proxy: 'on', peers: [{fleet.peers}], join-token: '{token}'")
+
+    empty.join(to_worker(token))
+    worker = Host(fleet, "a")
+    worker.data = empty.root / "var/lib/etcd"
+    worker.data.mkdir(parents=True)
+    fleet.restart_worker(worker, token).wait_until_served().wait_for_enrolment()
+    worker.stop()
+
+    foreign = to_worker(fleet.make_token(secret=new))
+    for flag in "--from-file", "--join":
+        assert "this worker would lose its connection" in empty.refuse(foreign, flag)
+    empty.give("--join", foreign, "--change-site", "--dry-run")
+    empty.join(to_worker(fleet.make_token()))
+
+    # The worker has missed a change of the secret.
+    fleet.set_secrets(old, new)
+    fleet.set_secrets(new, old)
+    empty.give("--join", foreign, "--dry-run")
+
+    # Nothing shows whose token it is.
+    member.stop()
+    command = [programs / "etcd-cloudinit", "--join", "-", "--root", empty.root]
+    assert "no host in `peers` confirms it" in run("sh", "-c", '"$@" 2>&1', "-", *command, stdin=foreign)
+
+
+def test_another_etcd_is_not_renamed_while_it_runs(empty):
+    empty.write("etc/hostname", "a\n")
+    empty.write("usr/lib/systemd/system/etcd.service", "[Service]\nEnvironment=ETCD_NAME=%H ETCD_DATA_DIR=/var/lib/etcd/default\n")
+    empty.write("var/lib/etcd/default/member/snap/db", "")
+
+    with (empty.root / "var/lib/etcd/default/member/snap/db").open() as database:
+        fcntl.flock(database, fcntl.LOCK_EX)
+        assert "another etcd runs on /var/lib/etcd/default as a" in empty.refuse(to_document("name: b"), "--from-file")
+        empty.give("--from-file", to_document("name: a, snapshot-count: 5000"))
+    empty.give("--from-file", to_document("name: b"))
 
 
 def test_a_boot_and_an_empty_host_refuse_nothing(member, programs, processes):

@@ -1,5 +1,6 @@
 //! Defines and parses the command line of `etcd-cloudinit`.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
@@ -7,7 +8,7 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use oxetcd_system::config::{API_VERSION, help};
 
 use super::addresses::Kind;
-use super::document::Sections;
+use super::document::{Sections, UnknownSection};
 use super::paths::ENVIRONMENT;
 use super::sources::Source;
 
@@ -66,7 +67,7 @@ pub fn command() -> Command {
                 .help("Wait for a missing address, host name, file of cloud-init or disk space, unless etcd is already configured")
                 .conflicts_with_all(["validate", "dry-run", "join", "from-file", "from-url", "from-proc-cmdline"]),
             flag("change-site")
-                .help("Let the document rename this host, or take it out of its site, although it still runs that site's services"),
+                .help("Let the document rename this host or take it out of its site, although it still runs that site's services, or give a worker a token of another fleet"),
             Arg::new("root")
                 .long("root")
                 .value_name("DIR")
@@ -132,6 +133,19 @@ fn source_arguments() -> [Arg; 7] {
     ]
 }
 
+/// The reason why an argument cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidArgument {
+    #[error("--from-configdrive needs a directory; to read standard input, use --from-file -")]
+    ConfigDriveFromStdin,
+    #[error("--sections: {0}")]
+    Sections(#[from] UnknownSection),
+    #[error("--root: {} is not a directory", .0.display())]
+    RootNotDirectory(PathBuf),
+    #[error("--root: {0}")]
+    Root(io::Error),
+}
+
 /// A parsed command line.
 pub(super) struct Options {
     pub(super) source: Source,
@@ -150,7 +164,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn new(matches: &ArgMatches) -> Result<Self, String> {
+    pub(super) fn new(matches: &ArgMatches) -> Result<Self, InvalidArgument> {
         let text = |name: &str| matches.get_one::<String>(name).cloned();
         let source = if let Some(file) = text("from-file").or(text("join")) {
             Source::File(file)
@@ -158,9 +172,7 @@ impl Options {
             Source::Url(url)
         } else if let Some(directory) = text("from-configdrive") {
             if directory == "-" && !Path::new("-").is_dir() {
-                return Err(String::from(
-                    "--from-configdrive needs a directory; to read standard input, use --from-file -",
-                ));
+                return Err(InvalidArgument::ConfigDriveFromStdin);
             }
             Source::ConfigDrive(directory)
         } else if matches.get_flag("from-cloud-init") {
@@ -172,16 +184,15 @@ impl Options {
         };
 
         let sections = match matches.get_many::<String>("sections") {
-            Some(names) => Sections::from_names(names.map(String::as_str))
-                .map_err(|error| format!("--sections: {error}"))?,
+            Some(names) => Sections::from_names(names.map(String::as_str))?,
             None => Sections::default(),
         };
 
         let root = match matches.get_one::<PathBuf>("root") {
             Some(root) if !root.is_dir() => {
-                return Err(format!("--root: {} is not a directory", root.display()));
+                return Err(InvalidArgument::RootNotDirectory(root.clone()));
             }
-            Some(root) => std::path::absolute(root).map_err(|error| format!("--root: {error}"))?,
+            Some(root) => std::path::absolute(root).map_err(InvalidArgument::Root)?,
             None => PathBuf::from("/"),
         };
 

@@ -61,7 +61,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         }
         Ok(matches) => match Options::new(&matches) {
             Ok(options) => options.run(),
-            Err(message) => fail(&message, USAGE),
+            Err(error) => fail(&error.to_string(), USAGE),
         },
         Err(error) => {
             let is_help = matches!(

@@ -3,7 +3,7 @@
 //! The conflict would otherwise appear only when the daemon restarts. The daemon never discards its
 //! keys, so it would either fail to start or stay in its old cluster.
 
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -16,6 +16,7 @@ use oxetcd_system::config::{has_snapshot, locate_data};
 
 use super::Comparison;
 use super::setup::{Setup, find_data_directory};
+use crate::merge::NAME;
 use crate::paths;
 use crate::prepare::EtcdOptions;
 
@@ -56,15 +57,25 @@ pub(crate) enum Conflict {
     },
     #[error(
         "the data of this host belongs to the member {stored}, but the document names it {wanted}, so etcd would not \
-         start. Check that this is the host that you mean; if it is, set name: {stored}"
+         start. Check that this is the host that you mean. If it is, the member must keep its name: set name: {stored} in \
+         the document's coreos.etcd, or list the host as {stored} in its site"
     )]
     Renamed { stored: String, wanted: String },
+    #[error(
+        "another etcd runs on {directory} as {current}, but the document names it {wanted}, and would restart it under \
+         that name. Check that this is the host that you mean. To rename that etcd, stop it first"
+    )]
+    RenamedEtcd {
+        directory: String,
+        current: String,
+        wanted: String,
+    },
 }
 
 impl Conflict {
     /// Returns whether the host is known to have a member's data.
     pub(super) fn is_about_member(&self) -> bool {
-        !matches!(self, Self::Unreadable { .. } | Self::ForeignData { .. })
+        matches!(self, Self::WouldLose { .. } | Self::Renamed { .. })
     }
 }
 
@@ -86,6 +97,7 @@ impl Comparison<'_> {
             is_abandoned = false;
         }
         let Some(member) = member else {
+            self.check_name_of_other_etcd(present, next)?;
             return Ok(false);
         };
 
@@ -129,14 +141,37 @@ impl Comparison<'_> {
             return Ok(());
         };
 
-        let is_default = self.host.machine_id.as_deref() == Some(name);
-        let wanted = if is_default {
+        Err(Conflict::Renamed {
+            stored: member.name.clone(),
+            wanted: self.describe_name(name),
+        })
+    }
+
+    /// Checks that the document does not rename an etcd that is not oxetcd, while that runs.
+    fn check_name_of_other_etcd(&self, present: &Setup, next: &Setup) -> Result<(), Conflict> {
+        // Debian's unit names the member after the host.
+        let current = present.get(NAME).or(self.host.hostname.as_deref());
+        let Some((current, wanted)) = current.zip(next.get(NAME)) else {
+            return Ok(());
+        };
+
+        let directory = present.data_directory();
+        if current == wanted || !is_used_by_etcd(&paths::below(self.root, directory)) {
+            return Ok(());
+        }
+        Err(Conflict::RenamedEtcd {
+            directory: directory.to_owned(),
+            current: current.to_owned(),
+            wanted: self.describe_name(wanted),
+        })
+    }
+
+    fn describe_name(&self, name: &str) -> String {
+        if self.host.machine_id.as_deref() == Some(name) {
             String::from("after the machine id, which is the default without `name`")
         } else {
             name.to_owned()
-        };
-        let stored = member.name.clone();
-        Err(Conflict::Renamed { stored, wanted })
+        }
     }
 
     /// Returns the reason why the `next` setup would abandon the member's data, such as "has another data-dir".
@@ -204,6 +239,12 @@ pub(crate) fn has_member(root: &Path, options: &EtcdOptions) -> bool {
 pub(super) fn has_started(root: &Path, options: &EtcdOptions) -> bool {
     let path = paths::below(root, find_data_directory(options));
     fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// Returns whether etcd 3 runs on a data directory. It locks its database for as long as it does.
+fn is_used_by_etcd(directory: &Path) -> bool {
+    let database = File::open(directory.join("member/snap/db"));
+    database.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 fn has_same_cluster(present: &Setup, next: &Setup) -> bool {

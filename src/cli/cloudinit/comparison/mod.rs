@@ -10,6 +10,7 @@ mod boot;
 mod data;
 mod omission;
 mod preview;
+mod private_files;
 mod secret;
 mod setup;
 mod site;
@@ -45,6 +46,12 @@ pub(super) enum Loss {
          docs/operate/access.md describes, or write it to /etc/credstore/etcd.peer-secret yourself"
     )]
     Secret,
+    #[error(
+        "the document's join token is of a secret that the hosts in `peers` do not have, so this worker would lose its \
+         connection to them. Make a token from the fleet's current secret, with etcdctl token new. To use this one \
+         anyway, pass --change-site"
+    )]
+    Token,
     #[error(transparent)]
     Site(#[from] site::Departure),
     #[error("{0}")]
@@ -167,6 +174,11 @@ impl Comparison<'_> {
 
         if has_data && !is_given_away && secret::is_replaced(present, next) {
             losses.push(Loss::Secret);
+        }
+
+        let may_leave = is_given_away || self.may_change_site;
+        if present.is_worker() && !may_leave && secret::has_foreign_token(next) {
+            losses.push(Loss::Token);
         }
         losses
     }

@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use oxetcd_base::cluster::join_token::{InvalidToken, JoinToken};
-use oxetcd_base::util::user_file::strip_comment;
+use oxetcd_base::cluster::join_token::JoinToken;
+use oxetcd_lifecycle::membership::worker_trust::parse_token;
 use oxetcd_system::config::sources::credentials::{self, CONFIG, PEER_SECRET};
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 use oxetcd_system::config::{Action, ConfigError, MemberConfig, read_action};
@@ -96,12 +96,11 @@ impl Setup {
         let path = select(self.config.as_ref().ok()?)?;
         str::from_utf8(self.files.get(path)?.as_ref()?).ok()
     }
-}
 
-/// Parses the file of a join token, which may have comments and wrapped lines.
-pub(super) fn parse_token(text: &str) -> Result<JoinToken, InvalidToken> {
-    let lines = text.lines().map(strip_comment);
-    JoinToken::parse(&lines.flat_map(str::split_whitespace).collect::<String>())
+    pub(super) fn read_token(&self) -> Option<JoinToken> {
+        let text = self.read_file(|config| config.managed.token_file.as_ref())?;
+        parse_token(text).ok()
+    }
 }
 
 pub(crate) fn find_data_directory(options: &EtcdOptions) -> &str {

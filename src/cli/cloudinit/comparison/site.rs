@@ -11,7 +11,7 @@ use oxetcd_base::util::user_file::{self, SIZE_MAX};
 use oxetcd_hookfile::schema::opt_in::parse_opt_in;
 use oxetcd_hookfile::schema::stored::read_key_hooks;
 
-use super::setup::{Setup, parse_token};
+use super::setup::Setup;
 use crate::paths::{self, HOOK_DIRECTORY, HOOK_STATE_DIRECTORY};
 
 /// A change of a site's host that needs the operator's confirmation.
@@ -111,17 +111,13 @@ impl Membership {
 /// Returns whether a worker gets both the credential and the peers of another fleet. Either of them also changes within
 /// one fleet.
 fn is_other_fleet(present: &Setup, next: &Setup) -> bool {
-    let read_token = |setup: &Setup| {
-        let text = setup.read_file(|config| config.managed.token_file.as_ref())?;
-        parse_token(text).ok()
-    };
-    let (Ok(old), Ok(new), Some(token)) = (&present.config, &next.config, read_token(present))
+    let (Ok(old), Ok(new), Some(token)) = (&present.config, &next.config, present.read_token())
     else {
         return false;
     };
 
     let secrets = next.read_file(|config| config.peer_secret_file.as_ref());
-    let has_other_credential = match (read_token(next), secrets.map(Secret::parse_list)) {
+    let has_other_credential = match (next.read_token(), secrets.map(Secret::parse_list)) {
         (Some(new_token), _) => new_token.claims.ca != token.claims.ca,
         (None, Some(Ok(secrets))) => !secrets.iter().any(|secret| token.is_signed_by(secret)),
         (None, Some(Err(_)) | None) => false,

@@ -5,13 +5,13 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, UdpSocket};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::util::unit_file::{Directive, list_directives};
 use oxetcd_base::yaml::read::read;
 use oxetcd_base::yaml::report::Report;
+use oxetcd_lifecycle::membership::worker_trust::parse_token;
 use oxetcd_system::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 use oxetcd_system::config::{MemberConfig, TlsFiles, roles};
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
@@ -19,15 +19,8 @@ use oxetcd_system::net::tls::Acceptor;
 
 use super::Comparison;
 use super::preview::Preview;
-use super::setup::{Setup, has_secret_elsewhere, parse_token};
+use super::setup::{Setup, has_secret_elsewhere};
 use crate::paths;
-use crate::plan::Step;
-
-/// The user of the packaged unit.
-const SERVICE_USER: &str = "etcd";
-
-/// The permission bits that let a group, an ACL or everybody read a file.
-const READ_BY_OTHERS: u32 = 0o044;
 
 /// The directories of the drop-ins that an operator or a document can add to the service.
 const DROP_IN_DIRECTORIES: [&str; 2] = [
@@ -36,13 +29,15 @@ const DROP_IN_DIRECTORIES: [&str; 2] = [
 ];
 
 /// The beginnings of the directives that give the service other files, or other rights to them.
-const FILE_DIRECTIVES: [&str; 7] = [
+const FILE_DIRECTIVES: [&str; 9] = [
     "Bind",
     "ExecStart",
+    "Group",
     "ImportCredential",
     "LoadCredential",
     "Root",
     "SetCredential",
+    "SupplementaryGroups",
     "User",
 ];
 
@@ -129,49 +124,6 @@ impl Comparison<'_> {
         }
         faults.dedup();
         faults
-    }
-
-    /// Lists the files of `next` that only another user can read. Credentials are exempt, because systemd reads those.
-    fn list_private_files(&self, present: &Setup, next: &Setup) -> Vec<String> {
-        let Some(user) = self.host.accounts.user(SERVICE_USER) else {
-            return Vec::new();
-        };
-        let is_private = |(mode, uid): (u32, u32)| mode & READ_BY_OTHERS == 0 && uid != user.uid;
-
-        let mut faults = Vec::new();
-        for path in next.files.keys() {
-            let name = path.to_string_lossy();
-            let is_option = next.options.values().any(|value| *value == name);
-
-            // A file that is in use shows that the service can read it in some way, such as through another `User=`.
-            let current = self.read_permissions(&name);
-            let works_today = present.files.contains_key(path) && current.is_some_and(is_private);
-            let planned = self.find_planned_permissions(&name).or(current);
-
-            if is_option && !works_today && planned.is_some_and(is_private) {
-                faults.push(format!("the user {SERVICE_USER} cannot read {name}"));
-            }
-        }
-        faults
-    }
-
-    /// Returns the mode and the owner of a file of the host.
-    fn read_permissions(&self, path: &str) -> Option<(u32, u32)> {
-        let file = fs::metadata(paths::below(self.root, path)).ok()?;
-        Some((file.mode(), file.uid()))
-    }
-
-    fn find_planned_permissions(&self, path: &str) -> Option<(u32, u32)> {
-        let step = self.plan.steps.iter().rfind(|step| step.writes(path))?;
-        let Step::Write(file) = step else {
-            return None;
-        };
-
-        let ids = file
-            .owner
-            .as_ref()
-            .and_then(|owner| self.host.accounts.ids(owner));
-        Some((file.mode, ids.and_then(|(uid, _)| uid).unwrap_or(0)))
     }
 }
 

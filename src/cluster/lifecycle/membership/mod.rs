@@ -16,6 +16,7 @@
 //! - `queue`: why each host waits for its turn.
 //! - `reports`: the reports of hosts, and their exchange between members.
 //! - [`status`]: the status of one member, and how another member requests it.
+//! - [`worker_trust`]: which members a worker with managed TLS would trust.
 
 pub mod access;
 pub mod admin;
@@ -43,6 +44,7 @@ pub mod secrets;
 mod static_list;
 pub mod status;
 mod version;
+pub mod worker_trust;
 
 pub use access::PeerAccess;
 pub use admin::Administration;

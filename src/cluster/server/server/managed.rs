@@ -20,6 +20,7 @@ use oxetcd_lifecycle::bootstrap::PreparedMember;
 use oxetcd_lifecycle::membership::Secrets;
 use oxetcd_lifecycle::membership::keyring::Keyring;
 use oxetcd_lifecycle::membership::secrets::read_private;
+use oxetcd_lifecycle::membership::worker_trust::parse_token;
 use oxetcd_replication::wal::{ENROLMENT_FILE, EntryKind};
 use oxetcd_store::Store;
 use oxetcd_store::codec::is_host_change;
@@ -243,13 +244,7 @@ fn read_token_file(config: &MemberConfig) -> Result<Option<JoinToken>, Failure> 
     let failed = |why: String| Failure::Options(format!("-join-token-file: {why}"));
     let text = read_private(path).map_err(|error| failed(error.to_string()))?;
 
-    // Join all words, because an editor may have wrapped the token across lines.
-    let words = text
-        .lines()
-        .map(user_file::strip_comment)
-        .flat_map(str::split_whitespace);
-    let token = JoinToken::parse(&words.collect::<String>());
-    token
+    parse_token(&text)
         .map(Some)
         .map_err(|error| failed(format!("{}: {error}", path.display())))
 }

@@ -1,12 +1,15 @@
 //! Compares a recovery with what `etcd.service` is on this host, before anything is stopped.
 
+use std::fs;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::slice;
 use std::time::Duration;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_lifecycle::bootstrap::{StoredMember, find_stored_member};
+use oxetcd_lifecycle::membership::worker_trust::{WorkerTrust, parse_token};
 use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::systemd::read_service_config;
 
@@ -85,6 +88,10 @@ impl Service {
             format!("{address} is this host")
         } else if !is_listening(address) {
             format!("cannot connect to {address}")
+        } else if self.is_rejected_by_worker(address) {
+            format!(
+                "{address} is not a member of this worker's fleet, which only etcd-cloudinit --join can change"
+            )
         } else {
             return Ok(());
         };
@@ -92,6 +99,26 @@ impl Service {
         Err(Exit::usage(format!(
             "--join: {problem}; nothing was changed (expected the peer address of the recovered member)"
         )))
+    }
+
+    /// Returns whether this host is an enrolled worker that would reject the certificate at `address`, and wait forever.
+    fn is_rejected_by_worker(&self, address: &Address) -> bool {
+        let Some(config) = self.config.as_ref().filter(|config| config.proxy.is_some()) else {
+            return false;
+        };
+        let Some(mut trust) = WorkerTrust::read(&config.data_dir) else {
+            return false;
+        };
+
+        // The worker may have got a new token since it started.
+        let file = config.managed.token_file.as_ref();
+        let text = file.and_then(|file| fs::read_to_string(file).ok());
+        if let Some(token) = text.and_then(|text| parse_token(&text).ok())
+            && trust.is_replaced_by(&token)
+        {
+            trust = WorkerTrust::from_token(&token);
+        }
+        trust.accepts_any(slice::from_ref(address)) == Some(false)
     }
 
     /// Returns whether the data directory is known to hold the same member as before, or still none.

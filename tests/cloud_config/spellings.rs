@@ -160,9 +160,11 @@ fn every_option_of_coreos_cloudinit_is_known() {
 }
 
 #[test]
-fn a_mode_in_decimal_is_converted_unless_it_makes_sense_in_octal() {
+fn a_mode_in_decimal_is_converted_unless_it_makes_sense_in_octal_or_gains_readers() {
     for (written, mode) in [
-        ("420", Some(0o644)),
+        ("420", Some(0o420)),
+        ("432", Some(0o432)),
+        ("416", Some(0o640)),
         ("384", Some(0o600)),
         ("256", Some(0o400)),
         ("493", Some(0o755)),
@@ -214,8 +216,8 @@ fn a_missing_group_is_created_unless_useradd_would_then_fail() {
         ("{name: a, groups: a}", Some("")),
         ("{name: a, groups: [a]}", None),
         ("a, {name: a, groups: [x]}", Some("x")),
-        ("{name: a, groups: b}, b", None),
-        ("{name: a, groups: 234}", None),
+        ("{name: a, groups: [b]}, {name: b}", None),
+        ("{name: a, groups: [234]}", None),
         ("{name: a, groups: sudo docker}", Some("")),
     ] {
         let host = Host::new(&case(""));
@@ -234,6 +236,62 @@ fn a_missing_group_is_created_unless_useradd_would_then_fail() {
             stderr_of(&output).contains("and is created"),
             !groups.is_empty()
         );
+    }
+}
+
+/// Release 0.7.0 ignored each of these forms, and applied the rest of the document.
+#[test]
+fn a_mistake_in_a_form_of_cloud_init_leaves_only_that_part_out() {
+    for (users, created, warning) in [
+        ("[{name: a, groups: 234}]", "a", "group \"234\" of user a"),
+        (
+            "[{name: a, groups: {234: ~}}]",
+            "a",
+            "group \"234\" of user a",
+        ),
+        (
+            "[{name: a, groups: b}, {name: b}]",
+            "a b",
+            "group \"b\" of user a",
+        ),
+        (
+            "[{name: a, groups: 234}, {name: b, groups: 234}]",
+            "a b",
+            "of user b",
+        ),
+        (
+            "[{name: a, ssh_authorized_keys: \"a\\eb\"}]",
+            "a",
+            "a control character",
+        ),
+        (
+            "{a: {homedir: srv}, b: {}, c: {gecos: 'x:y'}}",
+            "b",
+            "an absolute path",
+        ),
+        (
+            "{a: {groups: [a]}, b: {primary_group: 234}}",
+            "",
+            "of user b",
+        ),
+        ("{a: shell:/bin/sh, b: true}", "b", "the user is ignored"),
+    ] {
+        let host = Host::new(&case(""));
+        let text = format!("#cloud-config\nusers: {users}\nwrite_files: [{{path: /a}}]");
+        let output = run(&host, &text, &[]);
+        assert!(
+            output.status.success() && host.path("/a").exists(),
+            "{users}: {output:?}"
+        );
+
+        let mut commands = commands(&output);
+        let has_groups = |words: &Vec<String>| words.iter().any(|word| word == "--groups");
+        assert!(!commands.iter().any(has_groups), "{users}: {output:?}");
+        let names = Vec::from_iter(commands.iter_mut().filter_map(Vec::pop));
+        assert_eq!(names.join(" "), created, "{users}");
+
+        let said = stderr_of(&output);
+        assert!(said.contains(warning) && !said.contains("error"), "{said}");
     }
 }
 

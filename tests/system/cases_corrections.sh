@@ -73,6 +73,14 @@ scenario_corrections_lasting_enable() {
   is enabled host_run h1 systemctl is-enabled lasting
 }
 
+scenario_corrections_link_and_password() {
+  local unit='{name: moved.service, enable: true, content: "[Service]\nExecStart=/bin/true\n[Install]\nWantedBy=TARGET"}'
+  correct_by hand <<<"coreos: {units: [${unit/TARGET/graphical.target}]}"$'\nusers: [{name: ann, passwd: $6$a$b}]'
+  correct_by hand <<<"coreos: {units: [${unit/TARGET/multi-user.target}]}"$'\nusers: [{name: ann}]'
+  has_logged_texts "rm /etc/systemd/system/graphical.target.wants/moved.service" "user ann still has a password"
+  is 2 host_run h1 grep -c note: /root/said
+}
+
 scenario_corrections_files_of_a_unit() {
   local units='coreos: {units: [{name: always.service, command: restart, content: "[Service]\nExecStart=/bin/sleep infinity"},
     {name: picky.service, command: start, content: "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/grep good /etc/picky"}]}'

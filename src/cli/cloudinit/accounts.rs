@@ -153,6 +153,12 @@ impl Accounts {
             .is_some_and(|current| current == hash)
     }
 
+    /// Returns whether the user `name` can log in with a password.
+    pub(crate) fn has_usable_password(&self, name: &str) -> bool {
+        let hash = self.passwords.get(name);
+        hash.is_some_and(|hash| !hash.is_empty() && !hash.starts_with(['*', '!']))
+    }
+
     /// Resolves `owner` to a UID and a GID, each `None` if not specified. Returns `None` if a name is unknown.
     pub fn ids(&self, owner: &Owner) -> Option<(Option<u32>, Option<u32>)> {
         let user = match &owner.user {

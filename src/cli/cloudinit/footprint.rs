@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_base::yaml::report::Report;
 
 use super::check::{self, Checked, Verb};
@@ -28,25 +29,31 @@ pub(crate) enum Kind {
     User,
     /// A user, and one of its supplementary groups.
     Member,
+    /// A user who has a password.
+    Password,
     /// The path of an `authorized_keys`, and one of its lines.
     Key,
     /// The path of a link to `/dev/null`, and its unit.
     Mask,
     /// A unit.
     Enabled,
+    /// The path of a link by which another unit wants or requires an enabled unit, and that enabled unit.
+    Link,
     /// A unit.
     Started,
 }
 
 /// The kinds that are recorded, with their names in the record.
-const NAMES: [(Kind, &str); 8] = [
+const NAMES: [(Kind, &str); 10] = [
     (Kind::File, "file"),
     (Kind::Appended, "appended"),
     (Kind::User, "user"),
     (Kind::Member, "member"),
+    (Kind::Password, "password"),
     (Kind::Key, "key"),
     (Kind::Mask, "mask"),
     (Kind::Enabled, "enabled"),
+    (Kind::Link, "link"),
     (Kind::Started, "started"),
 ];
 
@@ -122,6 +129,9 @@ impl Footprint {
 
         for user in &checked.users {
             self.add("users", Item::new(Kind::User, &user.name, ""));
+            if user.password.as_ref().is_some_and(|hash| !hash.is_empty()) {
+                self.add("users", Item::new(Kind::Password, &user.name, ""));
+            }
             for group in &user.details.groups {
                 self.add("users", Item::new(Kind::Member, &user.name, &group.value));
             }
@@ -172,6 +182,7 @@ impl Footprint {
         }
         if unit.enable {
             items.push(Item::new(Kind::Enabled, name, ""));
+            items.extend(list_links(unit));
         }
         if unit.verb.is_some_and(Verb::is_start) {
             items.push(Item::new(Kind::Started, name, ""));
@@ -249,6 +260,9 @@ impl Footprint {
                 .iter()
                 .any(|enable| enable.unit == item.subject),
             Kind::Started => is_planned(&item.subject),
+            // The note on the whole unit or user covers these.
+            Kind::Link => !self.has(&Item::new(Kind::Enabled, &item.detail, "")),
+            Kind::Password => !self.has(&Item::new(Kind::User, &item.subject, "")),
             Kind::FileUser | Kind::FileGroup | Kind::User | Kind::Member | Kind::Key => false,
         };
         items
@@ -292,6 +306,27 @@ fn list_files(unit: &check::Unit) -> Vec<Item> {
         .map(|drop_in| unit.drop_in_path(&drop_in.name));
     let paths = unit.content.iter().map(|_| unit.path()).chain(drop_ins);
     paths.map(|path| Item::new(Kind::File, &path, "")).collect()
+}
+
+/// Lists the links that `systemctl enable` makes for the unit's content. A later `enable` removes none of them.
+fn list_links(unit: &check::Unit) -> Vec<Item> {
+    let top = if unit.runtime { "/run" } else { "/etc" };
+    let name = &unit.name;
+
+    let mut links = Vec::new();
+    for directive in list_directives(unit.content.as_deref().unwrap_or_default()) {
+        let suffix = match directive.name.as_str() {
+            "WantedBy" => "wants",
+            "RequiredBy" => "requires",
+            "UpheldBy" => "upholds",
+            _ => continue,
+        };
+        for target in directive.value.split_whitespace() {
+            let path = format!("{top}/systemd/system/{target}.{suffix}/{name}");
+            links.push(Item::new(Kind::Link, &path, name));
+        }
+    }
+    links
 }
 
 fn to_path(step: &Step) -> Option<&str> {

@@ -154,6 +154,7 @@ pub(super) fn prepare_with(
         Form::Empty => Document::default(),
     };
 
+    check::drop_faulty_forms(&mut document, &context.host.accounts, report);
     let mut footprint = Footprint::from_files(&document, &context.sections, origins);
     let extended = existing_files::resolve(&mut document, inspect, report);
     plan::keep_site(&mut document, read_file, report);

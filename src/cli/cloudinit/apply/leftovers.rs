@@ -85,6 +85,14 @@ impl Host<'_> {
                 format!("user {subject} is still in the group {detail}"),
                 format!("run: gpasswd --delete {word} {detail}"),
             ),
+            Kind::Password => (
+                format!("user {subject} still has a password"),
+                String::from("set passwd: '*'"),
+            ),
+            Kind::Link => (
+                format!("{detail} is still enabled through {subject}"),
+                format!("run: rm {word}; systemctl daemon-reload"),
+            ),
             Kind::Key => (
                 format!(
                     "{subject} still has the key that ends in {:?}",
@@ -130,6 +138,8 @@ impl Host<'_> {
                 .user(subject)
                 .is_some_and(|account| account.uid != 0),
             Kind::Member => self.accounts().is_member(subject, detail),
+            Kind::Password => self.accounts().has_usable_password(subject),
+            Kind::Link => target().is_ok_and(|target| target.is_symlink()),
             Kind::Key => text().lines().any(|line| line.trim() == detail),
             Kind::Mask => target().is_ok_and(|target| disk::is_mask(&target)),
             Kind::Enabled => self.is_running && systemd::has_install_links(subject),

@@ -13,6 +13,7 @@ mod hooks;
 mod host;
 mod text;
 mod units;
+mod user_forms;
 mod users;
 mod variables;
 
@@ -23,6 +24,7 @@ pub use files::{File, MODE};
 pub(super) use groups::list_new_groups;
 pub use hooks::HookChanges;
 pub use units::{DropIn, Unit, Verb};
+pub(super) use user_forms::drop_faulty_forms;
 pub use users::{KeyHolder, User};
 
 use oxetcd_base::yaml::report::Report;

@@ -198,7 +198,7 @@ fn holder(
 }
 
 /// Splits `texts` into one SSH key per non-empty line, and reports keys with control characters.
-fn keys(texts: &[Located<String>], report: &mut Report) -> Vec<String> {
+pub(super) fn keys(texts: &[Located<String>], report: &mut Report) -> Vec<String> {
     let mut keys = Vec::new();
     for text in texts {
         for line in text

@@ -59,7 +59,7 @@ pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<(FileEntry, File
     Some((file, policy))
 }
 
-/// Rewrites `permissions` in octal digits if `item` has them as a YAML integer, such as `420` for 0644.
+/// Rewrites `permissions` in octal digits if `item` has them as a YAML integer, such as `384` for 0600.
 fn convert_number(item: &Node, permissions: &mut Located<String>, report: &mut Report) {
     let entries = item.quiet_entries();
     let entry = entries.iter().rfind(|entry| entry.name == "permissions");

@@ -53,6 +53,8 @@ pub struct Document {
     /// The local accounts to create or update, from the top-level `users` list. They are not
     /// validated yet.
     pub users: Vec<User>,
+    /// For each of `users`, what releases before 0.8.0 have read of it.
+    pub(super) basic_users: Vec<Option<User>>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
     /// The policy of each item of `write_files`, in the same order.
@@ -294,7 +296,12 @@ impl Document {
                 let keys = entry.texts("ssh_authorized_keys", report);
                 self.ssh_authorized_keys.extend(keys);
             }
-            "users" => self.users.extend(users::parse_all(entry.value, report)),
+            "users" => {
+                for parsed in users::parse_all(entry.value, report) {
+                    self.users.push(parsed.user);
+                    self.basic_users.push(parsed.basic);
+                }
+            }
             _ => {
                 let items = entry.value.items("write_files", report);
                 for (file, policy) in items.iter().filter_map(|item| files::parse(item, report)) {

@@ -1,7 +1,7 @@
 //! Parses the `users` section of a cloud-config.
 
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
-use oxetcd_base::yaml::report::{Position, Report, quoted};
+use oxetcd_base::yaml::report::{Position, Report, Severity, quoted};
 
 use super::values::{parse_switch, read_switch, split_names};
 use crate::accounts::is_account_name;
@@ -46,22 +46,49 @@ pub struct User {
     pub shell: Option<String>,
 }
 
+/// A user, and what releases before 0.8.0 have read of it.
+pub(super) struct ParsedUser {
+    pub(super) user: User,
+    /// The user without the values in cloud-init's forms, or `None` if the whole item has such a form.
+    pub(super) basic: Option<User>,
+}
+
+impl ParsedUser {
+    fn without_basic_form(user: User) -> Self {
+        Self { user, basic: None }
+    }
+
+    fn from_item(item: &Node, user: User) -> Self {
+        let mut basic = user.clone();
+        for entry in item.quiet_entries() {
+            let is_list = matches!(entry.value.value, Value::List(_));
+            match entry.name.as_str() {
+                "groups" if !is_list => basic.groups.clear(),
+                "ssh_authorized_keys" if !is_list => basic.ssh_authorized_keys.clear(),
+                _ => {}
+            }
+        }
+
+        Self {
+            user,
+            basic: Some(basic),
+        }
+    }
+}
+
 /// Parses the whole section: a list of users, a mapping from their names to their settings, or only their names.
-pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<User> {
+pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<ParsedUser> {
     // A mapping with a name is one item that has lost its dash.
     let is_by_name = section.is_map() && section.get("name").is_none_or(Node::is_map);
     if is_by_name {
         let entries = section.entries("users", report);
-        return entries
+        let users = entries
             .iter()
-            .filter_map(|entry| parse_named(entry, report))
-            .collect();
+            .filter_map(|entry| parse_named(entry, report));
+        return users.map(ParsedUser::without_basic_form).collect();
     }
     if let Some(names) = list_plain_names(section) {
-        return names
-            .into_iter()
-            .filter_map(|name| from_name(name, report))
-            .collect();
+        return from_names(names, report);
     }
 
     let items = section.items("users", report);
@@ -76,12 +103,17 @@ pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<User> {
         match list_plain_names(item) {
             Some(mut names) => {
                 names.retain(|name| !has_settings(name));
-                users.extend(names.into_iter().filter_map(|name| from_name(name, report)));
+                users.extend(from_names(names, report));
             }
-            None => users.extend(parse(item, report)),
+            None => users.extend(parse(item, report).map(|user| ParsedUser::from_item(item, user))),
         }
     }
     users
+}
+
+fn from_names(names: Vec<Located<String>>, report: &mut Report) -> Vec<ParsedUser> {
+    let users = names.into_iter().filter_map(|name| from_name(name, report));
+    users.map(ParsedUser::without_basic_form).collect()
 }
 
 /// Returns the names in a text or in a list of texts, unless the node has anything else.
@@ -118,7 +150,7 @@ fn parse_named(entry: &Entry<'_>, report: &mut Report) -> Option<User> {
     let settings = match entry.value.scalar().and_then(parse_switch) {
         Some(true) => User::default(),
         Some(false) => return None,
-        None => parse(entry.value, report)?,
+        None => parse_tolerantly(entry.value, report)?,
     };
     let name = Located {
         value: entry.written.to_owned(),
@@ -130,6 +162,24 @@ fn parse_named(entry: &Entry<'_>, report: &mut Report) -> Option<User> {
         name,
         ..settings
     })
+}
+
+/// Parses settings that earlier releases ignored, so that an error only leaves their user out.
+fn parse_tolerantly(settings: &Node, report: &mut Report) -> Option<User> {
+    let mut findings = Report::default();
+    let user = parse(settings, &mut findings);
+    if !findings.has_errors() {
+        report.append(findings);
+        return user;
+    }
+
+    for finding in findings.findings() {
+        if finding.severity == Severity::Error {
+            let message = format!("{}; the user is ignored", finding.message);
+            report.warning(finding.position, message);
+        }
+    }
+    None
 }
 
 fn from_name(name: Located<String>, report: &mut Report) -> Option<User> {

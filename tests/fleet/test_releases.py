@@ -387,3 +387,31 @@ def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, p
         assert host.read("/etc/systemd/system/web.service") is None
         assert list(host.root.glob("etc/systemd/*/etcd-announce@*")) == []
         assert host.read("/etc/systemd/system/cache.service") is not None
+
+
+# It runs with the default ports, so it needs a network of its own.
+RESTORE_TWICE = """
+PATH=$0:$PATH; cd "$1"; ip link set lo up; export ETCDCTL_API=2
+serve() {
+    etcd -config= -name default -data-dir data -unix-socket "$PWD/socket" 2>>log &
+    until etcdctl -C "unix://$PWD/socket" member list 2>>log | grep "leader .*:$1 "; do sleep 0.2; done
+    etcdctl -C "unix://$PWD/socket" snapshot save "$2"
+    kill $!; wait; rm -r data
+}
+serve 4001 first
+
+# Release 0.7.0 wrote no such files.
+etcdutl snapshot restore first --data-dir data
+find data -name defaults -delete
+serve 2379 second
+
+for program in etcdutl etcdctl; do
+    $program snapshot restore second --data-dir data --name default
+    serve 2379 third
+done
+"""
+
+
+def test_a_member_that_0_7_0_has_restored_keeps_its_ports_at_the_next_restore(programs, tmp_path):
+    namespaces = ["unshare", "--net", "--pid", "--fork", "--kill-child"]
+    run(*namespaces, "sh", "-ec", RESTORE_TWICE, programs, tmp_path)

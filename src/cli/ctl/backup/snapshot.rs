@@ -51,7 +51,7 @@ pub(crate) fn command() -> Command {
                      etcdctl snapshot save - | gzip >backup.snap.gz\n  \
                      etcdctl snapshot save --keep 14 /var/backups/etcd\n\
                      \n\
-                     The file is verified before it is renamed into place. It contains users and their \
+                     The file is verified before it is renamed into place, and replaces only a backup or an empty file. It contains users and their \
                      password hashes, so only a caller who may change the cluster can save it: run the command on the \
                      host of a member, or with --username root.",
                 )
@@ -311,7 +311,24 @@ fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit
     let (text, json) = restore_as(file, data_dir, &name, matches, |path| {
         Ok((read(path, open(path)?)?, None))
     })?;
+    note_default_ports(data_dir);
     format.print_result(&text, &json)
+}
+
+/// Names the ports of the service if `data_dir` is its own, and if they depend on the restored backup.
+pub(crate) fn note_default_ports(data_dir: &Path) {
+    let is_of_service = systemd::member_name(data_dir).is_some();
+    let Some(config) = systemd::read_service_config(&[]).filter(|_| is_of_service) else {
+        return;
+    };
+
+    let (client, peer) = (&config.client.advertised, &config.peer.advertised);
+    if peer.is_loopback() {
+        stderr::line(format_args!(
+            "note: etcd.service will serve clients at {client} and peers at {peer}. The backup of another cluster can \
+             change these defaults; if this host had other ports, set them in its options before you start it"
+        ));
+    }
 }
 
 pub(crate) fn is_valid_name(name: &str) -> bool {

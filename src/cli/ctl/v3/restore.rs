@@ -81,6 +81,8 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         Ok((backup, joint))
     })?;
     stage_restore(&data_dir).map_err(snapshot::cannot_write(&data_dir))?;
+    snapshot::note_default_ports(&data_dir);
+
     // A folder `member/wal` would look like the data of etcd.
     if let Some(wal_dir) = args::text(matches, "wal-dir").map(Path::new)
         && !wal_dir.ends_with("member/wal")

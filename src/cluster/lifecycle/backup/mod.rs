@@ -240,10 +240,11 @@ impl Backup {
         let has_member_at = |url| self.store.members().any(|member| member.peer_url == url);
         if self.origin.is_some() {
             None
+        } else if has_member_at(ETCD3_PEER_URL) {
+            // Ask this first, because 0.7.0 gave a restore etcd's defaults without marking its store.
+            Some(Defaults::Etcd3)
         } else if !self.store.is_etcd3() || has_member_at(OWN_PEER_URL) {
             Some(Defaults::Own)
-        } else if has_member_at(ETCD3_PEER_URL) {
-            Some(Defaults::Etcd3)
         } else {
             None
         }

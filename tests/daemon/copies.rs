@@ -126,3 +126,32 @@ fn an_imported_queue_continues_in_order() {
         "/q/00000000000000010127"
     );
 }
+
+#[test]
+fn an_output_replaces_only_a_file_of_its_own_kind() {
+    let script = "ctl set /app/a 1; ctl secret new >secret; cp secret copy; mkdir state
+        ctl snapshot save backup; ctl export export
+        for save in 'snapshot save' 'v3 snapshot save' export 'export --format keys --prefix /app' debug \
+            'hook metrics --state-dir state'; do
+            if ctl $save secret; then exit 1; fi
+            : >own; ctl $save own; ctl $save own
+        done
+        cmp secret copy
+        if ctl export backup || ctl snapshot save export; then exit 1; fi
+        ctl v3 snapshot save backup; ctl snapshot save backup; ctl import export";
+    let output = succeed(&Cluster::start(1), script);
+    assert_eq!(
+        output.matches("so its content would be lost").count(),
+        8,
+        "{output}"
+    );
+
+    let snapshot = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/data/etcd-snapshots/3.5.snap"
+    );
+    succeed(
+        &Cluster::start(1),
+        &format!("cp {snapshot} old; ctl snapshot save old"),
+    );
+}

@@ -85,6 +85,22 @@ def test_a_keys_file_cannot_remove_the_site(site):
     site.ctl("plan", ".")
 
 
+def test_an_import_takes_a_site_back_only_on_purpose(site):
+    backup = site.home / "backup"
+    site.member.ctl("set", "/own/key", "old")
+    site.member.ctl("snapshot", "save", backup)
+    site.member.ctl("set", "/own/key", "new")
+    site.apply(secrets={"password": f"{MARK}-later"})
+
+    assert "another version of the site production" in site.member.ctl("import", backup, status=4)
+    assert site.member.ctl("get", "/own/key") == "new\n"
+    assert site.fleet.read_warnings("import", "--prefix", "/own", backup) == ""
+    assert "later" in site.member.ctl("get", PASSWORD)
+
+    assert "another version of the site production" in site.fleet.read_warnings("import", "--prefix", "/sites/production/secrets", backup)
+    assert "later" not in site.member.ctl("get", PASSWORD)
+
+
 def test_a_command_of_etcd_says_that_it_ignores_the_site(site):
     assert "true" in site.ctl("v3", "auth", "status")
 

@@ -37,6 +37,7 @@ mod members;
 mod mode;
 mod notation;
 mod number;
+mod output_file;
 mod policy;
 mod private_directory;
 mod reboot;

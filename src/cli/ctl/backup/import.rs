@@ -20,6 +20,7 @@ use oxetcd_system::host::stderr;
 use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
 use super::etcd_snapshot;
 use super::retry::retry;
+use super::sites;
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
 use crate::session::{self, Session};
@@ -47,7 +48,7 @@ pub(crate) fn command() -> Command {
              \n\
              Existing keys are overwritten, except v3 keys that another lease owns; an import may be repeated. TTLs \
              count from the time of the export or backup: keys that have expired since are omitted. Leases keep their IDs, \
-             and the waiters of locks and elections their order.",
+             and the waiters of locks and elections their order. Without --prefix, an import that would change a site is refused.",
         )
         .args([
             args::positional(
@@ -99,6 +100,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     if !apis.v2 {
         source.dump.nodes.clear();
     }
+    let sites = sites::list_sites(&source.dump.nodes);
     let mut keyspace = source
         .dump
         .v3
@@ -128,7 +130,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     origin
         .into_iter()
         .for_each(etcd_snapshot::warn_of_omissions);
-    let work = async |session: &Session| write(session, &source).await;
+    let work = async |session: &Session| {
+        sites::check(session, &sites, &source.dump.nodes, prefix.is_some()).await?;
+        write(session, &source).await
+    };
     if source.dump.nodes.is_empty() {
         session::run_v3(global, work)
     } else {

@@ -9,5 +9,6 @@ pub(super) mod export;
 pub(super) mod import;
 mod keys_format;
 mod retry;
+mod sites;
 pub(super) mod snapshot;
 mod v3;

@@ -16,6 +16,7 @@ use super::rollouts::HaltDetails;
 use super::survey::Survey;
 use crate::dash::is_dash;
 use crate::hook::STATE_DIRECTORY;
+use crate::output_file::OutputKind;
 use crate::session::{self, Session};
 use crate::terminal::output;
 use crate::terminal::progress::Progress;
@@ -72,7 +73,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             return Ok(output::print(&text)?);
         }
 
-        std::fs::write(file, text).map_err(Exit::cannot("write", file.display()))?;
+        OutputKind::Diagnostics
+            .check_replacement(file)
+            .and_then(|()| std::fs::write(file, text))
+            .map_err(Exit::cannot("write", file.display()))?;
         let text = format!("written to {}\n", file.display());
         let json = json!({ "file": file });
         session.output.print_result(&text, &json)

@@ -10,6 +10,7 @@ use oxetcd_base::metrics::{Format, HOOK_TABLE, Sample};
 use oxetcd_system::host::atomic_file;
 
 use super::hook_status;
+use crate::output_file::OutputKind;
 use crate::terminal::output;
 use crate::{Exit, args};
 
@@ -34,7 +35,9 @@ pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Ok(output::print(&text)?);
     };
-    atomic_file::write_unsynced(file, text.as_bytes(), 0o644)
+    OutputKind::Metrics
+        .check_replacement(file)
+        .and_then(|()| atomic_file::write_unsynced(file, text.as_bytes(), 0o644))
         .map_err(Exit::cannot("write", file.display()))
 }
 

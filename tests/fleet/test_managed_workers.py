@@ -97,3 +97,18 @@ def test_a_removed_role_is_reported(fleet):
     removed = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
     assert "until the role worker is added again: w1" in removed.stderr
     assert "since their role worker does not exist: w1" in member.diagnose()
+
+
+def test_revoking_the_token_of_a_running_worker_and_forgetting_it_are_warned_of(fleet):
+    [member] = fleet.members
+    tokens = {name: fleet.make_token() for name in ("w1", "w2")}
+    for name, token in tokens.items():
+        fleet.start_worker(name, token).wait_until_served()
+    wait_for(lambda: member.ctl("-o", "json", "host", "list").count('"reporting"') == 3, "all hosts report")
+
+    assert "w1 has just reported; if it still runs, it is listed again" in fleet.read_warnings("host", "forget", "w1")
+    assert "give the hosts of this token a new one" in fleet.read_warnings("token", "revoke", tokens["w2"])
+    assert "it is cut off until you give it a new join token" in fleet.read_warnings("host", "forget", "w2")
+
+    fleet.add_client("ann", "reader")
+    assert fleet.read_warnings("host", "forget", "ann") == ""

@@ -44,7 +44,7 @@ pub(super) fn check_own_state(
     }
 }
 
-/// Checks that the example hook `name`, which writes `dest`, replaces nothing if it is put into `directory`.
+/// Checks that the example hook `name`, which writes `dest` and restarts its namesake, disturbs nothing if it is put into `directory`.
 pub(super) fn check_example(directory: &Path, name: &str, dest: &Path) -> Result<(), Exit> {
     if !is_same_file(directory, Path::new(DIRECTORY)) {
         return Ok(());
@@ -52,10 +52,13 @@ pub(super) fn check_example(directory: &Path, name: &str, dest: &Path) -> Result
 
     // A site's service supersedes a local file, but any other hook from a key yields to it.
     let key_hooks = read_key_hooks(directory, Path::new(STATE_DIRECTORY)).unwrap_or_default();
+    let unit = format!("{name}.service");
     let loss = if key_hooks.get(name).is_some_and(|hook| hook.site.is_none()) {
         format!("replace the hook {name} that this host takes from a key")
     } else if dest.exists() && !key_hooks.contains_key(name) {
         format!("overwrite {}", dest.display())
+    } else if is_active(&unit) && !key_hooks.contains_key(name) {
+        format!("restart {unit}")
     } else {
         return Ok(());
     };
@@ -78,8 +81,12 @@ pub(super) fn is_live(directory: &Path) -> bool {
 }
 
 fn is_service_running() -> bool {
+    is_active("etcd-hooks.service")
+}
+
+fn is_active(unit: &str) -> bool {
     let output = Command::new("systemctl")
-        .args(["is-active", "etcd-hooks.service"])
+        .args(["is-active", "--", unit])
         .output();
     output.is_ok_and(|output| output.status.success())
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use oxetcd_base::util::duration::Unit;
 use oxetcd_system::host::stderr;
+use oxetcd_system::host::systemd::{CREDENTIAL_STORE, read_service_config};
 use oxetcd_system::net::tls::{Connector, Trust};
 
 use super::browser;
@@ -120,6 +121,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
     let files = init(matches, directory, days)?;
     print(global, &files, false)?;
+    warn_of_managed_tls();
     if files.first().is_some_and(|(_, ca)| *ca == Outcome::Kept) {
         warn_of_ca_expiry(global, directory, days);
     }
@@ -234,6 +236,17 @@ fn find_ca(directory: &Path) -> Result<PathBuf, Exit> {
             "{}: {error}; name the directory of etcdctl tls init",
             ca.display()
         ))),
+    }
+}
+
+/// Warns if the service of this host would not start with such files.
+fn warn_of_managed_tls() {
+    let managed = read_service_config(&[]).map(|config| config.managed);
+    if managed.is_some_and(|managed| managed.is_on || managed.token_file.is_some()) {
+        stderr::line(format_args!(
+            "warning: this host uses managed TLS, so its cluster accepts none of these certificates, and its etcd does not \
+             start with them in {CREDENTIAL_STORE}; to give a client a certificate, use etcdctl host add"
+        ));
     }
 }
 

@@ -23,7 +23,7 @@ use super::{auth, host_api, host_print};
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions, args};
 
-const MEMBER_SECRET_FILE: &str = "/etc/credstore/etcd.peer-secret";
+pub(super) const MEMBER_SECRET_FILE: &str = "/etc/credstore/etcd.peer-secret";
 
 const EXAMPLE: &str = "\
 Example: etcdctl token new --secret-file fleet.secret --role worker
@@ -173,6 +173,10 @@ fn revoke(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         let rest = if names.is_empty() {
             "no enrolled host has used it".to_owned()
         } else {
+            stderr::line(
+                "warning: give the hosts of this token a new one; they need it to enrol again after a reinstallation \
+                 or etcdctl host forget",
+            );
             format!("its hosts stay enrolled: {}", names.join(", "))
         };
         auth::print_done(session, &format!("Token {id} revoked; {rest}"))

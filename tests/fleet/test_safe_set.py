@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from fixture.fleet import Fleet, request
+from fixture.fleet import Fleet, connect, request
 from fixture.keys_file import PREFIX
 from fixture.pipeline import Pipeline
 from fixture.processes import TIMEOUT, kill_tree, run, wait_for
@@ -101,6 +101,42 @@ def test_a_user_needs_only_the_key_and_earlier_plain_writes_are_no_suspects(prog
 
     assert f"must both read and write {sibling}" in ci.fleet.ctl(*user, *WRITE[api], sibling, "x", GUARD, status=4)
     assert ci.get("other", "/config/own") == "kept"
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_key_below_a_keys_file_is_always_warned_of(programs, processes, api):
+    ci = Pipeline(programs, processes, api)
+    for key, value in (KEY, "one"), (KEY, "two"), (f"{PREFIX}/new", "one"):
+        assert "site.yaml has applied this key or its prefix" in ci.ctl(*WRITE[api], key, value, "-m", "why")
+    assert "warning" not in ci.member.ctl(*WRITE[api], "/elsewhere/key", "one", "-m", "why")
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_right_to_one_key_gives_no_place_in_the_queue_of_a_prefix(programs, processes, api):
+    ci = Pipeline(programs, processes, api)
+    ci.member.ctl("role", "add", "narrow")
+    for key in PREFIX, KEY:
+        ci.member.ctl("role", "grant", "narrow", "--path", key, "--readwrite")
+    ci.member.ctl("role", "grant", "narrow", "--path", f"{PREFIX}/*", "--read")
+    files = ci.fleet.add_client("ann", "narrow")
+
+    def count_earlier_jobs(stream, job, root):
+        query = {"api": api, "keys": [root], "job": {"id": job, "prefixes": [root]}}
+        status, body = request(stream, "POST", "/v2/history/queue", query, {"Content-Type": "application/json"})
+        assert status == 200, body
+        return json.loads(body)["earlierJobs"]
+
+    count_earlier_jobs(connect(ci.member.port, files), 1, PREFIX)
+    assert count_earlier_jobs(ci.member.as_root(), 2, f"{PREFIX}/mode") == 0
+    count_earlier_jobs(connect(ci.member.port, files), 3, KEY)
+    assert count_earlier_jobs(ci.member.as_root(), 4, KEY) == 1
+
+
+def test_an_undo_without_hooks_names_only_one_of_many_keys(programs, processes):
+    ci = Pipeline(programs, processes)
+    ci.apply({f"key{number}": "x" for number in range(9)})
+    said = ci.ctl("undo", str(ci.list_changes()[0]["id"]), "--wait", status=4)
+    assert "or any of 10 other keys" in said and said.count(PREFIX) == 1
 
 
 def test_the_undo_outlasts_the_command_and_the_leader(programs, processes):

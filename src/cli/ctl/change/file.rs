@@ -310,7 +310,7 @@ fn format_departure(plan: &PlannedChange) -> String {
     for diff in plan.keys.iter().filter(|diff| !diff.is_rewrite()) {
         if let Some(file) = &diff.other_file {
             text += &format!(
-                "warning: {} has applied this key; change it there too, or the next apply takes this value back\n",
+                "warning: {} has applied this key or its prefix; set it there too, or the next apply takes this value back\n",
                 to_safe_line(file.as_bytes())
             );
         }

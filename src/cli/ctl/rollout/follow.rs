@@ -336,7 +336,14 @@ async fn refuse_unwatched(
     mut query: ProgressQuery,
     progress: &ChangeProgress,
 ) -> Exit {
-    let mut text = format!("no state hook watches {}", query.prefixes.join(" or "));
+    // An undo asks for each key of its change.
+    let keys = match query.prefixes.as_slice() {
+        [first, others @ ..] if others.len() > 2 => {
+            format!("{first} or any of {} other keys", others.len())
+        }
+        all => all.join(" or "),
+    };
+    let mut text = format!("no state hook watches {keys}");
 
     query.api = match query.api {
         Api::V2 => Api::V3,

@@ -28,7 +28,7 @@ use oxetcd_system::net::tls::Connector;
 use super::Service;
 use super::observations::observe_hooks;
 use super::outcomes::add_exceptions;
-use super::rollout_rights::{may_follow, may_use_key};
+use super::rollout_rights::{has_keys_below, may_follow, may_use_key};
 
 /// The maximum number of times that a command is proposed to Raft. The store can change while a
 /// proposal is in flight, so even a validated command may be refused and need another attempt.
@@ -96,8 +96,10 @@ impl Service {
             let store = self.applied().store.clone();
             let may_write =
                 |key: &str| may_use_key(&store, &caller, Permission::Write, query.api, key);
-            job.prefixes
-                .retain(|root| may_write(&format!("{root}/*")) || may_write(root));
+            let is_single = |key: &str| !has_keys_below(&store, query.api, key);
+            job.prefixes.retain(|root| {
+                may_write(&format!("{root}/*")) || may_write(root) && is_single(root)
+            });
             earlier_jobs = self.waiting_jobs.renew(query.api, job, Instant::now());
         }
 

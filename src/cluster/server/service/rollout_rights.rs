@@ -415,6 +415,11 @@ pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<
     Err(Refusal::Unreadable(api.label(key), grant))
 }
 
+/// Returns whether `key` is a directory of v2, or a prefix of v3 with keys.
+pub(super) fn has_keys_below(store: &Store, api: Api, key: &str) -> bool {
+    check_gap(store, api, key, Gap::Below).is_err()
+}
+
 pub(super) fn has_key(store: &Store, api: Api, key: &str) -> bool {
     match api {
         Api::V2 => store.peek(key).is_some(),

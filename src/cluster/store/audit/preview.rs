@@ -39,7 +39,23 @@ impl Store {
                 diff.other_file = Some(file.clone());
             }
         }
+
+        if let (Some(key), [diff]) = (wanted.single_key(), planned.keys.as_mut_slice())
+            && diff.other_file.is_none()
+        {
+            diff.other_file = self.find_owner_of_single_key(wanted.api, key);
+        }
         Ok(planned)
+    }
+
+    /// Returns the keys file whose next apply would reset or remove `key`, whoever has written it last.
+    fn find_owner_of_single_key(&self, api: Api, key: &str) -> Option<String> {
+        let known = &self.audit.head.prefixes[api as usize];
+        let file = known.find_file(key, 0)?;
+
+        // An apply leaves the hidden keys alone that its file does not list.
+        let is_hidden = api == Api::V2 && key.contains("/_");
+        (!file.is_empty() && !is_hidden).then(|| file.to_owned())
     }
 
     /// Lists the prefixes that a keys file no longer mentions, but that still hold keys from an earlier apply of that file.

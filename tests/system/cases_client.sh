@@ -198,6 +198,20 @@ scenario_client_way_back() {
   is_active h1 etcd
 }
 
+# Releases up to 0.7.0 know no client package, so their own script would purge its hooks.
+case_client_purge_old() { # optional
+  local old=${SYSTEM_PREVIOUS_DEB-$SYSTEM_DEB}
+  local kept='/var/lib/etcd-hooks/a.state /etc/systemd/system/multi-user.target.wants/etcd-hook@a.service'
+  boot_new h1
+  client_copy_packages h1
+  install h1 "$old"
+  succeeds "sed -i 's/.*oxetcd-client.*|| remove_hooks/remove_hooks/; /oxetcd-client/d' \$(dpkg-query --control-path oxetcd postrm)"
+
+  succeeds 'apt-get install ./target/package/client/oxetcd-client_*.deb'
+  succeeds "mkdir -p /var/lib/etcd-hooks; touch /var/lib/etcd-hooks/a.state; systemctl enable etcd-hook@a"
+  succeeds "apt-get purge oxetcd; ls $kept; test ! -e /var/lib/etcd/member"
+}
+
 # A laptop with only the client package joins a host, and applies a site.
 case_client_site() { # optional
   local host
@@ -245,6 +259,13 @@ case_client_rpm() { # optional
   within 30 host_run h1 test -s /var/log/runs
 
   client_swap_rpm 'oxetcd-*.rpm'
+  client_swap_rpm 'client/oxetcd-client-*.rpm'
+
+  # The function with which `site join` installs a package, which does without dnf.
+  cp src/cli/ctl/site/join/host.sh "$(host_disk h1)/root"
+  succeeds 'package=$(ls $PWD/target/package/oxetcd-*.rpm); . ./host.sh; rpm_install simulated; rpm -q oxetcd-client; rpm_install'
+  succeeds '! rpm -q oxetcd-client && test -L /usr/bin/oxetcdctl && systemctl is-enabled etcd-hooks'
+  within 30 host_run h1 'oxetcdctl hook status | grep -q "^1 up to date"'
   client_swap_rpm 'client/oxetcd-client-*.rpm'
   succeeds 'dnf remove -y --noautoremove oxetcd-client; test ! -e /usr/bin/oxetcdctl; ! systemctl is-active etcd-hooks'
   is "" host_run h1 find /etc/systemd/system -name 'etcd-*'

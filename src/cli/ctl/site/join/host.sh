@@ -94,7 +94,22 @@ deb_install() {
 rpm_architecture() { rpm -q systemd >/dev/null 2>&1 && uname -m; }
 rpm_describe() { rpm -qp --queryformat '%{NAME} %{EVR} %{ARCH}\n' "$package"; }
 rpm_is_older() { [ "$(rpm --eval "%{lua:print(rpm.vercmp('$1', '$2'))}")" = -1 ]; }
-rpm_install() { rpm --upgrade ${1:+--test} --oldpackage --replacepkgs "$package"; }
+
+# With an argument, only simulate.
+rpm_install() {
+    simulates=${1-}
+    set -- --upgrade --oldpackage --replacepkgs "$package"
+    if ! rpm -q oxetcd-client >/dev/null 2>&1; then
+        rpm ${simulates:+--test} "$@"
+        return
+    fi
+
+    # rpm cannot swap two packages in one transaction. So overlook the conflict with the client package, but no other
+    # failed dependency, and erase that package afterwards, as dnf does.
+    if rpm --test "$@" 2>&1 | grep '^[[:space:]]' | grep -v oxetcd-client >&2; then return 1; fi
+    rpm ${simulates:+--test} --nodeps --replacefiles "$@" || return
+    [ -n "$simulates" ] || rpm --erase oxetcd-client
+}
 
 rpm_remover() { echo dnf remove; }
 rpm_owner() { if rpm -qf "$1" >/dev/null 2>&1; then rpm -qf --queryformat '%{NAME}\n' "$1"; fi; }

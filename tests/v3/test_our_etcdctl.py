@@ -102,3 +102,8 @@ def test_export_and_import_name_the_remedy_for_a_common_name(start_cluster, prog
     ours = [programs / "etcdctl", "--endpoints", member.url, *login, "--cert-file", cluster.cert, "--key-file", cluster.key]
     for command in [["export"], ["import", folder / "keys.json"]]:
         assert "needs a client certificate without a common name" in run(*ours, *command, status=4)
+
+
+def test_doctor_says_that_it_needs_oxetcd(start_cluster, programs):
+    member = start_cluster(is_upstream=True, size=1, election_ms=500).members[0]
+    assert "doctor needs oxetcd" in run(programs / "etcdctl", "--endpoints", member.url, "doctor", status=2)

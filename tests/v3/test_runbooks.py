@@ -325,6 +325,7 @@ def test_the_api_variable_selects_etcds_forms_where_ours_fail(programs, processe
     assert sorted(os.listdir(folder / "d")) == ["member", "oxetcd"]
     assert "IS LEARNER" in run(*local, "member", "list", "-w", "table")
     added = run(*remote, "member", "add", "b", "--learner", "--peer-urls", f"https://127.0.0.1:{member.client_port}").split()[1]
+    assert f"run: etcdctl member remove {added}" in run(*local, "member", "remove", "b", status=4)
     assert "removed from" in run(*remote, "member", "remove", added)
     # These keep their meaning.
     assert run(*base, "snapshot", "status", folder / "s").startswith("INDEX")

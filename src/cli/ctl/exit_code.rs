@@ -121,6 +121,11 @@ impl Exit {
         }
     }
 
+    /// Replaces the message, and keeps the exit code.
+    pub(super) fn with_reason(self, reason: &str) -> Self {
+        Self::error(self.code, reason)
+    }
+
     /// Appends `note` to the message, on a line of its own.
     pub(super) fn with_note(mut self, note: &str) -> Self {
         self.message += &format!("\n{note}");

@@ -253,6 +253,9 @@ fn an_installation_becomes_hooks_with_their_connection() {
         );
     }
 
+    let ran = site.shell("cd confd/conf.d; etcdctl hook convert . --to ../../new");
+    assert!(ran.out.ends_with("new/hooks.d/web-up.yaml\n"), "{ran:?}");
+
     let preview = "hook run --once --dir new/hooks.d --state-dir state";
     let ran = site.shell(&format!("\"$0\" --config new/client.conf {preview}"));
     assert!(ran.out.contains("\n+1;2;\n"), "{ran:?}");

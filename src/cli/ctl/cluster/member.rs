@@ -11,7 +11,7 @@ use oxetcd_lifecycle::membership::api::PeerPage;
 use oxetcd_system::host::stderr;
 
 use crate::health::survey::{self, Answered, Survey};
-use crate::members::{self, Member};
+use crate::members::{self, Member, MemberList};
 use crate::session::{self, Session};
 use crate::terminal::table;
 use crate::{Exit, GlobalOptions, args};
@@ -111,11 +111,7 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
     let Some(member) =
         all().find(|member| !wanted.is_empty() && (member.name == wanted || member.id == wanted))
     else {
-        let names: Vec<&str> = all().map(name_or_id).collect();
-        return Err(Exit::refused(format!(
-            "member {wanted:?} not found; the members are {}",
-            names.join(", ")
-        )));
+        return Err(explain_unknown(wanted, &list));
     };
     let has_joined = list.members.contains(member);
     let answer = if has_joined {
@@ -138,6 +134,27 @@ async fn remove(session: &Session, wanted: &str) -> Result<(), Exit> {
         );
     }
     Ok(())
+}
+
+fn explain_unknown(wanted: &str, list: &MemberList) -> Exit {
+    let all = list.members.iter().chain(&list.unstarted);
+    let mut exit = Exit::refused(format!(
+        "member {wanted:?} not found; the members are {}",
+        Vec::from_iter(all.map(name_or_id)).join(", ")
+    ));
+
+    for member in list
+        .unstarted
+        .iter()
+        .filter(|member| member.name.is_empty())
+    {
+        exit = exit.with_note(&format!(
+            "the member at {} has no name until it starts; to remove it, run: etcdctl member remove {}",
+            member.peer_urls.join(","),
+            member.id
+        ));
+    }
+    exit
 }
 
 fn name_or_id(member: &Member) -> &str {

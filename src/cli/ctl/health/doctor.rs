@@ -9,7 +9,7 @@ use super::finding::{Finding, Level, finding, name_level};
 use super::rollouts::{HaltDetails, RolloutSurvey};
 use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
 use super::{cas, expiry, exposure, fleet, host};
-use crate::hook::STATE_DIRECTORY;
+use crate::hook::{STATE_DIRECTORY, other_etcd};
 use crate::session::{self, Session};
 use crate::terminal::table;
 use crate::{Exit, GlobalOptions, Output, args, members};
@@ -31,7 +31,7 @@ pub(crate) fn command() -> Command {
 
 /// Runs all checks.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    session::run(global, async |session| {
+    let outcome = session::run(global, async |session| {
         let hooks = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
         let members = match members::list(session).await {
             Ok(members) => members,
@@ -55,7 +55,25 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 .iter()
                 .all(|finding| finding.level != Level::Problem),
         )
-    })
+    });
+    outcome.map_err(|exit| explain_other_etcd(global, exit))
+}
+
+/// Replaces the error about a missing endpoint if the server is an etcd without the v2 API.
+fn explain_other_etcd(global: &GlobalOptions, exit: Exit) -> Exit {
+    if !exit.message.contains("404") {
+        return exit;
+    }
+
+    let runtime = session::runtime().ok();
+    match runtime.and_then(|runtime| runtime.block_on(other_etcd::find(global))) {
+        Some(server) => exit.with_reason(&format!(
+            "doctor needs oxetcd, but {} is etcd; check that server with etcdctl endpoint health, and the hooks of this \
+             host with etcdctl hook status",
+            server.member
+        )),
+        None => exit,
+    }
 }
 
 /// Checks the cluster, and this host with the findings about its certificates and the state directory of its hooks.

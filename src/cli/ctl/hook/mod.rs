@@ -14,7 +14,7 @@ pub(super) mod hook_status;
 mod hook_write;
 mod host_hooks;
 mod key_hooks;
-mod other_etcd;
+pub(super) mod other_etcd;
 pub(super) mod render;
 
 use std::fs::DirBuilder;

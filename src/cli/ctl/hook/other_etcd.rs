@@ -20,7 +20,7 @@ use crate::session::{self, Session};
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the server if it responds, and is not oxetcd.
-pub(super) async fn find(global: &GlobalOptions) -> Option<OtherEtcd> {
+pub(crate) async fn find(global: &GlobalOptions) -> Option<OtherEtcd> {
     let client = Session::new(global).client;
     timeout(TIMEOUT, find_other_etcd(&client)).await.ok()?
 }

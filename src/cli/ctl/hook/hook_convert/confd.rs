@@ -55,10 +55,15 @@ impl Confd {
     /// Opens the installation whose directory, `conf.d` or configuration file is `path`.
     pub(super) fn open_installation(path: &Path, matches: &ArgMatches) -> Result<Self, Exit> {
         let is_directory = path.is_dir();
-        let directory = if is_directory && !path.ends_with(RESOURCES) {
-            path.to_owned()
-        } else {
+        let is_in_resources = path
+            .canonicalize()
+            .is_ok_and(|real| real.ends_with(RESOURCES));
+        let directory = if !is_directory || path.ends_with(RESOURCES) {
             to_parent(path)
+        } else if is_in_resources && !path.join(RESOURCES).exists() {
+            path.join("..")
+        } else {
+            path.to_owned()
         };
         let file = if is_directory {
             find_settings(&directory)

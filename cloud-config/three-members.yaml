@@ -24,5 +24,9 @@ write_files:
             key: /message
             templates:
               - {dest: /etc/motd, inline: "{{ get('/message', 'Welcome') }}\n"}
+            verify: grep -q . /etc/motd
+            verify-timeout: 2
+            on-failure: rollback
+            rollout: {at-once: 1}
         units:
           - {name: etcd.service, command: start}

@@ -18,7 +18,7 @@ RECORDINGS = TESTS / "data/systemd"
 READER = TESTS.parent / "src/hosts/agent/systemd/unit.rs"
 
 # The recordings have only the types of these, because their values differ between runs or the planner does not read them.
-UNRECORDED = re.compile(r".*TimestampMonotonic|MainPID|NRestarts|NeedDaemonReload|Where|Before")
+UNRECORDED = re.compile(r".*TimestampMonotonic|MainPID|NRestarts|NeedDaemonReload|Where|Before|ControlGroup|Listen")
 
 
 def read_properties() -> str:

@@ -15,9 +15,11 @@ use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
 use oxetcd_hookfile::schema::probe::{HeaderSource, Probe, StatusRule};
 use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule, connect_tcp};
+use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule};
 
 use super::fault::HealthFault;
+use super::tcp::{OwnSockets, TcpCheck};
+use crate::systemd::UnitWatch;
 
 const REDIRECTS_MAX: usize = 5;
 
@@ -94,6 +96,8 @@ pub(super) async fn check_port(
     probe: &Probe,
     host: Option<&str>,
     port: u16,
+    tcp: &TcpCheck,
+    watch: &mut UnitWatch,
 ) -> Result<Option<HealthRedirect>, HealthFault> {
     // Do not fall back to loopback, because a service that listens only there is unreachable for its balancers.
     let Some(host) = host.map(String::from) else {
@@ -112,8 +116,9 @@ pub(super) async fn check_port(
     };
 
     let Some(path) = &probe.path else {
-        return match connect_tcp(&address, options).await {
-            Ok(_) => Ok(None),
+        let own = OwnSockets::find(watch, &probe.units);
+        return match tcp.run(&address, options, own).await {
+            Ok(()) => Ok(None),
             Err(error) => Err(ProbeFault::Connect(error).to_health_fault(&address.to_string())),
         };
     };

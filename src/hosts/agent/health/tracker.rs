@@ -18,6 +18,7 @@ use oxetcd_hookfile::schema::site::find_main_unit;
 
 use super::fault::HealthFault;
 use super::port::check_port;
+use super::tcp::TcpCheck;
 use crate::systemd::{Activity, UnitState, UnitWatch};
 
 /// The time for which a site's unit must stay up after a crash. It is shorter than the wait of
@@ -29,6 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub struct HealthTracker {
     watch: UnitWatch,
+    tcp: TcpCheck,
     /// The last known states of the main unit and of the other listed service units.
     daemons: BTreeMap<String, Arc<UnitState>>,
     /// The last crash of a unit other than the main one.
@@ -44,6 +46,14 @@ struct Crash {
 }
 
 impl HealthTracker {
+    /// Returns a tracker that shares what `tcp` learns about the port.
+    pub(crate) fn with_tcp_check(tcp: &TcpCheck) -> Self {
+        Self {
+            tcp: tcp.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Checks everything in `probe` but its command, at this host's `address`. Returns the redirect if
     /// the check has passed with nothing better.
     ///
@@ -67,7 +77,9 @@ impl HealthTracker {
             self.check_unit(unit).await?;
         }
         match probe.port {
-            Some(port) => Box::pin(check_port(probe, address, port)).await,
+            Some(port) => {
+                Box::pin(check_port(probe, address, port, &self.tcp, &mut self.watch)).await
+            }
             None => Ok(None),
         }
     }

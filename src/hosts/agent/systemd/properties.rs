@@ -1,6 +1,7 @@
 //! The properties of one of systemd's objects. A property that the object lacks reads as empty or zero.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::SocketAddr;
 
 use zbus::{OwnedVariant, Variant};
 
@@ -32,6 +33,24 @@ impl Properties {
             }
         }
         union
+    }
+
+    /// Returns the TCP addresses in a list of pairs such as `("Stream", "[::]:22")`.
+    pub(super) fn tcp_addresses(&self, name: &str) -> Vec<SocketAddr> {
+        let Some(Variant::Array(items)) = self.get(name) else {
+            return Vec::new();
+        };
+
+        let mut addresses = Vec::new();
+        for item in items.inner() {
+            if let Variant::Structure(pair) = item
+                && let [Variant::Str(kind), Variant::Str(address)] = pair.fields()
+                && kind.as_str() == "Stream"
+            {
+                addresses.extend(address.parse::<SocketAddr>());
+            }
+        }
+        addresses
     }
 
     pub(super) fn has_job(&self) -> bool {

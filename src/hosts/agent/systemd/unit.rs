@@ -1,6 +1,7 @@
 //! The state, the files and the dependencies of a unit.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(crate) struct UnitState {
     pub(crate) was_stop_requested: bool,
     /// The ID of the main process, or zero if there is none.
     pub(crate) main_pid: u32,
+    /// The path of the unit's cgroup, or empty text if it has none.
+    pub(crate) cgroup: String,
     /// The number of starts that `Restart=` has caused. A requested start clears it.
     pub(crate) restarts: u32,
 
@@ -65,6 +68,8 @@ pub(crate) struct UnitState {
     pub(crate) is_oneshot: bool,
     /// Whether the unit is a socket that starts a service for each connection.
     pub(crate) accepts: bool,
+    /// The TCP addresses of a socket unit.
+    pub(crate) listens_at: Vec<SocketAddr>,
     /// The time that a stop and a start may take together, or `None` if it is unlimited.
     pub(crate) time_limit: Option<Duration>,
 
@@ -113,6 +118,7 @@ impl UnitState {
             is_missing: text("LoadState") == "not-found",
             was_stop_requested: was_stop_requested(properties),
             main_pid: properties.number("MainPID"),
+            cgroup: text("ControlGroup").to_owned(),
             restarts: properties.number("NRestarts"),
 
             started_at: properties.number("InactiveExitTimestampMonotonic"),
@@ -129,6 +135,7 @@ impl UnitState {
             can_propagate_stop: properties.can_propagate_stop(),
             is_oneshot: text("Type") == "oneshot",
             accepts: properties.is_true("Accept"),
+            listens_at: properties.tcp_addresses("Listen"),
             time_limit: find_time_limit(properties),
 
             triggers: list(&["Triggers"]),

@@ -546,7 +546,10 @@ impl Applier {
                 }
                 TurnAction::Confirm => activation.confirm(&self.client, None).await,
                 TurnAction::Report(stage) => activation.confirm(&self.client, Some(stage)).await,
-                TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
+                TurnAction::RunCommand => {
+                    self.runner.tcp.reset();
+                    activation.process = TurnProcess::start_command(self);
+                }
                 TurnAction::Verify if Box::pin(activation.fail_after_crash(&self.plan)).await => {}
                 TurnAction::Verify => match &self.plan.verify {
                     Some(verify) => activation.process = TurnProcess::start_verify(self, verify),

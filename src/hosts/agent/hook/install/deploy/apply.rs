@@ -19,6 +19,7 @@ use super::good_files::GoodFiles;
 use super::runner::CommandRunner;
 use super::stage::{StagedPaths, overlaps_disk_work, prepare_commit, stage};
 use crate::announce::withhold::ServiceLease;
+use crate::health::TcpCheck;
 use crate::hook::install::balancer::{Balancer, Installed};
 use crate::hook::install::units::owned_units::{list_owned_units, unload_pruned};
 use crate::hook::keys::elsewhere;
@@ -179,6 +180,7 @@ impl Applier {
                 context: hook_variables(&plan.name, &client),
                 output: OutputTail::default(),
                 stage: stage.clone(),
+                tcp: TcpCheck::default(),
             },
             plan,
             client,

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 use oxetcd_fleet::report::TurnStep;
 
 use super::ApplyError;
+use crate::health::TcpCheck;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::{self, CommandSpec, Input, Outcome};
@@ -32,6 +33,8 @@ pub(crate) struct CommandRunner {
     pub(crate) output: OutputTail,
     /// The stage at which the running command is terminated.
     pub(crate) stage: watch::Receiver<Stage>,
+    /// The port check of a site's service, which all runs of `verify` share.
+    pub(crate) tcp: TcpCheck,
 }
 
 impl CommandRunner {

@@ -29,7 +29,7 @@ pub(super) async fn verify(
         return runner.run_in(unit, spec).await;
     };
 
-    let mut tracker = HealthTracker::default();
+    let mut tracker = HealthTracker::with_tcp_check(&runner.tcp);
     let checking = Box::pin(tracker.check(probe, address));
     if let Err(fault) = runner.supervise(spec.timeout, checking).await? {
         return fail(runner, "", &fault);

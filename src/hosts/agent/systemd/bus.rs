@@ -89,6 +89,14 @@ pub(super) struct Bus {
     serial: u32,
 }
 
+/// A signal about one object, with that object's path.
+pub(super) enum Change {
+    Properties(String),
+    /// systemd has loaded a unit. This is the only signal of a mount or a device that appears without a job.
+    Loaded(String),
+    Unloaded(String),
+}
+
 struct Message {
     kind: u8,
     /// The name of a signal or of an error.
@@ -98,6 +106,12 @@ struct Message {
 }
 
 impl Message {
+    /// Returns the path in a signal that has the name and the path of a unit.
+    fn read_unit_path(&self) -> Option<String> {
+        let ((_, path), _) = self.body.deserialize::<(&str, ObjectPath<'_>)>().ok()?;
+        Some(path.as_str().to_owned())
+    }
+
     fn is_periodic_job(&self) -> bool {
         // A signal about a job begins with the job's ID, path and unit.
         let job = self.body.deserialize::<(u32, ObjectPath<'_>, &str)>();
@@ -187,14 +201,14 @@ impl Bus {
         Ok(self)
     }
 
-    /// Waits until an object changes, and returns its path. Returns `None` if any unit may have changed.
-    pub(super) async fn receive_change(&mut self) -> Option<String> {
+    /// Waits until an object changes. Returns `None` if any unit may have changed.
+    pub(super) async fn receive_change(&mut self) -> Option<Change> {
         loop {
             let signal = self.receive().await.ok()?;
             match signal.name.as_str() {
-                "PropertiesChanged" => return Some(signal.path),
-                // A mere query makes systemd load an inactive unit, and unload it again.
-                "UnitNew" | "UnitRemoved" => {}
+                "PropertiesChanged" => return Some(Change::Properties(signal.path)),
+                "UnitNew" => return signal.read_unit_path().map(Change::Loaded),
+                "UnitRemoved" => return signal.read_unit_path().map(Change::Unloaded),
                 "JobNew" | "JobRemoved" if signal.is_periodic_job() => {}
                 // A job or a reload can give a unit a new part, for which that unit sends no signal.
                 _ => return None,

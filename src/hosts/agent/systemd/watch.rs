@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 
-use super::bus::{Bus, BusError, QUERY_TIMEOUT};
+use super::bus::{Bus, BusError, Change, QUERY_TIMEOUT};
 use super::query::to_object_path;
 use super::unit::UnitState;
 
@@ -24,16 +24,23 @@ const CHANGES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct UnitWatch {
-    known: BTreeMap<String, Arc<UnitState>>,
-    /// The paths of the changed objects. The channel closes when the subscription ends.
-    changes: Option<Receiver<String>>,
+    known: BTreeMap<String, KnownUnit>,
+    /// The channel closes when the subscription ends.
+    changes: Option<Receiver<Change>>,
+}
+
+struct KnownUnit {
+    state: Arc<UnitState>,
+    /// Whether systemd has loaded the unit since the read, and still has it. Loading alone does not
+    /// outdate the state, because each query loads an inactive unit, and systemd unloads it again at once.
+    has_appeared: bool,
 }
 
 impl UnitWatch {
     /// Returns the present state of `unit`, even if it does not exist. This is cancel-safe.
     pub(crate) async fn read(&mut self, unit: &str) -> Result<Arc<UnitState>, BusError> {
-        while let Some(Ok(path)) = self.changes.as_mut().map(Receiver::try_recv) {
-            self.forget(&path);
+        while let Some(Ok(change)) = self.changes.as_mut().map(Receiver::try_recv) {
+            self.note(&change);
         }
 
         // Subscribe before reading, so that no change is missed.
@@ -45,11 +52,19 @@ impl UnitWatch {
             self.changes = Some(changes);
         }
 
-        if let Some(state) = self.known.get(unit) {
-            return Ok(Arc::clone(state));
+        if let Some(known) = self.known.get(unit)
+            && !known.has_appeared
+        {
+            return Ok(Arc::clone(&known.state));
         }
+
+        self.known.remove(unit);
         let state = Arc::new(UnitState::read(unit).await?);
-        self.known.insert(unit.to_owned(), Arc::clone(&state));
+        let known = KnownUnit {
+            state: Arc::clone(&state),
+            has_appeared: false,
+        };
+        self.known.insert(unit.to_owned(), known);
         Ok(state)
     }
 
@@ -61,22 +76,30 @@ impl UnitWatch {
     /// Waits until a state that was read may have changed.
     pub(crate) async fn wait_for_change(&mut self) {
         if let Some(changes) = &mut self.changes
-            && let Some(path) = changes.recv().await
+            && let Some(change) = changes.recv().await
         {
-            self.forget(&path);
+            self.note(&change);
         }
     }
 
-    fn forget(&mut self, path: &str) {
-        self.known
-            .retain(|_, state| to_object_path(&state.name) != path);
+    fn note(&mut self, change: &Change) {
+        let (Change::Properties(path) | Change::Loaded(path) | Change::Unloaded(path)) = change;
+        let is_subject = |known: &KnownUnit| to_object_path(&known.state.name) == *path;
+
+        if matches!(change, Change::Properties(_)) {
+            self.known.retain(|_, known| !is_subject(known));
+            return;
+        }
+        for known in self.known.values_mut().filter(|known| is_subject(known)) {
+            known.has_appeared = matches!(change, Change::Loaded(_));
+        }
     }
 }
 
-async fn forward_changes(mut bus: Bus, sender: Sender<String>) {
+async fn forward_changes(mut bus: Bus, sender: Sender<Change>) {
     let forwarding = async {
-        while let Ok(Some(path)) = timeout(SILENCE_MAX, bus.receive_change()).await {
-            if sender.try_send(path).is_err() {
+        while let Ok(Some(change)) = timeout(SILENCE_MAX, bus.receive_change()).await {
+            if sender.try_send(change).is_err() {
                 return;
             }
         }

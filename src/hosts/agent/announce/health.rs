@@ -114,6 +114,13 @@ impl Hysteresis {
         None
     }
 
+    /// Lets the next check decide alone, because the service's process has just ended.
+    pub(crate) fn note_end(&mut self) {
+        if self.health == CheckedHealth::Passing {
+            self.streak = self.thresholds.failures;
+        }
+    }
+
     /// Returns the time until the next check. A service that is still starting is checked every second.
     pub(crate) fn pause(&self, intervals: CheckIntervals) -> Duration {
         if !self.has_passed {
@@ -154,6 +161,25 @@ mod tests {
             assert_eq!(pause == STARTING_INTERVAL, !seen.contains('+'));
         }
         seen
+    }
+
+    #[test]
+    fn one_check_decides_after_the_end_of_the_process() {
+        let failure = || Err(HealthFault::Unknown(String::new()).into());
+        let mut hysteresis = Hysteresis::new(Thresholds {
+            failures: 3,
+            successes: 1,
+        });
+        hysteresis.record(Ok(()));
+
+        hysteresis.note_end();
+        hysteresis.record(Ok(()));
+        hysteresis.record(failure());
+        assert_eq!(*hysteresis.health(), CheckedHealth::Passing);
+
+        hysteresis.note_end();
+        hysteresis.record(failure());
+        assert_ne!(*hysteresis.health(), CheckedHealth::Passing);
     }
 
     #[test]

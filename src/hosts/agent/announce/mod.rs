@@ -295,7 +295,7 @@ impl<'a> Service<'a> {
             let watches_unit = check.is_generated() && *health == CheckedHealth::Passing;
             let unit = self.unit.unwrap_or_default();
             tokio::select! {
-                () = Box::pin(tracker.wait_for_end(unit)), if watches_unit => {}
+                () = Box::pin(tracker.wait_for_end(unit)), if watches_unit => hysteresis.note_end(),
                 () = sleep_until(due) => {}
                 () = parts.release.notified(), if has_failed => {}
             }

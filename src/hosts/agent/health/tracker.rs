@@ -1,6 +1,6 @@
 //! Judges a service by its units and its port.
 //!
-//! A crash of the main unit also ends its announcer. Any other unit can be active again before the
+//! A crash of the main unit normally ends its announcer. Any other unit can be active again before the
 //! next check, so only systemd's record of its last start shows the crash.
 
 use std::collections::BTreeMap;
@@ -111,15 +111,17 @@ impl HealthTracker {
         Some(HealthFault::Crash(self.last_crash.take()?.unit))
     }
 
-    /// Waits until the observed `unit` is not active, unless systemd would stop its announcer then.
+    /// Waits until the observed run of `unit` has ended, unless systemd would stop its announcer then.
     pub(crate) async fn wait_for_end(&mut self, unit: &str) {
-        let known = self.daemons.get(unit);
-        if known.is_none_or(|state| state.can_propagate_stop) {
-            return pending().await;
-        }
+        let started_at = match self.daemons.get(unit) {
+            Some(known) if known.restarts_directly || !known.can_propagate_stop => known.started_at,
+            Some(_) | None => return pending().await,
+        };
 
         loop {
-            if self.read(unit).await.is_ok_and(|state| !state.is_active()) {
+            if let Ok(state) = self.read(unit).await
+                && (!state.is_active() || state.started_at != started_at)
+            {
                 return;
             }
             sleep(POLL_INTERVAL).await;

@@ -64,6 +64,11 @@ impl Properties {
         self.get("PropagatesStopTo").is_some()
     }
 
+    /// Returns whether the unit has `RestartMode=direct`, which version 254 added.
+    pub(super) fn restarts_directly(&self) -> bool {
+        self.text("RestartMode") == "direct"
+    }
+
     fn get(&self, name: &str) -> Option<&Variant<'static>> {
         self.0.get(name).map(|value| &**value)
     }

@@ -65,6 +65,8 @@ pub(crate) struct UnitState {
     pub(crate) can_reload: bool,
     /// Whether systemd supports `StopPropagatedFrom=`, which version 249 added.
     pub(crate) can_propagate_stop: bool,
+    /// Whether an automatic restart skips the inactive state, and so stops no dependent unit.
+    pub(crate) restarts_directly: bool,
     pub(crate) is_oneshot: bool,
     /// Whether the unit is a socket that starts a service for each connection.
     pub(crate) accepts: bool,
@@ -121,7 +123,7 @@ impl UnitState {
             cgroup: text("ControlGroup").to_owned(),
             restarts: properties.number("NRestarts"),
 
-            started_at: properties.number("InactiveExitTimestampMonotonic"),
+            started_at: find_last_start(properties),
             changed_at: properties.number("StateChangeTimestampMonotonic"),
             active_at: Duration::from_micros(properties.number("ActiveEnterTimestampMonotonic")),
 
@@ -133,6 +135,7 @@ impl UnitState {
             mount_point: text("Where").to_owned(),
             can_reload: properties.is_true("CanReload"),
             can_propagate_stop: properties.can_propagate_stop(),
+            restarts_directly: properties.restarts_directly(),
             is_oneshot: text("Type") == "oneshot",
             accepts: properties.is_true("Accept"),
             listens_at: properties.tcp_addresses("Listen"),
@@ -243,6 +246,20 @@ impl UnitState {
     }
 }
 
+fn find_last_start(properties: &Properties) -> u64 {
+    let left_inactive_at: u64 = properties.number("InactiveExitTimestampMonotonic");
+    let is_stopping = matches!(
+        properties.text("ActiveState"),
+        "deactivating" | "inactive" | "failed"
+    );
+    if is_stopping || !properties.restarts_directly() {
+        return left_inactive_at;
+    }
+
+    // A direct restart never makes the unit inactive, so it begins with the end of the last run.
+    left_inactive_at.max(properties.number("ActiveExitTimestampMonotonic"))
+}
+
 /// Returns whether the unit left the active state before its process ended, which it does not in a crash.
 fn was_stop_requested(properties: &Properties) -> bool {
     let time = |name| properties.number::<u64>(name);
@@ -271,5 +288,28 @@ fn find_time_limit(properties: &Properties) -> Option<Duration> {
 impl UnitState {
     pub(crate) fn parse(pairs: &str) -> Self {
         Self::from_properties(&Properties::parse(pairs))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_direct_restart_counts_as_a_start() {
+        for (mode, state, left_active_at, started_at) in [
+            ("direct", "active", 0, 100),
+            ("direct", "active", 90, 100),
+            ("direct", "activating", 150, 150),
+            ("direct", "active", 150, 150),
+            ("direct", "deactivating", 150, 100),
+            ("normal", "deactivating", 150, 100),
+        ] {
+            let unit = UnitState::parse(&format!(
+                "RestartMode={mode},ActiveState={state},InactiveExitTimestampMonotonic=100,\
+                 ActiveExitTimestampMonotonic={left_active_at}"
+            ));
+            assert_eq!(unit.started_at, started_at, "{mode} {state}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-# Scenarios of the case `units` for targets, mounts and escaped names.
+# Scenarios of the case `units` for targets, mounts, escaped names and direct restarts.
 #
 # shellcheck shell=bash
 
@@ -104,5 +104,44 @@ scenario_units_mount_busy() { # optional
   units_unit busy srv-busy.mount '[Mount]' What=tmpfs Where=/srv/busy Type=tmpfs '[Install]' WantedBy=multi-user.target
   says "$(units_apply 5 busy 2)" 'was undone'
   is data host_run h1 ls "/proc/$(units_print_pid busy)/cwd/"
+  units_apply 0 '' 1 >/dev/null
+}
+
+units_is_announced() { host_run h1 etcdctl get "/services/production.$1/h1" >/dev/null 2>&1; }
+units_is_withdrawn() { ! units_is_announced "$1"; }
+
+# systemd unloads a mount that no unit wants, and `mount` brings it back without a job.
+scenario_units_mount_return() { # optional
+  units_service cache 'restart: [cached, srv-cache.mount]'
+  units_daemon cache cached.service
+  units_unit cache srv-cache.mount '[Mount]' What=tmpfs Where=/srv/cache Type=tmpfs
+  units_apply 0 cache 1 >/dev/null
+
+  host_run h1 umount /srv/cache
+  within 15 units_is_withdrawn cache
+  sleep 2
+  host_run h1 mount -t tmpfs tmpfs /srv/cache
+  within 5 units_is_announced cache
+  units_apply 0 '' 1 >/dev/null
+}
+
+# systemd ignores `RestartMode=` before version 254, and the results are the same.
+scenario_units_direct_restart() { # optional
+  units_service direct 'restart: direct'
+  units_daemon direct direct.service Restart=always RestartMode=direct RestartSec=15
+  units_apply 0 direct 1 >/dev/null
+
+  # Two regular checks would need at least 3.3 s.
+  host_run h1 systemctl kill -s KILL direct
+  within 2 units_is_withdrawn direct
+  within 30 units_is_announced direct
+  host_run h1 systemctl restart direct
+
+  # The next version is active again before any check sees its crash.
+  printf '%s\n' 'restart: direct' 'healthy-for: 10' | units_write services/direct/service.yaml
+  units_unit direct direct.service '[Service]' 'Environment=VERSION={{ version }}' 'ExecStart=/usr/bin/timeout 4 sleep infinity' \
+    Restart=always RestartMode=direct RestartSec=0
+  says "$(units_apply 5 direct 2)" 'was undone'
+  is 1 units_print_version direct
   units_apply 0 '' 1 >/dev/null
 }

@@ -3,9 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use http_body_util::{BodyExt, Full};
-use hyper::header::{ACCEPT, CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, USER_AGENT};
-use hyper::{HeaderMap, Request, StatusCode};
+use hyper::header::{HOST, HeaderName, HeaderValue};
+use hyper::{HeaderMap, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
 use oxetcd_base::cluster::Address;
@@ -13,11 +12,10 @@ use oxetcd_client::resolve_location;
 use oxetcd_fleet::report::{HealthRedirect, HealthResult, RedirectTarget};
 use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
 use oxetcd_hookfile::schema::probe::{HeaderSource, Probe, StatusRule};
-use oxetcd_system::net::http::Connection;
-use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule};
+use oxetcd_system::net::{ConnectError, ConnectOptions, connect_tcp};
 
 use super::fault::HealthFault;
+use super::http;
 use super::tcp::{OwnSockets, TcpCheck};
 use crate::systemd::UnitWatch;
 
@@ -83,7 +81,7 @@ struct Exchange<'a> {
     /// The options of each connection. Their timeout is also that of the whole check.
     options: ConnectOptions,
     deadline: Instant,
-    rule: StatusRule,
+    probe: &'a Probe,
     /// The headers of each request, which replace the default ones.
     headers: HeaderMap,
     first_path: &'a str,
@@ -127,7 +125,7 @@ pub(super) async fn check_port(
         address,
         options,
         deadline: Instant::now() + options.timeout,
-        rule: probe.rule,
+        probe,
         headers: read_headers(probe)?,
         first_path: path,
         path: path.clone(),
@@ -163,7 +161,7 @@ fn read_headers(probe: &Probe) -> Result<HeaderMap, HealthFault> {
 
 impl Exchange<'_> {
     async fn judge(&mut self) -> Result<Option<HealthRedirect>, ProbeFault> {
-        let rule = self.rule;
+        let rule = self.probe.rule;
         let mut reply = self.fetch(rule).await?;
 
         // WordPress redirects `Host: ADDRESS:80` to the bare address. A 4xx there is then the end of
@@ -233,7 +231,7 @@ impl Exchange<'_> {
             redirects += 1;
 
             self.path.clone_from(path);
-            reply = self.fetch(self.rule).await?;
+            reply = self.fetch(self.probe.rule).await?;
         }
         Ok(reply)
     }
@@ -275,44 +273,53 @@ impl Exchange<'_> {
 
     async fn fetch(&self, rule: StatusRule) -> Result<Reply, ProbeFault> {
         let address = &self.address;
-        let mut request = Request::get(&self.path)
-            .header(USER_AGENT, "etcdctl-probe")
-            .header(ACCEPT, "*/*")
-            .header(CONNECTION, "close")
-            .body(Full::default())
-            .map_err(to_fault)?;
-        request.headers_mut().extend(self.headers.clone());
+        let host = match rule {
+            StatusRule::FirstResponse => address.without_zone().to_string(),
+            StatusRule::NoServerError | StatusRule::FinalSuccess => to_authority(address),
+        };
+        let headers = self.list_headers(&host);
 
         let sending = async {
-            let (tls, options) = (Connector::default(), self.options);
-            let opened = Connection::open(address, &tls, &ProxyRule::Direct, options).await;
-            let mut connection = opened?;
-
-            if let Some(host) = self.headers.get(HOST) {
-                connection.set_host(host.clone());
-            } else if rule != StatusRule::FirstResponse {
-                connection
-                    .set_host(HeaderValue::try_from(to_authority(address)).map_err(to_fault)?);
-            }
-            connection.send(request).await.map_err(to_fault)
+            let stream = connect_tcp(address, self.options).await?;
+            http::get(stream, &self.path, &headers)
+                .await
+                .map_err(to_fault)
         };
         let sent = timeout_at(self.deadline, sending).await;
         let mut response = sent.map_err(|_| ProbeFault::Timeout(self.options.timeout))??;
 
         // Read the body, because many servers log an error when a client leaves early.
-        let reading = async { while let Some(Ok(_)) = response.body_mut().frame().await {} };
-        let _ = timeout_at(self.deadline.min(Instant::now() + BODY_TIMEOUT), reading).await;
+        let body_deadline = self.deadline.min(Instant::now() + BODY_TIMEOUT);
+        let _ = timeout_at(body_deadline, response.discard_body()).await;
 
-        let status = response.status();
-        let location = match response.headers().get(LOCATION) {
-            Some(value) if status.is_redirection() => resolve_location(
-                address,
-                &self.path,
-                &String::from_utf8_lossy(value.as_bytes()),
-            ),
+        let status = StatusCode::from_u16(response.status).map_err(to_fault)?;
+        let location = match &response.location {
+            Some(target) if status.is_redirection() => {
+                resolve_location(address, &self.path, target)
+            }
             Some(_) | None => None,
         };
         Ok(Reply { status, location })
+    }
+
+    /// Lists the headers of a request. The user's keep their spelling, because some servers mind the case.
+    fn list_headers<'h>(&'h self, default_host: &'h str) -> Vec<(&'h str, &'h [u8])> {
+        let mut headers = vec![
+            ("Host", default_host.as_bytes()),
+            ("User-Agent", b"etcdctl-probe"),
+            ("Accept", b"*/*"),
+            ("Connection", b"close"),
+        ];
+
+        for name in self.probe.headers.keys() {
+            let header = (name.as_str(), self.headers[name].as_bytes());
+            let mut earlier = headers.iter_mut();
+            match earlier.find(|(other, _)| other.eq_ignore_ascii_case(name)) {
+                Some(replaced) => *replaced = header,
+                None => headers.push(header),
+            }
+        }
+        headers
     }
 }
 

@@ -261,6 +261,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/common/fleet/rollout/",
     "src/common/rollout/coordinator/",
     "src/hosts/hookfile/",
+    "src/common/fleet/compat/participant.rs",
     "src/common/fleet/contact.rs",
     "src/common/fleet/history.rs",
     "src/common/fleet/renewal.rs",

@@ -272,9 +272,9 @@ impl<'a> From<&'a Participant> for RegisteredHook<'a> {
             source_keys: &participant.hook.source_keys,
             recursive: participant.hook.recursive,
             trust: participant.hook.trust,
-            has_failed: participant.state.phase().is_failure(),
+            has_failed: participant.phase().is_failure(),
             has_turn: participant.has_turn(),
-            holder: participant.state.turn().and_then(|turn| turn.holder),
+            holder: participant.turn().and_then(|turn| turn.holder),
         }
     }
 }

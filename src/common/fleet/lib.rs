@@ -11,7 +11,7 @@
 //! - `copies`: the limits of the files that hooks copy from keys.
 //! - `masking`: hides a site's secrets in the output of commands.
 //! - `renewal`: batched TTL renewals.
-//! - `compat`: the results of older releases.
+//! - `compat`: the results and the records of older releases.
 
 pub mod compat;
 pub mod contact;

@@ -186,6 +186,6 @@ fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> 
         return false;
     };
 
-    let turn_age = Duration::from_secs(unix_time().saturating_sub(participant.began_at));
+    let turn_age = Duration::from_secs(unix_time().saturating_sub(participant.attempt.began.at));
     uptime > turn_age + GRANT_TIME_TOLERANCE
 }

@@ -442,7 +442,7 @@ impl Survey<'_> {
 
         // An instance that dies after its rollout has ended is a fault, and no change in progress.
         let participant = self.state.participant(host, group);
-        let is_observed = participant.is_some_and(|participant| participant.watch.is_some());
+        let is_observed = participant.is_some_and(|participant| participant.watch().is_some());
         if hook.stage == HookStage::Observing && !is_observed {
             hook.stage = HookStage::Applied;
             hook.reason = None;

@@ -34,7 +34,7 @@ pub(super) fn read_facts(
             .any(|announcer| announcer.is_recovering)
     } else {
         // Go by the grant, because the change may have caused any later crash.
-        let turn = participant.state.turn();
+        let turn = participant.turn();
         facts.was_failing != Some(false)
             && turn.is_some_and(|turn| turn.availability == Availability::Degraded)
     };

@@ -90,7 +90,7 @@ fn finish_rollout(
 ) -> Option<Rollout> {
     let is_in_progress = rollout.participants.iter().any(|(host, participant)| {
         let has_work = participant.has_turn() || participant.wanted().is_some();
-        let is_undecided = participant.watch == Some(Watch::Returning)
+        let is_undecided = participant.watch() == Some(&Watch::Returning)
             || find_doubt(state, host, participant).is_some();
         has_work && is_expected(state, host, participant)
             || is_undecided
@@ -136,11 +136,11 @@ fn finish_rollout(
 fn owes_attempt(state: &FleetState, group: &Group, host: &str, participant: &Participant) -> bool {
     let is_away = state.is_silent(host) || state.has_drain(host, Cause::Operator);
     let is_released_waiter = participant.priority == Priority::Released
-        && participant.state == ParticipantState::Waiting;
+        && participant.attempt.state == ParticipantState::Waiting;
     let tried_index = if is_released_waiter {
-        participant.applied_index.unwrap_or(0)
+        participant.installed.index.unwrap_or(0)
     } else {
-        participant.view.index
+        participant.attempt.view.index
     };
     let is_untried = |change: &ChangeRecord| change.covers(group) && tried_index <= change.since;
 
@@ -161,11 +161,10 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
     let is_about_to_retry = !participant.is_broken()
         && participant.wanted().is_some()
         && participant
-            .state
             .failure()
             .is_some_and(|failure| failure.may_retry);
     let is_faulty = participant.set_aside().is_some() && !is_about_to_retry
-        || participant.hook.is_new && participant.state.failure().is_some();
+        || participant.hook.is_new && participant.failure().is_some();
     !is_left_out && !is_dead && !is_faulty
 }
 
@@ -181,11 +180,11 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
     };
     // Require at least one host with no service down, as evidence that the version works.
     let working =
-        expected().find(|participant| !matches!(participant.watch, Some(Watch::Down { .. })))?;
-    let view = working.passed.as_ref()?;
+        expected().find(|participant| !matches!(participant.watch(), Some(Watch::Down { .. })))?;
+    let view = working.installed.passed.as_ref()?;
 
     let is_common = expected().all(|participant| {
-        participant.state == ParticipantState::Applied && participant.has_passed_with(view)
+        participant.attempt.state == ParticipantState::Applied && participant.has_passed_with(view)
     });
     is_common.then_some(view)
 }

@@ -77,9 +77,10 @@ pub(super) fn record_failure(
         return;
     };
 
+    let now = evidence.observed.unix_time;
     let blame = assign_blame(&before, evidence, rollout, old, report);
     let mut failure = Failure::default();
-    if let Some(known) = old.state.failure()
+    if let Some(known) = old.failure()
         && old.has_failed_with(view)
     {
         // The host has reported this failure before, so do not halt the rollout again. An operator
@@ -89,7 +90,7 @@ pub(super) fn record_failure(
         let halt = Halt {
             revision: before.next_revision(),
             step: report.facts.failed_step.clone(),
-            ..rollout.describe_halt(host, view, report.reason, evidence.observed.unix_time)
+            ..rollout.describe_halt(host, view, report.reason, now)
         };
         failure.set_aside = act_on_blame(rollout, blame, halt);
 
@@ -97,7 +98,6 @@ pub(super) fn record_failure(
         let baseline = report.facts.baseline.unwrap_or_default();
         // The announcement of a service that was already failing is no sign of recovery either.
         let was_announced = old
-            .state
             .turn()
             .is_some_and(|turn| turn.availability != Availability::Down);
         let has_hidden_fault =
@@ -113,18 +113,18 @@ pub(super) fn record_failure(
         && (old.has_turn() || old.priority == Priority::Canary)
         && rollout
             .others(host)
-            .all(|(_, other)| other.passed.is_none());
+            .all(|(_, other)| other.installed.passed.is_none());
     let is_blamed = blame != Blame::Nobody && failure.set_aside.is_none();
     let goes_first = is_blamed && (phase == Phase::RolledBack || is_first_victim);
 
     let mut participant = old.clone();
-    let is_repeated = old.has_failed_with(view) && old.state.phase() == phase;
+    let is_repeated = old.has_failed_with(view) && old.phase() == phase;
     if !is_repeated {
         participant.request = None;
         participant.overridden = None;
-        participant.setback = has_failed_to_prepare(report).then(|| Setback {
+        participant.attempt.setback = has_failed_to_prepare(report).then(|| Setback {
             reason: report.reason.to_owned(),
-            seconds: evidence.observed.unix_time.saturating_sub(old.began_at),
+            seconds: now.saturating_sub(old.attempt.began.at),
         });
     }
     if goes_first && old.priority != Priority::Released {
@@ -148,7 +148,7 @@ pub(super) fn record_lost_service(
     let revision = state.next_revision();
     let passed = state
         .participant(host, group)
-        .and_then(|participant| participant.passed.clone());
+        .and_then(|participant| participant.installed.passed.clone());
     let (Some(rollout), Some(view)) = (state.rollouts.get_mut(group), passed) else {
         return;
     };
@@ -243,36 +243,35 @@ pub(super) fn count_failing_peers(
 /// Returns whether the service instance `peer` failed after its host applied the change being
 /// rolled out.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
-    state
-        .participant(peer.host, group)
-        .is_some_and(|participant| {
-            let has_change = participant.began_index > state.rollouts[group].succeeded_index()
-                && participant.applied_index >= Some(participant.began_index);
-            // Compare the time of the failure with the start of the change. Do not rely on the
-            // rollout's monitoring (`participant.watch`), which ends if the host reboots.
-            has_change && participant.has_failed_since_change(peer.key, peer.instance)
-        })
+    let Some(participant) = state.participant(peer.host, group) else {
+        return false;
+    };
+
+    // Compare the time of the failure with the start of the change. Do not rely on the rollout's
+    // monitoring (`participant.watch`), which ends if the host reboots.
+    let began = participant.installed.began;
+    began.index > state.rollouts[group].succeeded_index()
+        && participant.has_failed_after(began.at, peer.key, peer.instance)
 }
 
 /// Returns whether the participant's hook may have broken the service instance `peer`.
 fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_key = |keys: &[String]| keys.iter().any(|other| other == peer.key);
     let is_in_turn = participant
-        .state
         .turn()
         .is_some_and(|turn| has_key(&turn.working));
-    let is_observed = match &participant.watch {
+    let is_observed = match participant.watch() {
         Some(Watch::Observing { keys } | Watch::Lost { keys, .. }) => has_key(keys),
         Some(Watch::Down { was_working, .. }) => *was_working,
         Some(Watch::Returning) | None => false,
     };
     let has_failed_turn =
-        participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
+        participant.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
     // The hook could also be the cause if the instance started failing after the hook's change
     // began. This includes an instance that was down before the turn, recovered, and failed again.
-    let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
-        && participant.has_failed_since_change(peer.key, peer.instance);
+    let has_failed_anew = (participant.has_turn() || participant.failure().is_some())
+        && participant.has_failed_after(participant.attempt.began.at, peer.key, peer.instance);
 
     is_in_turn || is_observed || has_failed_turn || has_failed_anew
 }
@@ -298,7 +297,6 @@ fn assign_blame(
         // The hook has never succeeded on this host, but the same values work on other hosts, so do
         // not blame the values.
         let has_live_service = participant
-            .state
             .turn()
             .is_some_and(|turn| !turn.working.is_empty());
         let rolls_back = matches!(phase, Phase::RollingBack | Phase::RolledBack);
@@ -317,18 +315,18 @@ fn assign_blame(
         && participant.hook.pace.is_some()
         && rollout.has_started(participant, view)
     {
-        let turn = participant.state.turn();
+        let turn = participant.turn();
         if turn.is_some_and(|turn| turn.is_repair) {
             return Blame::Host(SetAside::WasDown);
         }
-        if participant.setback.is_some() && has_failed_to_prepare(report) {
+        if participant.attempt.setback.is_some() && has_failed_to_prepare(report) {
             return Blame::Host(SetAside::KnownGood);
         }
     }
 
     // Check whether the failure is due to an outage that is unrelated to the change. Skip this if
     // rendering or a `check` failed, because an outage cannot cause those failures.
-    if let Some(turn) = participant.state.turn()
+    if let Some(turn) = participant.turn()
         && phase != Phase::Rejected
     {
         let was_down = match report.facts.baseline.unwrap_or_default().health {
@@ -360,7 +358,7 @@ fn assign_blame(
         let is_halting_host = rollout.active_halt().is_some_and(|halt| halt.host == host);
         let failed_in_turn = state
             .affected_instances(host, &participant.hook)
-            .filter(|(_, instance)| instance.failing_since > Some(participant.began_at))
+            .filter(|(_, instance)| instance.failing_since > Some(participant.attempt.began.at))
             .map(|(key, _)| key);
         if !is_halting_host
             && turn
@@ -373,8 +371,8 @@ fn assign_blame(
         }
     }
 
-    let has_proven_hook =
-        participant.passed.is_some() && !participant.hook.is_new && !participant.is_edit(view);
+    let has_passed = participant.installed.passed.is_some() && !participant.hook.is_new;
+    let has_proven_hook = has_passed && !participant.is_edit(view);
     // A restart may load a new program, so the values' earlier success does not excuse its failure.
     let is_recovery = rollout.is_known_good(view) && participant.owed_restart().is_none();
     if Rule::Recovery.applies() && is_recovery && has_proven_hook {
@@ -402,11 +400,12 @@ pub(super) fn had_own_crash_loop(
             .affected_instances(name, &other.hook)
             .filter(|(_, instance)| instance.health.is_passing() || other.is_running())
             .filter_map(|(key, _)| evidence.find_announcer(name, key));
-        other.state.failure().is_none() && announcers.any(|announcer| !announcer.is_recovering)
+        other.failure().is_none() && announcers.any(|announcer| !announcer.is_recovering)
     };
 
+    let passed = &rollout.participants[host].installed.passed;
     facts.baseline.unwrap_or_default().is_crash_loop()
-        && rollout.participants[host].passed.iter().all(has_succeeded)
+        && passed.iter().all(has_succeeded)
         && rollout.others(host).any(is_steady)
 }
 
@@ -428,7 +427,7 @@ fn fails_only_from_other_hooks(
 ) -> bool {
     let is_kept_down = |key: &String| {
         state.hooks_of(report.host).any(|(group, other)| {
-            group != report.group && other.is_broken() && other.disrupted.contains(key)
+            group != report.group && other.is_broken() && other.attempt.disrupted.contains(key)
         })
     };
     let mut missing = state
@@ -438,7 +437,7 @@ fn fails_only_from_other_hooks(
 
     report.step() == TurnStep::Return
         && missing.peek().is_some()
-        && missing.all(|(key, _)| is_kept_down(key) && !participant.disrupted.contains(key))
+        && missing.all(|(key, _)| is_kept_down(key) && !participant.attempt.disrupted.contains(key))
 }
 
 /// Decides what to blame when a host fails with values that worked earlier. The first such failure

@@ -99,8 +99,8 @@ fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     }
 
     state.update_hooks(host, None, |participant| {
-        if participant.is_changing() && participant.disrupted.len() < KEYS_MAX {
-            participant.disrupted.insert(key.to_owned());
+        if participant.is_changing() && participant.attempt.disrupted.len() < KEYS_MAX {
+            participant.attempt.disrupted.insert(key.to_owned());
         }
     });
 }

@@ -110,21 +110,18 @@ impl Queue<'_> {
     fn list_host(&self, group: &Group, host: &str, participant: &Participant) -> ListedHost {
         let blocker = self.explain(host, Some(group));
         let waits_for = self.find_obstacle(host, Some(group));
-        let reason = if let ParticipantState::Unable { reason } = &participant.state {
+        let reason = if let ParticipantState::Unable { reason } = &participant.attempt.state {
             Some(reason.clone())
         } else {
-            participant
-                .state
-                .failure()
-                .map(|failure| failure.reason.clone())
+            participant.failure().map(|failure| failure.reason.clone())
         };
 
         ListedHost {
             name: host.to_owned(),
-            phase: participant.state.phase(),
-            index: participant.view.index,
-            state: participant.view.state.clone(),
-            applied_index: participant.applied_index,
+            phase: participant.phase(),
+            index: participant.attempt.view.index,
+            state: participant.attempt.view.state.clone(),
+            applied_index: participant.installed.index,
             has_turn: participant.has_turn(),
             reason,
             recursive: participant.hook.recursive,
@@ -156,7 +153,7 @@ pub(super) fn find_service_fault(
     host: &str,
     participant: &Participant,
 ) -> Option<ServiceFault> {
-    let watch = participant.watch.as_ref()?;
+    let watch = participant.watch()?;
     let reason = match watch {
         Watch::Observing { .. } => {
             let (key, health) = find_doubt(state, host, participant)?;

@@ -56,7 +56,7 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
     let has_other_turn = state.has_turn(host);
     let is_at_work = !state.is_silent(host)
         && state.hooks_of(host).any(|(_, participant)| {
-            participant.state.phase() == Phase::Changing || participant.is_broken()
+            participant.phase() == Phase::Changing || participant.is_broken()
         });
 
     state.update_host(host, |record| {
@@ -135,10 +135,10 @@ pub(super) fn override_wait(
 
     let mut is_waiting = false;
     state.update_hooks(host, only, |participant| {
-        let is_unable = matches!(participant.state, ParticipantState::Unable { .. });
+        let is_unable = matches!(participant.attempt.state, ParticipantState::Unable { .. });
         if let Some(wanted) = participant
             .wanted()
-            .or(is_unable.then_some(&participant.view))
+            .or(is_unable.then_some(&participant.attempt.view))
         {
             participant.overridden = Some(wanted.clone());
             is_waiting = true;
@@ -171,7 +171,7 @@ pub(super) fn override_wait(
 /// Returns the revision since which `participant` may have been blocking other hosts, or `None` if
 /// it blocks none.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
-    if let Some(turn) = participant.state.turn() {
+    if let Some(turn) = participant.turn() {
         return Some(turn.revision);
     }
 

@@ -260,8 +260,7 @@ fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state.is_absent(member.host);
     let is_in_rollout = state.hooks_of(member.host).any(|(_, participant)| {
         let is_observed = participant
-            .watch
-            .as_ref()
+            .watch()
             .is_some_and(|watch| watch.was_working(member.key));
         participant.has_turn() || participant.is_broken() || is_observed
     });

@@ -116,7 +116,7 @@ fn judge(state: &FleetState, rollout: &Rollout) -> ChangeOutcome {
         has_hosts = true;
 
         if !restart.is_done {
-            let failure = participant.state.failure();
+            let failure = participant.failure();
             has_failed |=
                 failure.is_some_and(|failure| failure.set_aside.is_some() && !failure.may_retry);
             is_pending = true;

@@ -77,7 +77,7 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
         for (host, participant) in &rollout.participants {
             let health = |key: &str| before.instance(host, key).map(|instance| instance.health);
 
-            for key in &participant.former_roles {
+            for key in &participant.installed.former_roles {
                 let timer = Timer::Regained(host.clone(), key.clone());
                 let is_regained = health(key).is_some_and(Health::is_passing)
                     && timers.elapsed(timer) >= proof_time(evidence.observed.hosts.get(host));
@@ -86,8 +86,8 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 }
 
                 state.update_hooks(host, Some(group), |participant| {
-                    participant.former_roles.remove(key);
-                    if let Some(Watch::Observing { keys }) = &mut participant.watch {
+                    participant.installed.former_roles.remove(key);
+                    if let Some(Watch::Observing { keys }) = &mut participant.installed.watch {
                         // Stop monitoring the instances that this host has given up, such as its
                         // database primary. If the primary stayed in `keys`, the host's next
                         // promotion would go unnoticed.

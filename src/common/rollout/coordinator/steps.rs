@@ -4,7 +4,7 @@ use oxetcd_fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
 };
 use oxetcd_fleet::rollout::state::{
-    Availability, FleetState, HookSettings, Participant, ParticipantState, Priority, Rollout,
+    Availability, Began, Files, FleetState, HookSettings, Installed, Participant, Priority,
     Setback, Ticket, Turn, TurnRequest, Watch,
 };
 use oxetcd_fleet::rollout::{
@@ -74,7 +74,7 @@ pub(super) fn take_step(state: &mut FleetState, step: &HostRequest<'_>) -> Resul
 
     let revision = state.next_revision();
     if let Some(participant) = state.participant_mut(host, group) {
-        if let Some(turn) = participant.state.turn_mut() {
+        if let Some(turn) = participant.attempt.state.turn_mut() {
             turn.holder = step.daemon;
         }
         if before.as_ref() != Some(participant) {
@@ -125,7 +125,7 @@ fn set_first_stage(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookF
 
 fn set_stage(state: &mut FleetState, step: &HostRequest<'_>, stage: TurnStage) {
     let participant = state.participant_mut(step.host, step.group);
-    if let Some(turn) = participant.and_then(|participant| participant.state.turn_mut()) {
+    if let Some(turn) = participant.and_then(|participant| participant.attempt.state.turn_mut()) {
         turn.stage = stage;
     }
 }
@@ -232,10 +232,9 @@ fn register(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts, v
         .participants
         .entry(step.host.to_owned())
         .or_insert_with(|| {
-            let mut participant = Participant {
-                view: view.clone(),
-                ..Participant::default()
-            };
+            let mut participant = Participant::default();
+            participant.attempt.view = view.clone();
+
             // If a host has no record in the rollout but is already applying a change, assume that
             // it holds a turn. Its record must have been erased by `host forget` or by a restore
             // from backup.
@@ -316,7 +315,7 @@ fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
             state.update_hooks(host, Some(group), |participant| {
                 participant.give_up(view, reason);
                 let is_setback = facts.has_own_fault && facts.pace.is_some();
-                participant.setback = is_setback.then(|| Setback {
+                participant.attempt.setback = is_setback.then(|| Setback {
                     reason: reason.clone(),
                     seconds: 0,
                 });
@@ -382,13 +381,12 @@ fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &Ho
 
     // Keep the existing turn for an interrupted or retried change, because it lists the instances
     // that were working before the first attempt.
-    let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
-        || participant.has_failed_with(view);
+    let continues_turn = participant.has_open_attempt() || participant.has_failed_with(view);
     let is_edit = participant.is_edit(view);
     let turn = if participant.is_idle() {
         None
     } else if participant.has_turn() && continues_turn {
-        participant.state.turn().map(|turn| Turn {
+        participant.turn().map(|turn| Turn {
             is_edit,
             ..turn.clone()
         })
@@ -417,14 +415,15 @@ fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &Ho
     };
 
     participant.begin(view, turn);
-    participant.began_at = step.evidence.observed.unix_time;
+    participant.attempt.began.at = step.evidence.observed.unix_time;
     // Bump the revision on every grant, so that any request that the host sent before this grant is
     // rejected as outdated.
     participant.revision = state.next_revision();
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
-    if !participant.has_lost_passed_files {
-        participant.rollback_index = rollout.find_proven().map_or(0, |proven| proven.index);
+    if participant.installed.files == Files::Intact {
+        participant.installed.rollback_index =
+            rollout.find_proven().map_or(0, |proven| proven.index);
     }
     rollout.participants.insert(host.to_owned(), participant);
     rollout.start();
@@ -460,7 +459,7 @@ fn rate_before_turn(
 
     // After `host forget`, only `verify` can show that a service is down. Ask for that test, so
     // that such a host does not halt the values that the fleet runs.
-    let is_unknown = participant.passed.is_none() && !participant.hook.is_new && !has_instance;
+    let is_unknown = participant.has_unknown_success() && !has_instance;
     let wants_good_values = participant
         .wanted()
         .is_some_and(|wanted| state.rollouts[group].is_known_good(wanted));
@@ -480,19 +479,15 @@ fn rate_before_turn(
     availability
 }
 
-/// Returns whether a service has failed since the host's previous successful turn, and a change of
-/// that turn still awaits its outcome. The outcome then needs the time of that turn.
-fn has_unjudged_loss(state: &FleetState, step: &HostRequest<'_>, before: &Participant) -> bool {
-    let is_open = state.changes.values().any(|change| {
-        change.is_in_progress()
-            && change.covers(step.group)
-            && before.earlier_began_index > Some(change.since)
-    });
-
-    let mut instances = state.instances_of(step.host);
-    is_open
-        && instances
-            .any(|(key, instance)| before.has_failed_after(before.earlier_began_at, key, instance))
+/// Lists the passed turns of a host that have brought it a change which still awaits its outcome.
+fn list_unjudged_turns(state: &FleetState, group: &Group, installed: &Installed) -> Vec<Began> {
+    let mut turns: Vec<Began> = state
+        .list_changes_in_progress()
+        .filter(|(_, change)| change.covers(group))
+        .filter_map(|(_, change)| installed.find_turn_after(change.since))
+        .collect();
+    turns.dedup();
+    turns
 }
 
 /// Records that a host has successfully applied the keys in `view`. If this completes a change that
@@ -508,52 +503,49 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     participant.note_restart(facts.restarted.as_ref());
     let owes_restart = participant.owed_restart().is_some();
 
-    let has_changed = matches!(before.state, ParticipantState::Changing { .. })
-        && before.view.content == view.content;
-    let turn = before.state.turn();
+    let has_changed = before.has_open_attempt() && before.attempt.view.content == view.content;
+    let turn = before.turn();
     let had_own_fault = turn.is_some_and(|turn| turn.is_repair)
         || had_own_crash_loop(state, step.evidence, (host, group), facts);
     let had_halted_values = state.rollouts[group]
         .halts()
         .any(|halt| before.has_passed_with(&halt.view));
+    let was_edit = turn.is_some_and(|turn| turn.is_edit);
+
+    let installed = &mut participant.installed;
     if has_changed {
-        if !has_unjudged_loss(state, step, &before) {
-            participant.earlier_began_at = before.began_at;
-            participant.earlier_began_index = Some(before.began_index);
-        }
-        participant.watch = begin_watch(state, host, &before);
-        participant.former_roles.clear();
-        participant.setback = None;
-        participant.was_repaired = had_own_fault;
+        installed.unjudged = list_unjudged_turns(state, group, installed);
+        installed.began = before.attempt.began;
+        installed.watch = None;
+        installed.former_roles.clear();
+        installed.was_repaired = had_own_fault;
+        participant.attempt.setback = None;
 
         // `participant.pass` has just marked the current hook file as successfully applied. Undo
         // that if the file was edited during the turn, because the edit is still untested.
-        if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
-            participant.passed_file.clone_from(&before.passed_file);
+        if before.has_edited_file() && turn.is_some() && !was_edit {
+            installed.file.clone_from(&before.installed.file);
         }
-    } else if availability == Availability::Down
-        && matches!(before.state, ParticipantState::Changing { .. })
-    {
-        // The turn ended without applying its change, and the host's services are still down.
-        // Monitoring was suspended during the turn, so resume it to see whether they come back.
-        participant.watch = Some(Watch::Returning);
-    } else if has_interrupted_watch(&state.rollouts[group], &before, view) {
-        participant.watch = begin_watch(state, host, &before);
     } else if let Some(Watch::Down {
         key,
         was_working: true,
-    }) = &before.watch
+    }) = &before.installed.watch
         && !before.has_passed_with(view)
         && had_halted_values
     {
         // The previous values took this host's service down, and the new values render the same
         // files. Treat the service as newly failed, so that the rollout also halts for the new
         // values unless the service recovers.
-        participant.watch = Some(Watch::Lost {
+        installed.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),
             is_shared: false,
         });
+    }
+
+    // Monitor the host after each turn. Even one that replaced no file may have disturbed a service.
+    if before.has_open_attempt() && installed.watch.is_none() {
+        installed.watch = begin_watch(state, host, &before);
     }
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
@@ -568,7 +560,7 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     // neither does a repaired host, whose later failure would not halt the change.
     let is_evidence = has_changed && !had_own_fault && (facts.has_held || facts.pace.is_none());
     if is_evidence && availability == Availability::Up && !owes_restart {
-        rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
+        rollout.widen(view, was_edit);
         if facts.has_held {
             rollout.remember_proven_files(view);
         }
@@ -582,21 +574,8 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     }
 }
 
-/// Returns whether a turn that replaced no file has ended the monitoring of the values in `view`,
-/// which the host still runs.
-fn has_interrupted_watch(rollout: &Rollout, participant: &Participant, view: &View) -> bool {
-    let has_returned_turn = matches!(participant.state, ParticipantState::Changing { .. });
-    // The undo of a rejected change needs no monitoring if its values have succeeded on all hosts.
-    let has_unproven_undo = matches!(participant.state, ParticipantState::Rejected { .. })
-        && rollout
-            .find_proven()
-            .is_some_and(|proven| !proven.has_values_of(view));
-
-    (has_returned_turn || has_unproven_undo) && participant.has_passed_with(view)
-}
-
 fn begin_watch(state: &FleetState, host: &str, participant: &Participant) -> Option<Watch> {
-    let turn = participant.state.turn();
+    let turn = participant.turn();
     let keys: Vec<String> = state
         .affected_instances(host, &participant.hook)
         .filter(|(key, instance)| {

@@ -75,11 +75,11 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 state.update_hooks(host, Some(group), Participant::allow_retry);
             }
 
-            let watch = participant
-                .watch
-                .as_ref()
-                .and_then(|watch| watched.advance(watch, timers));
-            if watch == participant.watch {
+            let Some(current) = participant.watch() else {
+                continue;
+            };
+            let watch = watched.advance(current, timers);
+            if watch.as_ref() == Some(current) {
                 continue;
             }
             if let Some(Watch::Down {
@@ -91,8 +91,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             }
 
             state.update_hooks(host, Some(group), |participant| {
-                participant.watch.clone_from(&watch);
-                participant.former_roles.extend(watched.former_role.take());
+                let installed = &mut participant.installed;
+                installed.watch.clone_from(&watch);
+                installed.former_roles.extend(watched.former_role.take());
             });
         }
     }
@@ -105,7 +106,7 @@ pub(super) fn find_doubt<'a>(
     host: &str,
     participant: &'a Participant,
 ) -> Option<(&'a str, Health)> {
-    match participant.watch.as_ref()? {
+    match participant.watch()? {
         Watch::Lost { lost, .. } => Some((lost, Health::Failed)),
         Watch::Observing { keys } => keys.iter().find_map(|key| {
             let health = state.instance(host, key)?.health;
@@ -129,7 +130,6 @@ fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
         || state.hooks_of(host).any(|(_, participant)| {
             let has_broken_it = participant.is_broken()
                 && participant
-                    .state
                     .turn()
                     .is_some_and(|turn| turn.working.iter().any(|working| working == key));
             has_broken_it || participant.is_changing() && participant.hook.affects(key, instance)
@@ -151,7 +151,7 @@ impl Watched<'_> {
 
                 // A repaired host that has failed again may only be between two crashes.
                 let has_recovered = is_up
-                    && (!self.participant.was_repaired
+                    && (!self.participant.installed.was_repaired
                         || timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT);
                 let is_over = has_recovered || !health.is_remembered();
                 (!is_over).then(|| watch.clone())
@@ -176,7 +176,7 @@ impl Watched<'_> {
             .find(|key| self.health(key) == Some(Health::Failed))
         {
             // A crash loop can pass a turn between two crashes, and must not halt a good change.
-            if self.participant.was_repaired {
+            if self.participant.installed.was_repaired {
                 return Some(Watch::Down {
                     key: lost.clone(),
                     was_working: false,
@@ -332,7 +332,7 @@ impl Watched<'_> {
     /// Returns whether a host that was already broken may try again. During a change, that takes
     /// a sign of recovery, so that the host cannot delay the outcome.
     fn is_repair_due(&self, timers: &mut Timers) -> bool {
-        let setback = self.participant.setback.as_ref();
+        let setback = self.participant.attempt.setback.as_ref();
         let held = Duration::from_secs(setback.map_or(0, |setback| setback.seconds));
         let pause = RETRY_INTERVAL.max(held.saturating_mul(SETBACK_FACTOR));
 
@@ -349,7 +349,7 @@ impl Watched<'_> {
         });
         if has_recovered && setback.is_none() {
             // A service that has relapsed is known to pass its check for a while.
-            let failure = self.participant.state.failure();
+            let failure = self.participant.failure();
             let has_relapsed = failure.is_some_and(|failure| failure.has_relapsed);
             let required = if has_relapsed {
                 RETRY_INTERVAL

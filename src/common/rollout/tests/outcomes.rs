@@ -297,6 +297,71 @@ fn a_later_turn_does_not_hide_the_loss_of_one_of_two_services() {
 }
 
 #[test]
+fn a_host_that_stays_down_fails_a_change_although_its_next_turn_replaces_no_file() {
+    for is_rejected in [false, true] {
+        let mut site = backends("a b c");
+        site.pass("d/other", 1);
+        site.report("a", AnnouncerState::Down);
+        site.wait(60);
+
+        let change = site.write("port", 2);
+        site.update("a", 2);
+        site.update("b", 2);
+        site.update("c", 2);
+
+        site.write("threads", 3);
+        assert_eq!(site.ask("a", 3), "ok");
+        if is_rejected {
+            site.report_failure("a", 3, Phase::Rejected);
+        } else {
+            site.return_turn("a", 3, "disk full");
+        }
+        site.pass("d/other", 2);
+
+        site.wait(200);
+        assert_eq!(site.outcome(change), "failed", "{is_rejected}");
+    }
+}
+
+#[test]
+fn a_service_that_dies_after_a_returned_turn_halts_the_installed_change() {
+    let mut site = backends("a b c");
+    site.write("port", 2);
+    site.update("a", 2);
+
+    site.file("edited");
+    assert_eq!(site.ask("a", 2), "ok");
+    site.return_turn("a", 2, "disk full");
+    site.report("a", AnnouncerState::Down);
+
+    site.wait(35);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn each_open_change_is_judged_from_the_turn_that_has_installed_it() {
+    let mut site = backends("a b");
+    start_mail(&mut site);
+    site.pass("c/other", 1);
+
+    let first = site.write("port", 2);
+    site.update("a", 2);
+    site.update("b", 2);
+    site.wait(5);
+    crash_mail_on_a(&mut site);
+    site.wait(5);
+
+    let second = site.write("threads", 3);
+    site.update("a", 3);
+    site.pass("b", 3);
+    site.pass("c/other", 3);
+
+    site.wait(130);
+    let outcomes = [first, second].map(|id| site.outcome(id));
+    assert_eq!(outcomes, ["failed", "succeeded"]);
+}
+
+#[test]
 fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
     let mut site = backends("a b c");
     start_mail(&mut site);

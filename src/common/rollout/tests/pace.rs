@@ -247,7 +247,7 @@ fn hosts_that_are_all_down_take_ordinary_turns() {
     reach(&mut site, "x", TurnStage::Started);
     assert_eq!(site.ask("y", 2), "x has the turn");
     let turn = site.table.state().participant("x", &group("app"));
-    assert!(!turn.and_then(|x| x.state.turn()).expect("a turn").is_repair);
+    assert!(!turn.and_then(|x| x.turn()).expect("a turn").is_repair);
 }
 
 #[test]

@@ -105,7 +105,7 @@ impl Rollout {
             .participants
             .values()
             .filter(|other| other.hook.keys == participant.hook.keys)
-            .filter_map(|other| other.passed.as_ref())
+            .filter_map(|other| other.installed.passed.as_ref())
             .filter(is_not_halted)
             .max_by_key(|view| view.index);
         if running.is_none() && halt.cause == HaltKind::LostService {
@@ -221,7 +221,7 @@ impl Rollout {
         let is_recursive = self.participants.values().any(|other| other.hook.recursive);
         for other in self.participants.values() {
             if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
-                new.note_version(&other.view);
+                new.note_version(&other.attempt.view);
             }
         }
         self.halt(new);
@@ -272,14 +272,14 @@ impl Rollout {
         // Do not take a repeated `Applied` report as a sign of recovery, because a host keeps
         // sending that report even while its service is down. An edit that needed no turn has
         // restarted nothing, so it is no such sign either.
-        let is_repetition = before.state == ParticipantState::Applied
-            || before.state.phase() == Phase::Applied && view.content == halt.view.content;
+        let is_repetition = before.attempt.state == ParticipantState::Applied
+            || before.phase() == Phase::Applied && view.content == halt.view.content;
         if is_repetition && matches!(halt.cause, HaltKind::LostService | HaltKind::FailedRecovery) {
             return;
         }
 
         // Keep the halt after a repair of lost files without a turn, because no monitoring follows it.
-        let is_repair = before.state.phase() == Phase::Waiting && view.content == halt.view.content;
+        let is_repair = before.phase() == Phase::Waiting && view.content == halt.view.content;
         if is_repair && halt.cause == HaltKind::LostService {
             return;
         }
@@ -287,7 +287,7 @@ impl Rollout {
         // If the host recovered by reverting its hook file, other hosts may have received the same
         // bad edit. Record their edited hook files, so that the halt keeps blocking those files.
         let was_reverted =
-            before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
+            before.installed.file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
             halt.suspect_files = self.list_edited_files(host);
         }
@@ -327,7 +327,7 @@ impl Rollout {
     /// host has failed with the same values, the rollout stays halted for that failure instead.
     fn end_or_transfer_halt(&mut self, refuted: &Halt) {
         let successor = self.others(&refuted.host).find_map(|(host, other)| {
-            let failure = other.state.failure()?;
+            let failure = other.failure()?;
             if !other.has_failed_with(&refuted.view)
                 || other.hook.is_new
                 || failure.set_aside.is_some()
@@ -336,10 +336,10 @@ impl Rollout {
             }
 
             let view = View {
-                content: other.view.content.clone(),
+                content: other.attempt.view.content.clone(),
                 ..refuted.view.clone()
             };
-            let cause = if other.state.phase() == Phase::Rejected {
+            let cause = if other.phase() == Phase::Rejected {
                 HaltKind::Rejection
             } else {
                 HaltKind::FailedTurn
@@ -365,7 +365,7 @@ impl Rollout {
         // settings changed. The other broken hosts need the same fix, and a new halt would block
         // it.
         let passed = self.participants.get(&refuted.host)?;
-        if passed.view.content != refuted.view.content {
+        if passed.attempt.view.content != refuted.view.content {
             return None;
         }
 
@@ -373,13 +373,13 @@ impl Rollout {
             let Some(Watch::Down {
                 key,
                 was_working: true,
-            }) = &other.watch
+            }) = other.watch()
             else {
                 return None;
             };
             let view = View {
                 index: refuted.view.index,
-                ..other.passed.clone()?
+                ..other.installed.passed.clone()?
             };
             view.has_values_of(&refuted.view).then(|| Halt {
                 revision: refuted.revision,
@@ -414,7 +414,7 @@ impl Rollout {
         let recursive = || self.others(host).filter(|(_, other)| other.hook.recursive);
         // Omitting `recursive` is harmless if another host sets it and still sees the same keys and
         // values.
-        if hook.recursive || recursive().any(|(_, other)| other.view.state == view.state) {
+        if hook.recursive || recursive().any(|(_, other)| other.attempt.view.state == view.state) {
             return None;
         }
         recursive().next().map(|(name, _)| name.as_str())
@@ -434,7 +434,7 @@ impl Rollout {
             let needs_turn = other.request.is_some() && !other.is_idle();
             other.hook.is_new
                 && needs_turn
-                && other.state.failure().is_none()
+                && other.failure().is_none()
                 && !self.has_passed_anywhere(&other.hook)
         };
 
@@ -454,15 +454,14 @@ impl Rollout {
     fn has_passed_anywhere(&self, hook: &HookSettings) -> bool {
         self.participants
             .values()
-            .any(|other| other.passed_file.is_some() && other.passed_file == hook.file)
+            .any(|other| other.installed.file.is_some() && other.installed.file == hook.file)
     }
 
     /// Returns whether any host has yet to apply the hook file that caused `halt`, or a hook file
     /// that may contain the same mistake.
     fn is_file_pending(&self, halt: &Halt) -> bool {
-        let is_pending = |other: &Participant| {
-            other.state.phase() != Phase::Applied && halt.covers_file(&other.hook)
-        };
+        let is_pending =
+            |other: &Participant| other.phase() != Phase::Applied && halt.covers_file(&other.hook);
         halt.hook.file.is_some() && self.participants.values().any(is_pending)
     }
 }

@@ -9,6 +9,7 @@ mod follower;
 mod halt;
 mod halting;
 mod host;
+mod installed;
 mod own;
 mod participant;
 mod rollout;
@@ -26,9 +27,10 @@ pub use self::halt::{Halt, HaltKind};
 pub use self::host::{
     Absence, Health, HostRecord, QueuedReboot, Redundancy, ServiceInstance, Ticket,
 };
+pub use self::installed::{Began, Files, Installed, Watch};
 pub use self::participant::{
-    Availability, Failure, HookSettings, Participant, ParticipantState, Priority, SetAside,
-    Setback, Turn, TurnRequest, Watch,
+    Availability, Failure, HookSettings, LatestAttempt, Participant, ParticipantState, Priority,
+    SetAside, Setback, Turn, TurnRequest,
 };
 pub use self::rollout::{Pause, PausedUndo, RecoveryFailure, Rollout, RolloutState};
 pub use self::table::{RecordName, RecordTable, RecordUpdate};

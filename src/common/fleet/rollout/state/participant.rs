@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::host::{ServiceInstance, Ticket};
+use super::installed::{Began, Files, Installed, Watch};
 use crate::rollout::{
     Group, HostRestart, KeyScope, MinHealthy, Pace, Phase, StepTrust, TurnStage, View,
     matches_service_name,
@@ -28,79 +29,46 @@ use crate::rollout::{
 /// The failing host may keep retrying after that.
 const RETRIES_MAX: u8 = 2;
 
-/// The record of one host's hook in a rollout.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+/// The record of one host's hook in a rollout. `compat` converts it to and from its stored form.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Participant {
     /// The fleet state's revision when the host or an operator last changed this record. A request
     /// based on an earlier revision is rejected as outdated.
     pub revision: u64,
     pub hook: HookSettings,
-    pub state: ParticipantState,
-    /// The version of the keys that `state` refers to.
-    pub view: View,
-    /// The host's pending request for a turn. It is separate from `state`, because a host can be in
-    /// a failed state and waiting for a turn at the same time.
+    pub installed: Installed,
+    pub attempt: LatestAttempt,
+    /// The host's pending request for a turn. It is separate from `attempt`, because a host can be
+    /// in a failed state and waiting for a turn at the same time.
     pub request: Option<TurnRequest>,
     pub priority: Priority,
-    /// The last version of the keys that this host applied successfully.
-    pub passed: Option<View>,
-    /// The digest of the hook file when this host last applied keys successfully.
-    pub passed_file: Option<String>,
     /// The digest of the hook file that this host used in the last successful rollout.
     pub succeeded_file: Option<String>,
-    /// The store index of the keys that the host last reported as applied.
-    pub applied_index: Option<u64>,
-    /// The Unix time, in seconds, at which the host began its latest change.
-    pub began_at: u64,
-    /// The store index of the keys that the host most recently started to apply.
-    pub began_index: u64,
-    /// The value that `began_at` had for the host's last successful change.
-    ///
-    /// It is used if the host gave up its latest turn without replacing any file. The host then
-    /// still runs the previous change, so service failures are compared with this time. A later
-    /// success keeps this time while a failure since then may decide the outcome of that change.
-    pub earlier_began_at: u64,
-    /// The value that `began_index` had for that change. Leaders before 0.7.0 do not update it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub earlier_began_index: Option<u64>,
-    /// Whether a failed change might have overwritten the files of the host's last successful
-    /// change. The flag stays set after a rollback, because a rollback can restore an even older
-    /// version of the files.
-    pub has_lost_passed_files: bool,
-    /// The earliest store index that a rollback can take this host back to. Used to tell whether a
-    /// rollback could also have reverted an earlier change.
-    pub rollback_index: u64,
-    /// The number of times that the host has retried the values in `view` after failing to apply them.
-    pub retries: u8,
-    /// The status of the host's services while they are monitored for failures after the host's
-    /// turn.
-    pub watch: Option<Watch>,
-    /// The keys of this host's services that have gone down since the hook began its current
-    /// change, probably because its command restarted them.
-    pub disrupted: BTreeSet<String>,
-    /// The keys of the services that this host stopped providing because of a promotion. For
-    /// example, a database that becomes the primary no longer serves as a replica.
-    ///
-    /// The rollout does not count these services as failed. The set is cleared each time the host
-    /// applies a change successfully.
-    pub former_roles: BTreeSet<String>,
     /// The number of the last probe that this hook has acknowledged. A probe is a request to reread
     /// the hook file and keys (see `Rollout::probe`).
     pub confirmed: u64,
     /// The version of the keys for which root has overridden the health-based safety checks. This
     /// host may apply that version even if it causes an outage.
     pub overridden: Option<View>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<HostRestart>,
     /// Whether the host reports that the hook's process is not running.
     pub is_stopped: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
+}
+
+/// The change that a host is waiting for, is applying, or has last ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LatestAttempt {
+    pub state: ParticipantState,
+    /// The version of the keys that `state` refers to.
+    pub view: View,
+    /// The start of the host's latest turn, whatever its result.
+    pub began: Began,
+    /// The number of times that the host has retried the values in `view` after failing to apply them.
+    pub retries: u8,
+    /// The keys of this host's services that have gone down since the hook began its current
+    /// change, probably because its command restarted them.
+    pub disrupted: BTreeSet<String>,
     pub setback: Option<Setback>,
-    /// Whether the last turn that has passed was a repair, or followed a crash loop. If the service
-    /// then fails again, its old fault is the likely cause.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub was_repaired: bool,
 }
 
 /// The last attempt of a host with a [`Pace`], if its disk or its `prepare` has ended that attempt
@@ -292,29 +260,6 @@ pub enum Priority {
     Released,
 }
 
-/// The status of a host's services while they are monitored for failures, after the host has
-/// applied a change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Watch {
-    /// The service instances with these keys are monitored for failures until the rollout ends.
-    Observing { keys: Vec<String> },
-    /// The service instance with the key `lost` has failed.
-    Lost {
-        keys: Vec<String>,
-        lost: String,
-        /// Whether the service failed at the same time on hosts that have not applied the change.
-        /// That suggests another cause.
-        is_shared: bool,
-    },
-    /// The host's services were down before its turn, and must come back for the change to count as successful.
-    Returning,
-    /// The service instance at `key` is down, and did not recover in time. `was_working` tells
-    /// whether it was up before the change. The rollout has either halted, or is continuing without
-    /// this host.
-    Down { key: String, was_working: bool },
-}
-
 impl HookSettings {
     /// Returns all keys that the hook watches: `group.key`, followed by `self.keys`.
     pub fn scope(&self, group: &Group) -> KeyScope {
@@ -345,20 +290,6 @@ impl HookSettings {
     }
 }
 
-impl Watch {
-    /// Returns whether a service instance was known to be working just before or just after the
-    /// change. `instance` is its announced key.
-    pub fn was_working(&self, instance: &str) -> bool {
-        match self {
-            Self::Observing { keys } | Self::Lost { keys, .. } => {
-                keys.iter().any(|key| key == instance)
-            }
-            Self::Down { key, was_working } => *was_working && key == instance,
-            Self::Returning => false,
-        }
-    }
-}
-
 impl Turn {
     /// Creates a turn for a host that may already be applying a change, but whose turn is missing
     /// from the rollout's records. This can happen after `host forget` or a restore from backup.
@@ -372,7 +303,7 @@ impl Turn {
 
 impl ParticipantState {
     /// Converts this state to the coarser [`Phase`] that the API uses.
-    pub fn phase(&self) -> Phase {
+    fn phase(&self) -> Phase {
         match self {
             Self::Applied => Phase::Applied,
             Self::Waiting | Self::Unable { .. } => Phase::Waiting,
@@ -385,7 +316,7 @@ impl ParticipantState {
         }
     }
 
-    pub fn turn(&self) -> Option<&Turn> {
+    fn turn(&self) -> Option<&Turn> {
         match self {
             Self::Changing { turn }
             | Self::RollingBack { turn, .. }
@@ -413,7 +344,7 @@ impl ParticipantState {
         }
     }
 
-    pub fn failure(&self) -> Option<&Failure> {
+    fn failure(&self) -> Option<&Failure> {
         match self {
             Self::RollingBack { failure, .. }
             | Self::Broken { failure, .. }
@@ -426,6 +357,33 @@ impl ParticipantState {
 }
 
 impl Participant {
+    /// Returns the active monitoring of the host's services. A change may restart them, so the
+    /// monitoring is suspended until the change ends. It resumes if no file was replaced.
+    pub fn watch(&self) -> Option<&Watch> {
+        if self.has_open_attempt() {
+            return None;
+        }
+        self.installed.watch.as_ref()
+    }
+
+    /// Returns whether the host has begun a change and has reported no result, even if it has lost
+    /// its turn or asks for another.
+    pub fn has_open_attempt(&self) -> bool {
+        matches!(self.attempt.state, ParticipantState::Changing { .. })
+    }
+
+    pub fn phase(&self) -> Phase {
+        self.attempt.state.phase()
+    }
+
+    pub fn turn(&self) -> Option<&Turn> {
+        self.attempt.state.turn()
+    }
+
+    pub fn failure(&self) -> Option<&Failure> {
+        self.attempt.state.failure()
+    }
+
     pub fn is_running(&self) -> bool {
         self.is_changing() && self.has_turn()
     }
@@ -434,22 +392,22 @@ impl Participant {
     ///
     /// Returns false if the hook was interrupted and is now requesting a new turn.
     pub fn is_changing(&self) -> bool {
-        matches!(self.state.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
+        matches!(self.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
     }
 
     pub fn has_turn(&self) -> bool {
-        self.state.turn().is_some()
+        self.turn().is_some()
     }
 
     /// Returns whether the host's turn is only assumed, because the cluster was restored from a backup.
     pub fn is_unconfirmed(&self) -> bool {
-        matches!(self.state, ParticipantState::Unconfirmed { .. })
+        matches!(self.attempt.state, ParticipantState::Unconfirmed { .. })
     }
 
     /// Returns the stage of the host's turn while it applies a change.
     pub fn stage(&self) -> Option<TurnStage> {
-        let turn = self.state.turn()?;
-        (self.state.phase() == Phase::Changing).then_some(turn.stage)
+        let turn = self.turn()?;
+        (self.phase() == Phase::Changing).then_some(turn.stage)
     }
 
     /// Returns whether the host may be running `before-start`, so that no other host may.
@@ -464,31 +422,41 @@ impl Participant {
 
     /// Returns whether a change has failed, and has not been rolled back.
     pub fn is_broken(&self) -> bool {
-        matches!(self.state.phase(), Phase::RollingBack | Phase::Failed)
+        matches!(self.phase(), Phase::RollingBack | Phase::Failed)
     }
 
     /// Returns whether this host has retried the same values so often that the other hosts should
     /// stop waiting for it.
     pub fn keeps_failing(&self) -> bool {
-        self.retries > RETRIES_MAX
+        self.attempt.retries > RETRIES_MAX
     }
 
     pub fn has_failed_with(&self, view: &View) -> bool {
-        self.state.failure().is_some() && self.view.has_values_of(view)
+        self.failure().is_some() && self.attempt.view.has_values_of(view)
     }
 
     pub fn has_passed_with(&self, view: &View) -> bool {
-        self.passed
-            .as_ref()
-            .is_some_and(|passed| passed.has_values_of(view))
+        let passed = self.installed.passed.as_ref();
+        passed.is_some_and(|passed| passed.has_values_of(view))
     }
 
     pub fn set_aside(&self) -> Option<SetAside> {
-        self.state.failure()?.set_aside
+        self.failure()?.set_aside
     }
 
     pub fn wanted(&self) -> Option<&View> {
         self.request.as_ref()?.wanted.as_ref()
+    }
+
+    /// Returns the version of the keys that the host asks for, or else that of its latest attempt.
+    pub fn latest_view(&self) -> &View {
+        self.wanted().unwrap_or(&self.attempt.view)
+    }
+
+    /// Returns whether the hook has succeeded on this host, but the cluster has no record of that,
+    /// as after `host forget`.
+    pub fn has_unknown_success(&self) -> bool {
+        self.installed.passed.is_none() && !self.hook.is_new
     }
 
     /// Returns whether the host asks to apply a change without a turn, because no service runs there.
@@ -498,12 +466,13 @@ impl Participant {
 
     /// Returns whether the hook file has changed since the hook last succeeded.
     pub fn has_edited_file(&self) -> bool {
-        self.passed_file.is_some() && self.passed_file != self.hook.file
+        self.installed.file.is_some() && self.installed.file != self.hook.file
     }
 
     /// Returns whether applying `view` would also activate a local edit of the hook file or a template.
     pub fn is_edit(&self, view: &View) -> bool {
         let renders_other_files = self
+            .installed
             .passed
             .as_ref()
             .is_some_and(|passed| passed.has_values_of(view) && passed.content != view.content);
@@ -528,20 +497,14 @@ impl Participant {
         // A host that has already failed with these values stays in a failed state.
         if !self.has_failed_with(view) {
             self.enter(ParticipantState::Waiting, view);
-        } else if let Some(failure) = self.state.failure().cloned()
+        } else if let Some(failure) = self.failure().cloned()
             && self.is_broken()
             && !self.hook.is_new
         {
             // The host reports nothing unfinished, so assume that it has rolled back and that the
             // message about the rollback was lost.
-            self.state = ParticipantState::RolledBack { failure };
+            self.attempt.state = ParticipantState::RolledBack { failure };
         }
-    }
-
-    /// Returns whether `instance` started failing after the hook's latest change began. Only an
-    /// instance that the hook affects can count.
-    pub fn has_failed_since_change(&self, key: &str, instance: &ServiceInstance) -> bool {
-        self.has_failed_after(self.began_at, key, instance)
     }
 
     /// Returns whether the hook affects `instance`, and the instance started failing after the Unix
@@ -551,23 +514,23 @@ impl Participant {
         // is expected to fail its replica health check.
         self.hook.affects(key, instance)
             && instance.failing_since > Some(time)
-            && !self.former_roles.contains(key)
+            && !self.installed.former_roles.contains(key)
     }
 
     /// Returns whether one of this host's services was found to be down after the host applied the
     /// change. This can be true before the failure has halted the rollout.
     pub fn is_losing_service(&self) -> bool {
-        matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
+        matches!(self.watch(), Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
 
     /// Returns whether a service has just failed after the change, and also on hosts without it.
     pub fn has_shared_loss(&self) -> bool {
-        matches!(self.watch, Some(Watch::Lost { is_shared, .. }) if is_shared)
+        matches!(self.watch(), Some(Watch::Lost { is_shared, .. }) if *is_shared)
     }
 
     /// Returns whether a service has just failed after the change, unlike on hosts without it.
     pub fn has_own_loss(&self) -> bool {
-        matches!(self.watch, Some(Watch::Lost { is_shared, .. }) if !is_shared)
+        matches!(self.watch(), Some(Watch::Lost { is_shared, .. }) if !is_shared)
     }
 
     /// Records that the host cannot start applying `view`, a version of the keys. The host gives up
@@ -586,15 +549,14 @@ impl Participant {
             self.priority = Priority::Normal;
         }
 
-        let follows_setback = self.setback.is_some() && !self.has_turn();
+        let follows_setback = self.attempt.setback.is_some() && !self.has_turn();
         if self.has_failed_with(view) || follows_setback {
-            self.retries = self.retries.saturating_add(1);
+            self.attempt.retries = self.attempt.retries.saturating_add(1);
         }
 
         self.enter(ParticipantState::Changing { turn }, view);
-        self.began_index = view.index;
+        self.attempt.began.index = view.index;
         self.request = None;
-        self.watch = None;
     }
 
     /// Records that the host has successfully applied the keys in `view`, and ends its turn.
@@ -606,15 +568,15 @@ impl Participant {
         self.hook.is_new = false;
 
         let has_keys_of_cluster = view.state != View::NONE;
-        self.passed = has_keys_of_cluster.then(|| view.clone());
-        self.passed_file.clone_from(&self.hook.file);
-        self.applied_index = Some(view.index);
-        self.has_lost_passed_files = false;
+        self.installed.passed = has_keys_of_cluster.then(|| view.clone());
+        self.installed.file.clone_from(&self.hook.file);
+        self.installed.index = Some(view.index);
+        self.installed.files = Files::Intact;
     }
 
     /// Transitions to the failed state that the host has reported.
     pub fn fail(&mut self, view: &View, phase: Phase, failure: Failure) {
-        let turn = self.state.turn().cloned();
+        let turn = self.turn().cloned();
         let blocks_other_hosts = failure.set_aside.is_none() && !self.hook.is_new;
 
         let state = if phase == Phase::Rejected {
@@ -632,7 +594,11 @@ impl Participant {
             }
         };
         self.enter(state, view);
-        self.has_lost_passed_files |= phase != Phase::Rejected;
+
+        if phase != Phase::Rejected {
+            self.installed.files = Files::Unknown;
+            self.installed.watch = None;
+        }
     }
 
     /// Treats the host as holding a turn after a cluster restore, because it could have begun a
@@ -640,18 +606,18 @@ impl Participant {
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.revision = revision;
         self.request = None;
-        self.watch = None;
+        self.installed.watch = None;
 
-        if let Some(turn) = self.state.turn_mut() {
+        if let Some(turn) = self.attempt.state.turn_mut() {
             // Keep the turn that the host had in the backup. Forget which daemon process held the
             // turn, because the daemon could have restarted since then.
             turn.holder = None;
         } else if self.priority != Priority::Released {
             // Assume that the host has taken a turn since the backup. Do not assume this for a
             // `Released` host, because an operator has told the rollout to continue without it.
-            self.state = ParticipantState::Unconfirmed {
+            self.attempt.state = ParticipantState::Unconfirmed {
                 turn: Turn::assumed(revision),
-                in_backup: Box::new(std::mem::take(&mut self.state)),
+                in_backup: Box::new(std::mem::take(&mut self.attempt.state)),
             };
         }
     }
@@ -666,7 +632,7 @@ impl Participant {
         if is_broken && self.is_broken() {
             self.end_turn();
         } else {
-            self.begin(view, self.state.turn().cloned());
+            self.begin(view, self.turn().cloned());
         }
     }
 
@@ -674,13 +640,13 @@ impl Participant {
     pub fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }
-        | ParticipantState::Broken { turn, .. } = &mut self.state
+        | ParticipantState::Broken { turn, .. } = &mut self.attempt.state
         {
             *turn = None;
-        } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
+        } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.attempt.state {
             // The cluster was restored from a backup, so this host was only assumed to hold a turn.
             // End that turn by giving the host the state that it had in the backup.
-            self.state = if **in_backup == ParticipantState::Applied {
+            self.attempt.state = if **in_backup == ParticipantState::Applied {
                 // `Applied` may be stale: the host could have changed its files since the backup.
                 ParticipantState::Waiting
             } else {
@@ -708,10 +674,10 @@ impl Participant {
         let awaits_permission = !self.retries_unasked();
         if let ParticipantState::RollingBack { failure, .. }
         | ParticipantState::Broken { failure, .. }
-        | ParticipantState::RolledBack { failure } = &mut self.state
+        | ParticipantState::RolledBack { failure } = &mut self.attempt.state
         {
             failure.may_retry = failure.set_aside.is_some();
-        } else if let ParticipantState::Rejected { failure } = &mut self.state {
+        } else if let ParticipantState::Rejected { failure } = &mut self.attempt.state {
             failure.may_retry = awaits_permission && failure.set_aside.is_some();
         }
     }
@@ -719,7 +685,7 @@ impl Participant {
     /// Returns whether a host that was set aside may repeat a harmless or necessary attempt without
     /// [`Self::allow_retry`]. A host that was already broken may not, because it tries a change once.
     pub fn retries_unasked(&self) -> bool {
-        !self.has_failed_repair() && self.setback.is_none()
+        !self.has_failed_repair() && self.attempt.setback.is_none()
     }
 
     /// Suspends the turn request of a host that has stopped responding. The host keeps its place in
@@ -737,8 +703,8 @@ impl Participant {
     }
 
     fn enter(&mut self, state: ParticipantState, view: &View) {
-        if state == ParticipantState::Applied || !self.view.has_values_of(view) {
-            self.retries = 0;
+        if state == ParticipantState::Applied || !self.attempt.view.has_values_of(view) {
+            self.attempt.retries = 0;
         }
 
         let is_unfinished = matches!(
@@ -746,11 +712,11 @@ impl Participant {
             Phase::Changing | Phase::RollingBack | Phase::Failed
         );
         if !is_unfinished {
-            self.disrupted.clear();
+            self.attempt.disrupted.clear();
         }
 
-        self.state = state;
-        self.view = view.clone();
+        self.attempt.state = state;
+        self.attempt.view = view.clone();
     }
 
     /// Returns the ID of the restart that the host has yet to report.

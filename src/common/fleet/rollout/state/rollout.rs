@@ -13,7 +13,8 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::halt::Halt;
-use super::participant::{Participant, Watch};
+use super::installed::{Files, Watch};
+use super::participant::Participant;
 use crate::rollout::{Restart, TurnStage, View};
 
 /// The maximum number of entries in each of a rollout's lists `known_good` and `proven_files`.
@@ -116,7 +117,7 @@ impl Rollout {
     /// Returns how many hosts may change concurrently, according to the host with the newest keys.
     pub fn at_once(&self) -> u32 {
         let participants = self.participants.values();
-        let newest = participants.max_by_key(|participant| participant.view.index);
+        let newest = participants.max_by_key(|participant| participant.attempt.view.index);
         let own = newest.and_then(|newest| self.find_own_limit(newest));
         own.unwrap_or_else(|| self.find_shared_limit())
     }
@@ -188,7 +189,7 @@ impl Rollout {
 
         // Check whether the change includes an edit of the hook file or a template. Assume so if
         // there is no last success to compare with, as after `host forget`.
-        let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
+        let is_unknown = participant.has_unknown_success();
         // A host on release 0.2.0 does not identify its hook file, so assume the edits of the others.
         let may_share_edit = participant.hook.file.is_none()
             && self.participants.values().any(Participant::has_edited_file);
@@ -202,7 +203,7 @@ impl Rollout {
     /// key values in `view`.
     pub fn has_started(&self, participant: &Participant, view: &View) -> bool {
         let is_starter = |other: &Participant| {
-            other.stage() == Some(TurnStage::Started) && other.view.has_values_of(view)
+            other.stage() == Some(TurnStage::Started) && other.attempt.view.has_values_of(view)
         };
         self.has_tried(participant, view) || self.participants.values().any(is_starter)
     }
@@ -218,7 +219,7 @@ impl Rollout {
         let mut passed = self
             .participants
             .values()
-            .filter_map(|participant| participant.passed.as_ref());
+            .filter_map(|participant| participant.installed.passed.as_ref());
         (is_edit || participant.hook.pace.is_some()) && !passed.any(|passed| passed.is_like(view))
     }
 
@@ -279,8 +280,8 @@ impl Rollout {
     pub fn finish(&mut self) {
         self.state = RolloutState::Idle;
         self.update_participants(|participant| {
-            if matches!(participant.watch, Some(Watch::Observing { .. })) {
-                participant.watch = None;
+            if matches!(participant.installed.watch, Some(Watch::Observing { .. })) {
+                participant.installed.watch = None;
             }
         });
     }
@@ -334,7 +335,8 @@ impl Rollout {
         let wants_undo = pause.undo.is_some_and(|undo| {
             let has_undone_change = participant.is_broken()
                 || participant
-                    .applied_index
+                    .installed
+                    .index
                     .is_some_and(|index| undo.applied_after < index && index <= undo.since);
             has_undone_change && wanted.index > undo.since
         });
@@ -343,7 +345,7 @@ impl Rollout {
             .find_proven()
             .is_some_and(|good| good.has_values_of(wanted));
         let lacks_wanted = participant.is_broken()
-            || participant.has_lost_passed_files
+            || participant.installed.files == Files::Unknown
             || !participant.has_passed_with(wanted);
         let goes_back = wants_last_good && lacks_wanted && !participant.has_edited_file();
 

@@ -24,12 +24,12 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
         }
 
         let has_new_file =
-            |participant: &Participant| participant.succeeded_file != participant.passed_file;
+            |participant: &Participant| participant.succeeded_file != participant.installed.file;
         if rollout.state == RolloutState::Idle && rollout.participants.values().any(has_new_file) {
             state.rollouts[group].update_participants(|participant| {
                 participant
                     .succeeded_file
-                    .clone_from(&participant.passed_file);
+                    .clone_from(&participant.installed.file);
             });
         }
     }
@@ -54,7 +54,7 @@ fn find_succeeded<'a>(
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
         let was_down = matches!(
-            participant.watch,
+            participant.watch(),
             Some(Watch::Down {
                 was_working: false,
                 ..
@@ -86,7 +86,7 @@ fn find_succeeded<'a>(
         if fault.is_some() || !has_working_files(participant) {
             return None;
         }
-        passed.push(participant.passed.as_ref()?);
+        passed.push(participant.installed.passed.as_ref()?);
     }
 
     // If all hosts have succeeded with the same values, their versions are equivalent, so use the

@@ -9,7 +9,8 @@ use oxetcd_fleet::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME
 use oxetcd_fleet::rollout::order::{HookOrder, OrderWait};
 use oxetcd_fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use oxetcd_fleet::rollout::state::{
-    Availability, ChangeRecord, FleetState, Halt, Health, Participant, ParticipantState, Rollout,
+    Availability, ChangeRecord, Files, FleetState, Halt, Health, Participant, ParticipantState,
+    Rollout,
 };
 use oxetcd_fleet::rollout::{
     Cause, ChangeProgress, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase,
@@ -404,8 +405,8 @@ impl<'a> KnownHook<'a> {
         // host, its service is down, or the change was rolled back.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
-        let was_rolled_back =
-            participant.has_lost_passed_files && participant.rollback_index <= since;
+        let was_rolled_back = participant.installed.files == Files::Unknown
+            && participant.installed.rollback_index <= since;
         // Consider the change successful on this host if there are no such signs, and the rollout
         // has already succeeded on all hosts. If the hook is failing now, a later change is to
         // blame.
@@ -430,9 +431,6 @@ impl<'a> KnownHook<'a> {
                     HookStage::Observing,
                     &format!("/{key} went down after the change"),
                 ),
-                None if self.is_down_between_turns(participant, since) => {
-                    self.because(HookStage::Observing, "its services are down")
-                }
                 None => self.at(HookStage::Applied),
             };
         }
@@ -449,16 +447,6 @@ impl<'a> KnownHook<'a> {
         self.rate_turn(rollout, participant, since)
     }
 
-    /// Returns whether the host has had a turn after `since`, awaits another, and has no working service.
-    ///
-    /// Each grant ends the monitoring of the previous change. If the host then returns or rejects
-    /// that turn, only the health of its instances still shows the fault.
-    fn is_down_between_turns(&self, participant: &Participant, since: u64) -> bool {
-        participant.began_index > since
-            && matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected)
-            && self.fleet.state.availability(self.host, &participant.hook) == Availability::Down
-    }
-
     /// Returns the key of a service instance that failed after the host applied a change. `since`
     /// is the store index just before that change.
     ///
@@ -467,34 +455,18 @@ impl<'a> KnownHook<'a> {
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let participant = self.participant()?;
 
-        // Blame a failure on this change only if the host still has the change's files. The host
-        // has them if it applied the change in its latest turn.
-        let has_passed_turn = participant.applied_index >= Some(participant.began_index);
-        // The files are also intact if the host applied this change, then began another turn, and
-        // went back to waiting or failed a check without overwriting any file.
-        let is_between_turns =
-            matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected);
-        let has_earlier_turn =
-            !participant.has_lost_passed_files && participant.earlier_began_index > Some(since);
-        let has_returned_turn = is_between_turns && has_earlier_turn;
-        let is_last_change =
-            participant.began_index > since && (has_passed_turn || has_returned_turn);
-        if !is_last_change {
+        // Blame a failure on this change only if no later attempt can have replaced its files.
+        if participant.has_open_attempt() || participant.installed.files == Files::Unknown {
             return None;
         }
 
-        // Every grant moves `began_at`, including that for an edit or a restart with the same keys.
-        let changed_at = if has_earlier_turn {
-            participant.earlier_began_at
-        } else {
-            participant.began_at
-        };
+        let began = participant.installed.find_turn_after(since)?;
         self.fleet
             .state
             .instances_of(self.host)
             .find(|(key, instance)| {
                 instance.health == Health::Failed
-                    && participant.has_failed_after(changed_at, key, instance)
+                    && participant.has_failed_after(began.at, key, instance)
             })
             .map(|(key, _)| key.clone())
     }
@@ -502,8 +474,8 @@ impl<'a> KnownHook<'a> {
     /// Returns the progress of a change that this hook has not yet applied successfully. `since` is
     /// the store index before the change.
     fn rate_turn(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
-        let phase = participant.state.phase();
-        let latest = participant.wanted().unwrap_or(&participant.view);
+        let phase = participant.phase();
+        let latest = participant.latest_view();
         let has_seen_change = latest.index > since;
 
         let availability = self.fleet.state.availability(self.host, &participant.hook);
@@ -514,22 +486,23 @@ impl<'a> KnownHook<'a> {
         // the last failure to the change.
         let was_blamed =
             phase.is_undone() && participant.set_aside().is_none() && !participant.hook.is_new;
-        if was_blamed && !is_halted && !rollout.halts().any(|halt| halt.blocks(&participant.view)) {
+        let attempted = &participant.attempt.view;
+        if was_blamed && !is_halted && !rollout.halts().any(|halt| halt.blocks(attempted)) {
             return self.at(HookStage::Waiting);
         }
 
         if participant.keeps_failing()
-            && participant.began_index > since
-            && participant.view.is_like(latest)
+            && participant.attempt.began.index > since
+            && attempted.is_like(latest)
         {
-            let failure = participant.state.failure();
+            let failure = participant.failure();
             return self.because(
                 HookStage::Failed,
                 failure.map_or("it keeps failing", |failure| &failure.reason),
             );
         }
 
-        if let Some(failure) = participant.state.failure() {
+        if let Some(failure) = participant.failure() {
             if phase == Phase::RollingBack {
                 return self.because(HookStage::RollingBack, &failure.reason);
             }
@@ -537,7 +510,7 @@ impl<'a> KnownHook<'a> {
             let was_resumed = was_blamed && phase == Phase::RolledBack;
             let awaits_retry =
                 participant.request.is_some() && !is_halted && (failure.may_retry || was_resumed);
-            if has_seen_change && participant.view.is_like(latest) && !awaits_retry {
+            if has_seen_change && attempted.is_like(latest) && !awaits_retry {
                 return self.because(HookStage::Failed, &failure.reason);
             }
         }
@@ -574,7 +547,7 @@ impl<'a> KnownHook<'a> {
 
         // Ignore a report from before the turn.
         let progress = &self.reported?.progress;
-        if progress.attempt < Some(participant.view.index) {
+        if progress.attempt < Some(participant.attempt.view.index) {
             return None;
         }
         progress.inability.as_deref()
@@ -587,18 +560,18 @@ impl<'a> KnownHook<'a> {
         participant: &'p Participant,
         since: u64,
     ) -> Option<&'p str> {
-        if let ParticipantState::Unable { reason } = &participant.state
-            && participant.view.index > since
+        if let ParticipantState::Unable { reason } = &participant.attempt.state
+            && participant.attempt.view.index > since
         {
             Some(reason)
-        } else if let Some(setback) = &participant.setback
+        } else if let Some(setback) = &participant.attempt.setback
             && participant.keeps_failing()
-            && participant.began_index > since
-            && participant.state.failure().is_none()
+            && participant.attempt.began.index > since
+            && participant.failure().is_none()
         {
             // A further try is no news, so it must not restart the wait for the outcome.
             Some(&setback.reason)
-        } else if participant.view.state == View::NONE {
+        } else if participant.attempt.view.state == View::NONE {
             Some("it is held, because this cluster lacks its keys")
         } else if participant.is_stopped {
             Some("it is not running")
@@ -636,7 +609,7 @@ impl<'a> KnownHook<'a> {
             host: self.host.to_owned(),
             group: self.group.clone(),
             stage,
-            phase: self.participant().map(|known| known.state.phase()),
+            phase: self.participant().map(Participant::phase),
             reason: None,
             changed: None,
         }
@@ -659,10 +632,11 @@ impl<'a> KnownHook<'a> {
 ///   turn can tell its restart from a late failure.
 /// - The cluster was restored from a backup, and the host has not reported since.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
-    let may_have_died = participant.hook.has_before_start() && !participant.disrupted.is_empty();
+    let may_have_died =
+        participant.hook.has_before_start() && !participant.attempt.disrupted.is_empty();
 
-    participant.state.failure().is_none()
-        && !participant.has_lost_passed_files
+    participant.failure().is_none()
+        && participant.installed.files == Files::Intact
         && !began_turn_unhealthy(participant)
         && !may_have_died
         && !participant.is_unconfirmed()
@@ -670,7 +644,6 @@ pub(super) fn has_working_files(participant: &Participant) -> bool {
 
 fn began_turn_unhealthy(participant: &Participant) -> bool {
     participant
-        .state
         .turn()
         .is_some_and(|turn| turn.availability != Availability::Up)
 }

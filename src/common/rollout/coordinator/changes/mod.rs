@@ -121,7 +121,7 @@ fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
             }
 
             let participant = before.participant(&result.host, &result.group);
-            let phase = participant.map(|participant| participant.state.phase());
+            let phase = participant.map(|participant| participant.phase());
             if phase != result.phase {
                 state.changes[id].exceptions[position].phase = phase;
             }

@@ -177,7 +177,7 @@ impl ProgressRequest<'_> {
             let participant = self.fleet.state.participant(&result.host, &result.group);
             result.group.to_site().is_some()
                 && result.stage == HookStage::Observing
-                && participant.is_some_and(|participant| participant.watch.is_none())
+                && participant.is_some_and(|participant| participant.watch().is_none())
         };
 
         let mut last_changes = BTreeMap::new();

@@ -58,23 +58,24 @@ pub(super) fn merge<'a>(
         (recorded, reported) => recorded.or(reported),
     };
 
-    let is_changing = matches!(participant.state, ParticipantState::Changing { .. });
+    let is_changing = participant.has_open_attempt();
     HostResult {
         // Take a success only from the steps, because its step starts the observation of the
         // host's services.
-        applied: participant.applied_index.unwrap_or(0),
-        attempt: is_changing.then_some(participant.view.index),
+        applied: participant.installed.index.unwrap_or(0),
+        attempt: is_changing.then_some(participant.attempt.view.index),
         failure,
         inability: reported.inability,
     }
 }
 
 fn find_recorded_failure(participant: &Participant) -> Option<HookFailure> {
+    let attempt = &participant.attempt;
     Some(HookFailure {
-        first_index: participant.view.index,
-        index: participant.view.index,
-        reason: participant.state.failure()?.reason.clone(),
-        is_rolling_back: matches!(participant.state, ParticipantState::RollingBack { .. }),
+        first_index: attempt.view.index,
+        index: attempt.view.index,
+        reason: participant.failure()?.reason.clone(),
+        is_rolling_back: matches!(attempt.state, ParticipantState::RollingBack { .. }),
         seen: Some(participant.revision),
     })
 }
@@ -88,13 +89,13 @@ fn keep_since_success(
     if !Rule::NewerResult.applies() {
         return Some(failure);
     }
-    let applied = participant.applied_index.unwrap_or(0);
+    let applied = participant.installed.index.unwrap_or(0);
 
     // A number from before a restore lies outside this range.
     let follows_last_step = failure
         .seen
         .map(|seen| (participant.revision..=revision).contains(&seen));
-    let is_newer = match (follows_last_step, &participant.state) {
+    let is_newer = match (follows_last_step, &participant.attempt.state) {
         (Some(false), ParticipantState::Applied) => false,
         // Keys that have passed can fail later, for example after an edit of the hook file.
         (Some(true), _) | (_, ParticipantState::Unable { .. }) => failure.index >= applied,

@@ -131,17 +131,17 @@ impl<'a> Survey<'a> {
             [HookStage::Silent, HookStage::Drained, HookStage::Unable].contains(&stage)
         });
         let participant = hook.participant();
-        let has_begun = participant
-            .is_some_and(|participant| participant.has_turn() || participant.began_index > since);
+        let has_begun = participant.is_some_and(|participant| {
+            participant.has_turn() || participant.attempt.began.index > since
+        });
         if is_away || has_begun {
             return false;
         }
 
         let failure = hook.result().failure;
         let has_refused = failure.is_some_and(|failure| failure.index > since);
-        let has_sent_step = participant.is_some_and(|participant| {
-            participant.wanted().unwrap_or(&participant.view).index > since
-        });
+        let has_sent_step =
+            participant.is_some_and(|participant| participant.latest_view().index > since);
         let is_waiting = hook.wait().is_some_and(|wait| wait.index > since);
         has_refused || !has_sent_step && !is_waiting
     }

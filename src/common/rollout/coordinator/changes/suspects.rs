@@ -76,7 +76,7 @@ impl<'a> Incident<'a> {
             let applied = rollout
                 .participants
                 .values()
-                .filter_map(|participant| participant.passed.as_ref());
+                .filter_map(|participant| participant.installed.passed.as_ref());
             applied
                 .filter(|view| !view.has_values_of(&halt.view))
                 .map(|view| view.index)
@@ -152,7 +152,7 @@ impl<'a> Incident<'a> {
     pub(super) fn of_first_run(hook: KnownHook<'a>, change: &ChangeRecord) -> Option<Self> {
         let site = hook.group.to_site()?;
         let participant = hook.participant()?;
-        let failure = participant.state.failure()?;
+        let failure = participant.failure()?;
         if !participant.hook.is_new || hook.is_leaving() || !hook.is_loaded_for(change) {
             return None;
         }
@@ -161,7 +161,7 @@ impl<'a> Incident<'a> {
         scope.keys.push(site_layout::assignments_key(site));
         Some(Self {
             hook,
-            index: participant.view.index,
+            index: participant.attempt.view.index,
             baseline: change.since,
             reason: failure.reason.clone(),
             is_trusted: participant.hook.trust.is_trusted(),
@@ -294,10 +294,10 @@ fn find_last_failed_index(hook: &KnownHook<'_>, halt: &Halt) -> u64 {
     let mut index = halt.view.index;
 
     let is_active = halt.fixed_at.is_none();
-    let is_retrying = participant.keeps_failing() && participant.view.is_like(&halt.view);
+    let is_retrying = participant.keeps_failing() && participant.attempt.view.is_like(&halt.view);
     let has_failed = participant.has_failed_with(&halt.view) || is_retrying;
     if has_failed && (is_active || hook.hook_key().is_some()) {
-        index = index.max(participant.view.index);
+        index = index.max(participant.attempt.view.index);
     }
 
     if let Some(wanted) = participant.wanted()

@@ -56,7 +56,8 @@ fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
     if let Some((rollout, participant)) = hook.registered {
         // A success with later keys counts even if the host has gone on to the next change.
         let has_later_success = result.applied > failed_index && Rule::NewerResult.applies();
-        let has_passed = has_later_success || participant.state == ParticipantState::Applied;
+        let has_passed =
+            has_later_success || participant.attempt.state == ParticipantState::Applied;
         return has_passed && rollout.succeeded_index() >= failed_index;
     }
 
@@ -111,11 +112,11 @@ fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> TrialState {
     let Some((_, participant)) = hook.registered else {
         return TrialState::Untried;
     };
-    let phase = participant.state.phase();
+    let phase = participant.phase();
 
     if phase == Phase::Applied {
         TrialState::Passed
-    } else if phase == Phase::Changing && change.has_values_at(participant.view.index) {
+    } else if phase == Phase::Changing && change.has_values_at(participant.attempt.view.index) {
         TrialState::Running {
             host: hook.host.to_owned(),
         }
@@ -128,7 +129,7 @@ fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> TrialState {
 fn has_lost_service(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
     hook.registered.is_some_and(|(_, participant)| {
         let has_stayed_down =
-            matches!(participant.watch, Some(Watch::Down { was_working, .. }) if was_working);
+            matches!(participant.watch(), Some(Watch::Down { was_working, .. }) if *was_working);
         let has_lost = participant.has_own_loss() || has_stayed_down;
         has_lost && change.has_values_at(hook.applied_index())
     })

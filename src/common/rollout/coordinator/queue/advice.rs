@@ -134,7 +134,7 @@ impl Queue<'_> {
             participant.keeps_failing()
                 && participant
                     .wanted()
-                    .is_none_or(|wanted| wanted.is_like(&participant.view))
+                    .is_none_or(|wanted| wanted.is_like(&participant.attempt.view))
         })
     }
 
@@ -261,7 +261,7 @@ impl Queue<'_> {
         let is_returning = self
             .state
             .hooks_of(host)
-            .any(|(_, participant)| participant.watch == Some(Watch::Returning));
+            .any(|(_, participant)| participant.watch() == Some(&Watch::Returning));
         is_next || is_returning
     }
 }

@@ -1,8 +1,8 @@
 //! The ongoing service disruptions (turns, failures, drains and reboots), and the queued requests for new disruptions.
 
 use oxetcd_fleet::rollout::state::{
-    Availability, FleetState, Health, HostRecord, Participant, Priority, Rollout, ServiceInstance,
-    SetAside, Ticket, TurnRequest,
+    Availability, Files, FleetState, Health, HostRecord, Participant, Priority, Rollout,
+    ServiceInstance, SetAside, Ticket, TurnRequest,
 };
 use oxetcd_fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase, View};
 
@@ -95,7 +95,7 @@ impl<'a> Hook<'a> {
 
     /// Returns whether `view` takes the host back to values that the fleet has run before.
     pub(super) fn is_reverting_to(&self, view: &View) -> bool {
-        let passed = self.participant.passed.as_ref();
+        let passed = self.participant.installed.passed.as_ref();
         self.rollout.is_known_good(view) && passed.is_some_and(|passed| !passed.has_values_of(view))
     }
 
@@ -175,10 +175,10 @@ impl<'a> Disruption<'a> {
         let participant = hook.participant;
 
         // A host that cannot roll back marks this request as a retry, which no halt forbids.
-        let wants_to_resume = participant.state.phase() == Phase::Changing
+        let wants_to_resume = participant.phase() == Phase::Changing
             && participant
                 .wanted()
-                .is_some_and(|wanted| wanted.has_values_of(&participant.view));
+                .is_some_and(|wanted| wanted.has_values_of(&participant.attempt.view));
         if !wants_to_resume {
             return false;
         }
@@ -335,11 +335,11 @@ pub(in crate::coordinator) fn is_repair(
         let mut instances = state.affected_instances(host, &participant.hook);
         instances.any(|(_, instance)| instance.failing_since > Some(time))
     };
-    let is_up = |(name, other): (&String, &Participant)| match other.state.turn() {
+    let is_up = |(name, other): (&String, &Participant)| match other.turn() {
         // The health before a turn says nothing about a later failure, which the turn may have caused.
         Some(turn) => {
             let was_up = turn.availability == Availability::Up && !turn.working.is_empty();
-            was_up && !has_failed_after(other.began_at)
+            was_up && !has_failed_after(other.attempt.began.at)
         }
         None => state
             .affected_instances(name, &other.hook)
@@ -357,7 +357,7 @@ fn serves_nothing(state: &FleetState, host: &str, participant: &Participant) -> 
     // After a failed try, the instance stays withheld, or has never been announced. The victim of a
     // first run is left out, because it must be the canary of the next change.
     let has_never_worked = participant.hook.is_new
-        && participant.has_lost_passed_files
+        && participant.installed.files == Files::Unknown
         && participant.priority != Priority::Canary;
     if has_never_worked || participant.is_broken() && participant.has_failed_repair() {
         return !healths.any(Health::is_announced);
@@ -372,7 +372,7 @@ pub(super) fn is_faulty(
     host: &str,
     participant: &Participant,
 ) -> bool {
-    participant.setback.is_some() || is_repair(state, rollout, host, participant)
+    participant.attempt.setback.is_some() || is_repair(state, rollout, host, participant)
 }
 
 /// Returns whether `host` should take its turn before healthy hosts. Unless it [`is_faulty`], it
@@ -408,7 +408,7 @@ fn find_hook_disruption<'a>(
 
     let kind = if participant.is_running() {
         DisruptionKind::RunningTurn
-    } else if participant.state.phase() == Phase::Failed {
+    } else if participant.phase() == Phase::Failed {
         DisruptionKind::Broken
     } else {
         DisruptionKind::PausedTurn
@@ -418,10 +418,9 @@ fn find_hook_disruption<'a>(
         kind,
         hook: Some(hook),
         was_down: participant
-            .state
             .turn()
             .is_some_and(|turn| turn.availability == Availability::Down),
-        is_repair: participant.state.turn().is_some_and(|turn| turn.is_repair),
+        is_repair: participant.turn().is_some_and(|turn| turn.is_repair),
         is_trusted: participant.hook.trust.is_trusted(),
     })
 }
@@ -452,11 +451,11 @@ fn find_hook_waiter<'a>(
     let wanted = request.wanted.as_ref()?;
 
     let is_repair = is_repair(state, hook.rollout, host, participant);
-    let is_retry = participant.set_aside().is_some() && participant.view.is_like(wanted);
+    let is_retry = participant.set_aside().is_some() && participant.attempt.view.is_like(wanted);
     let rank = match participant.priority {
         Priority::Released => Rank::Last,
         _ if is_retry => Rank::Last,
-        _ if is_repair || participant.setback.is_some() => Rank::Faulty,
+        _ if is_repair || participant.attempt.setback.is_some() => Rank::Faulty,
         _ if needs_repair(state, host, participant) => Rank::Down,
         Priority::CatchingUp | Priority::Canary => Rank::First,
         Priority::Normal | Priority::Skipped => Rank::Normal,

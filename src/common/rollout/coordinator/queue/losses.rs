@@ -75,7 +75,7 @@ impl<'a> Safety<'a> {
         // This host's services are up, so the change is not urgent. Delay the turn if the same
         // change has broken another host.
         rollout.others(planned.host).find_map(|(host, updated)| {
-            let passed = updated.passed.as_ref()?;
+            let passed = updated.installed.passed.as_ref()?;
             // Check whether `host` has applied the same change. If the change alters key values,
             // compare only those, because rendered files can differ between hosts. Otherwise, also
             // compare the files and hook settings (`is_like`).

@@ -162,7 +162,9 @@ impl<'a> Queue<'a> {
                 Some(Some(blocker)) => QueuePlace::behind(&blocker.to_obstacle(host)),
             },
             skips_hold: hook.is_some_and(|(rollout, participant)| {
-                rollout.proven_files.contains(&participant.view.content)
+                rollout
+                    .proven_files
+                    .contains(&participant.attempt.view.content)
             }),
             last_good: None,
             proven: None,
@@ -197,7 +199,7 @@ impl<'a> Queue<'a> {
 
     /// Returns whether a site's service is applying an undo, and last passed with the undone values.
     fn is_undoing(&self, hook: Hook<'_>) -> bool {
-        let view = &hook.participant.view;
+        let view = &hook.participant.attempt.view;
         if hook.group.to_site().is_none() || !hook.is_reverting_to(view) {
             return false;
         }
@@ -226,7 +228,7 @@ impl<'a> Queue<'a> {
         let settings = &participant.hook;
 
         // The host asks again after its withdrawal, and so learns of a peer that has died meanwhile.
-        let is_overridden = participant.is_overridden(&participant.view);
+        let is_overridden = participant.is_overridden(&participant.attempt.view);
         let replaceable = self
             .state
             .affected_instances(host, &participant.hook)
@@ -244,17 +246,17 @@ impl<'a> Queue<'a> {
         let replaceable = Vec::from_iter(replaceable);
 
         let has_pace = settings.pace.is_some();
-        let is_tried = rollout.has_tried(participant, &participant.view);
+        let is_tried = rollout.has_tried(participant, &participant.attempt.view);
         // The first of several hosts with the same files is their canary, because they rely on its hold.
         let leads_others = rollout.participants.iter().any(|(name, other)| {
             let wanted = other.wanted();
-            name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.view))
+            name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.attempt.view))
         });
         Some(TurnTerms {
             forbids_rollback: self.is_undoing(turn.hook?)
                 && replaceable.iter().any(|key| self.has_balancer(key)),
             replaceable,
-            is_degraded: match participant.state.turn()?.availability {
+            is_degraded: match participant.turn()?.availability {
                 Availability::Up => false,
                 Availability::Degraded => true,
                 Availability::Down => settings.services.is_none() || turn.is_repair,
@@ -376,11 +378,11 @@ impl<'a> Queue<'a> {
             && !rollout.is_known_good(wanted)
             && !rollout.has_started(participant, wanted);
         let goes_first = |host: &str, other: &Participant| {
-            let latest = other.wanted().unwrap_or(&other.view);
+            let latest = other.latest_view();
             let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
             let will_ask_to_restart = other.owed_restart().is_some()
                 && other.request.is_none()
-                && other.state.failure().is_none();
+                && other.failure().is_none();
             match other.priority {
                 Priority::Skipped | Priority::Released => false,
                 _ if waiter.rank == Rank::Faulty => {

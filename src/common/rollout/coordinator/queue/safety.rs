@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use oxetcd_fleet::rollout::instances::ServicePattern;
 use oxetcd_fleet::rollout::state::{
-    FleetState, FollowerName, FollowerRecord, Health, Participant, Redundancy, Rollout,
+    Files, FleetState, FollowerName, FollowerRecord, Health, Participant, Redundancy, Rollout,
     ServiceInstance, Watch,
 };
 use oxetcd_fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
@@ -84,15 +84,15 @@ impl<'a> Safety<'a> {
 
         // Block a retry of a change that failed on this host, if the rollout has continued without
         // the host.
-        let failure = participant.state.failure()?;
+        let failure = participant.failure()?;
         let request = participant.request.as_ref()?;
         let wanted = request.wanted.as_ref()?;
 
         // Most hosts need no permission if they have nothing to roll back to (`is_retry`), or if the
         // failed attempt replaced no files (`Rejected`), and so did no harm.
-        let is_exempt = request.is_retry || participant.state.phase() == Phase::Rejected;
+        let is_exempt = request.is_retry || participant.phase() == Phase::Rejected;
         let may_retry = failure.may_retry || is_exempt && participant.retries_unasked();
-        if may_retry || !participant.view.is_like(wanted) {
+        if may_retry || !participant.attempt.view.is_like(wanted) {
             return None;
         }
         failure.set_aside.map(Blocker::SetAside)
@@ -176,7 +176,7 @@ impl<'a> Safety<'a> {
         let is_paused_by_loss = other.is_return()
             && list_waiting()
                 .filter_map(|(group, _)| self.state.participant(planned.host, group))
-                .any(|updated| matches!(updated.watch, Some(Watch::Lost { .. })));
+                .any(|updated| matches!(updated.watch(), Some(Watch::Lost { .. })));
 
         // If a host's change has failed and is not rolled back, count its instance as failed even
         // while it is announced. That instance cannot reliably take over traffic.
@@ -431,7 +431,7 @@ impl<'a> Safety<'a> {
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
             .flat_map(|host| self.state.hooks_of(host))
             .any(|(_, participant)| {
-                participant.hook.is_new && participant.state.phase() == Phase::Changing
+                participant.hook.is_new && participant.phase() == Phase::Changing
             })
     }
 
@@ -443,7 +443,7 @@ impl<'a> Safety<'a> {
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);
-            let is_changing = (participant.state.phase() == Phase::Changing || will_retry)
+            let is_changing = (participant.phase() == Phase::Changing || will_retry)
                 && participant.request.is_none();
             is_changing
                 && participant.hook.is_new
@@ -475,8 +475,8 @@ impl<'a> Safety<'a> {
         // - The hook of `planned` already holds a turn, and the hook of `disruption` has not
         //   failed. If both had failed, the order in which that turn was granted still holds.
         let goes_first = planned.hook.is_some_and(|Hook { participant, .. }| {
-            let keeps_lead =
-                disruption.kind != DisruptionKind::Broken || participant.has_lost_passed_files;
+            let keeps_lead = disruption.kind != DisruptionKind::Broken
+                || participant.installed.files == Files::Unknown;
             participant.is_broken() || participant.has_turn() && keeps_lead
         });
         // Count `peer` as available if its host is waiting for `planned` to finish. Otherwise the
@@ -487,7 +487,7 @@ impl<'a> Safety<'a> {
 
         let has_disrupted_peer = disruption
             .hook
-            .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
+            .is_some_and(|hook| hook.participant.attempt.disrupted.contains(peer.key));
         // Look for evidence that `disruption.hook` really controls the service instance `peer`.
         // `affects` is not enough: it assumes that a hook without a `services` setting affects
         // every service on its host.

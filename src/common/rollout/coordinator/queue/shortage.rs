@@ -139,7 +139,9 @@ impl<'a> Safety<'a> {
         let mut lacking = Vec::new();
         for &host in &minimum.lacking {
             let is_being_set_up = self.state.hooks_of(host).any(|(_, participant)| {
-                participant.hook.is_new && participant.is_changing() && participant.retries == 0
+                participant.hook.is_new
+                    && participant.is_changing()
+                    && participant.attempt.retries == 0
             });
             let health = if self.state.is_silent(host) {
                 Health::Silent

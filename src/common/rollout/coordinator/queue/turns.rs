@@ -95,7 +95,7 @@ fn find_canary<'a>(
     }
 
     let is_untried = !rollout.has_tried(participant, wanted);
-    let has_same_files = |other: &Participant| other.view.is_like(wanted);
+    let has_same_files = |other: &Participant| other.attempt.view.is_like(wanted);
     let canary = holders.iter().find(|other| {
         if other.runs_beside(planned) {
             return is_untried && can_damage && is_starting(other);

@@ -139,7 +139,7 @@ impl<'a> Sequence<'a> {
             .iter()
             .flat_map(|rollout| rollout.participants.values());
         let has_failed_first = participants.any(|participant| {
-            participant.began_index > undo.since && participant.state.phase() == Phase::RolledBack
+            participant.attempt.began.index > undo.since && participant.phase() == Phase::RolledBack
         });
 
         has_undone_change && !is_stuck && !has_failed_first

@@ -3,6 +3,8 @@
 //! Before 0.7.0, steps and state files have a failure only as text. Before 0.6.0, so do reports. Before 0.8.0,
 //! only the output has the result of a health check.
 
+mod participant;
+
 use crate::report::{REFUSAL, split_journals};
 use crate::rollout::{
     Baseline, CauseKind, EarlierHealth, FailureCause, HealthResult, HookFacts, TurnStep,

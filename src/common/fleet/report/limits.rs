@@ -42,6 +42,10 @@ impl Items {
         let items = self.lists_mut().into_iter().flatten();
         let size: usize = items.map(|item| measure(item)).sum();
 
+        // Drop the lists of names as a whole, because a shortened list would rule out existing hooks.
+        if size + to_json(&self.hook_names).len() > bytes_max {
+            self.hook_names.clear();
+        }
         if size > bytes_max {
             self.drop_extras(size - bytes_max);
             self.drop_items(bytes_max);

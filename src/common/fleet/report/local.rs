@@ -39,8 +39,12 @@ impl Statuses {
         let has_name = |list: &[Item], old: &Item| list.iter().any(|item| item.name == old.name);
         self.0.remove(&push.source);
         self.0.retain(|_, (expiry, old)| {
-            // Drop the statuses that another process pushed for the same hooks.
-            old.hooks.retain(|old| !has_name(&new.hooks, old));
+            // Drop the statuses that another process pushed for the same hooks, or for removed ones.
+            old.hooks
+                .retain(|old| !has_name(&new.hooks, old) && !new.rules_out(old));
+            old.hook_names
+                .retain(|directory, _| !new.hook_names.contains_key(directory));
+
             // Keep another process's status for the same service until that status expires, because
             // two announcers of one key can run at the same time.
             if *expiry <= now {
@@ -107,6 +111,7 @@ impl Statuses {
                 items.backups.iter_mut().for_each(Item::doubt);
             }
 
+            merged.hook_names.append(&mut items.hook_names);
             merged.omitted = merged.omitted.saturating_add(items.omitted);
             for (list, more) in merged.lists_mut().into_iter().zip(items.lists_mut()) {
                 list.append(more);

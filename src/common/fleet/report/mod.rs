@@ -23,6 +23,7 @@ pub mod view;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use jiff::Timestamp;
@@ -162,6 +163,9 @@ pub struct Item {
     /// hook in a local file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
+    /// The hook's directory, which selects its list in [`Items::hook_names`]. Hosts before 0.8.0 omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<String>,
     /// The status of loading hook definitions from keys. Set only on the special item named
     /// `hooks-from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -236,6 +240,10 @@ pub struct Items {
     pub backups: Vec<Item>,
     /// The number of items that were dropped to keep the report within its size limit.
     pub omitted: usize,
+    /// The names of all hooks of a directory, once its hook service has read their definitions. A
+    /// host may run hooks from several directories, and each list says nothing about the others.
+    #[serde(rename = "hookNames", skip_serializing_if = "BTreeMap::is_empty")]
+    pub hook_names: BTreeMap<String, Vec<String>>,
 }
 
 /// A status update from a local process to its daemon. It replaces all items that the process pushed earlier.
@@ -410,6 +418,7 @@ impl Item {
     fn bound(&mut self, detail_bytes_max: usize) {
         clean_all([&mut self.name, &mut self.state], NAME_BYTES_MAX);
         clean_all(&mut self.key, NAME_BYTES_MAX);
+        clean_all(&mut self.directory, NAME_BYTES_MAX);
         clean(&mut self.detail, detail_bytes_max);
 
         clean_all(&mut self.source, hook_source::KEY_BYTES_MAX);
@@ -459,7 +468,17 @@ impl Items {
             locks: self.locks.clone(),
             backups: self.backups.clone(),
             omitted: self.omitted,
+            hook_names: BTreeMap::new(),
         }
+    }
+
+    /// Returns whether `hook` no longer exists, because the complete list of its directory omits it.
+    fn rules_out(&self, hook: &Item) -> bool {
+        let Some(directory) = &hook.directory else {
+            return false;
+        };
+        let names = self.hook_names.get(directory);
+        names.is_some_and(|names| !names.contains(&hook.name))
     }
 
     fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {
@@ -479,6 +498,7 @@ impl Items {
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();
+        earlier.hooks.retain(|old| !self.rules_out(old));
 
         // A host has one source of hooks, although the key of that item varies.
         let replaces = |new: &Item, old: &Item| {

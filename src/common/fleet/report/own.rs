@@ -222,6 +222,7 @@ impl Reporter {
 pub fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
     items.omitted = 0;
+    items.hook_names.clear();
     items.remove_failures();
 
     let known = items.lists_mut().into_iter().flatten();

@@ -278,6 +278,103 @@ fn only_a_retired_service_ends_without_a_warning() {
     );
 }
 
+/// Returns the statuses of hooks in `directory`. If `is_complete`, that directory has no others.
+fn hooks_in(directory: &str, names: &[&str], is_complete: bool) -> Items {
+    let mut items = Items::default();
+    for name in names {
+        items.hooks.push(Item {
+            directory: Some(directory.to_owned()),
+            ..Item::new(*name, UP_TO_DATE, Level::Ok)
+        });
+    }
+
+    if is_complete {
+        let names = names.iter().map(ToString::to_string).collect();
+        items.hook_names.insert(directory.to_owned(), names);
+    }
+    items
+}
+
+fn list_hook_names(items: &Items) -> Vec<&str> {
+    items.hooks.iter().map(|hook| hook.name.as_str()).collect()
+}
+
+#[test]
+fn a_complete_list_drops_the_removed_hooks_of_its_own_directory() {
+    let (mut statuses, now) = (Statuses::default(), Instant::now());
+    let mut push = |source: &str, ttl: u16, items: Items| {
+        let push = Push {
+            source: source.to_owned(),
+            ttl,
+            retired: Vec::new(),
+            items,
+        };
+        statuses.push(
+            serde_json::from_slice(&to_json(&push)).expect("a push"),
+            now,
+        );
+        statuses.collect(now)
+    };
+    push("ended", 0, hooks_in("/etc", &["gone", "kept"], true));
+    push("files", 120, hooks_in("/etc", &["stopped"], false));
+    push("other", 0, hooks_in("/srv", &["other"], true));
+    push("older", 0, hooks(UP_TO_DATE, Level::Ok));
+
+    let starting = push("current", 10, hooks_in("/etc", &["kept"], false));
+    assert_eq!(
+        list_hook_names(&starting),
+        ["app", "gone", "kept", "other", "stopped"]
+    );
+
+    let started = push("current", 10, hooks_in("/etc", &["kept"], true));
+    assert_eq!(list_hook_names(&started), ["app", "kept", "other"]);
+    assert_eq!(started.hook_names["/etc"], ["kept"]);
+}
+
+#[test]
+fn a_restarted_host_inherits_no_hook_that_its_complete_list_omits() {
+    let mut before = hooks_in("/etc", &["gone"], true);
+    before
+        .hooks
+        .extend(hooks_in("/srv", &["other"], false).hooks);
+
+    for (is_complete, expected) in [(false, &["gone", "other"][..]), (true, &["other"])] {
+        let pushed = hooks_in("/etc", &[], is_complete);
+
+        // A worker's earlier statuses are on the members.
+        let (mut table, now) = (Table::default(), Instant::now());
+        store(&mut table, report("w1", before.clone()), now);
+        let restarted = Report {
+            started: 200,
+            is_starting: true,
+            ..report("w1", pushed.clone())
+        };
+        store(&mut table, restarted, now);
+        assert_eq!(
+            list_hook_names(&table.list_heard(now)[0].report.items),
+            expected
+        );
+
+        // A member has saved its own.
+        let reporter = Reporter::new(report("n1", Items::default()), || None);
+        reporter.restore(&summarize(before.clone()));
+        reporter.push(Push {
+            source: "hooks".to_owned(),
+            ttl: 600,
+            retired: Vec::new(),
+            items: pushed,
+        });
+        assert_eq!(list_hook_names(&reporter.report().items), expected);
+    }
+}
+
+#[test]
+fn a_list_of_names_that_does_not_fit_is_dropped_before_any_status() {
+    let mut items = hooks_in("/etc", &["app", "web"], true);
+    items.shrink_to(to_json(&items.hooks).len());
+    assert_eq!(items, hooks_in("/etc", &["app", "web"], false));
+}
+
 #[test]
 fn a_restarted_host_has_one_source_of_hooks() {
     let to_items = |key: &str| Items {

@@ -315,6 +315,10 @@ impl Host {
         self.items = report.items.clone();
         self.items.hooks.retain(|hook| !hook.is_removed_hook());
         self.items.remove_failures();
+        self.items.hook_names.clear();
+        for hook in &mut self.items.hooks {
+            hook.directory = None;
+        }
         self.excuse_changing_services();
 
         if self.state != Presence::Reporting {

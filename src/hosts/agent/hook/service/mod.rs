@@ -333,7 +333,7 @@ impl Service {
     /// Updates the status of each running hook that is defined in a key.
     ///
     /// Also updates the status entry named `hooks-from`, which shows whether hook definitions can
-    /// be loaded from keys.
+    /// be loaded from keys. Once they are loaded, the statuses cover all hooks.
     fn report_key_hooks(&mut self) {
         if self.set.names.is_some() {
             return;
@@ -350,6 +350,11 @@ impl Service {
         }
         self.key_hooks
             .report(&self.notify, is_settled, &self.removals.remains);
+
+        let knows_definitions = self.key_hooks.list_unusable(|_| false).is_some();
+        if knows_definitions {
+            self.notify.mark_complete(&self.set.directory);
+        }
     }
 
     /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing

@@ -28,7 +28,8 @@ pub(super) fn declare_paths(hooks: &LoadedHooks) {
 }
 
 /// Reports the hooks whose files were removed while `etcd-hooks.service` was not running, so that
-/// rollouts stop waiting for them.
+/// rollouts stop waiting for them. A process for named hooks sends no complete list, and releases
+/// before 0.8.0 ignore that list.
 pub(super) async fn report_removed(earlier: &Statuses, client: &Arc<Client>) {
     let mut hooks = earlier.clone();
     hooks.retain(|name, hook| hook.is_removed(name));
@@ -113,14 +114,7 @@ impl Service {
             let is_of_keys = name == SOURCE_NAME || self.key_hooks.find_label(name).is_some();
             status.directory == directory && !is_of_keys && status.is_removed(name)
         });
-
-        for (name, status) in earlier {
-            // The members recognize the hook's last status by its name and its key.
-            if !self.notify.holds(&name, |_| true) {
-                self.notify.update(&name, |new| new.key = status.key);
-            }
-            self.ended.push(name);
-        }
+        self.ended.extend(earlier.map(|(name, _)| name));
     }
 
     fn begin_removals(&mut self) {

@@ -9,7 +9,6 @@
 //! - `doubts`, `source`, `units` and `unstarted` have the other parts of a status.
 
 mod doubts;
-mod early_removals;
 pub(crate) mod hold;
 pub(crate) mod notify;
 mod report;

@@ -1,7 +1,7 @@
 //! Reports the status of this process's hooks to the log, to the status files and to the local daemon. Also
 //! reports it to systemd, if the process runs in a unit with `Type=notify`.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,11 @@ use sd_notify::NotifyState;
 use oxetcd_base::util::tick::aligned_interval;
 use oxetcd_client::report::Publisher;
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
-use oxetcd_fleet::report::{Item, REMOVED_HOOKS_MAX, RemovedHook};
+use oxetcd_fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::schema::turn::ShowOutput;
 use oxetcd_system::host::atomic_file;
 
-use super::early_removals::EarlyRemovals;
 use super::tail::OutputTail;
 use crate::hook::status::{self, Condition, EXTENSION, HookStatus, Statuses};
 
@@ -43,7 +42,8 @@ pub(crate) struct Notify {
     tails: RefCell<BTreeMap<String, (OutputTail, ShowOutput)>>,
     /// The hooks whose status files are out of date.
     changed: RefCell<BTreeSet<String>>,
-    early_removals: RefCell<EarlyRemovals>,
+    /// The hook directory, from the time at which each of its hooks has a status.
+    complete_directory: OnceCell<PathBuf>,
     /// The hooks whose commands have ended since the last call of [`Self::take_ended_commands`].
     ended_commands: RefCell<BTreeSet<String>>,
     command_end: tokio::sync::Notify,
@@ -75,7 +75,7 @@ impl Notify {
             hooks: RefCell::default(),
             tails: RefCell::default(),
             changed: RefCell::default(),
-            early_removals: RefCell::new(EarlyRemovals::new(Instant::now())),
+            complete_directory: OnceCell::new(),
             ended_commands: RefCell::default(),
             command_end: tokio::sync::Notify::new(),
             directory: directory.map(PathBuf::from),
@@ -109,8 +109,6 @@ impl Notify {
             self.changed.borrow_mut().insert(name.clone());
         }
 
-        // The daemon keeps the last report for an hour.
-        self.early_removals.borrow_mut().clear();
         self.publish();
         if let Some(publisher) = &self.publisher {
             publisher.finish().await;
@@ -125,6 +123,13 @@ impl Notify {
         if missing.remove(name) && missing.is_empty() {
             send(&[NotifyState::Ready]);
         }
+    }
+
+    /// Records that each hook of `directory` has a status. The reports then list their names, so
+    /// that the cluster forgets the other hooks of an earlier process.
+    pub(crate) fn mark_complete(&self, directory: &Path) {
+        self.complete_directory
+            .get_or_init(|| std::path::absolute(directory).unwrap_or_default());
     }
 
     /// Applies `change` to the status of the hook `name`, and schedules the status for reporting.
@@ -205,11 +210,6 @@ impl Notify {
     pub(crate) fn remove(&self, name: &str) {
         self.tails.borrow_mut().remove(name);
         let mut hooks = self.hooks.borrow_mut();
-
-        if name != SOURCE_NAME {
-            let key = hooks.get(name).map_or("", |status| &status.key);
-            self.early_removals.borrow_mut().add(name, key);
-        }
 
         // Keep the last failure of a hook from a key. The undo of a new hook removes that hook,
         // possibly before any report has carried the cause.
@@ -345,11 +345,12 @@ impl Notify {
                 }
             }
 
-            let mut removals = self.early_removals.borrow_mut();
-            let is_gone = |item: &Item| !hooks.contains_key(&item.name) && !is_foreign(&item.name);
-            items
-                .hooks
-                .extend(removals.list(Instant::now()).filter(is_gone));
+            if let Some(complete) = self.complete_directory.get() {
+                let names = hooks.keys().cloned().collect();
+                items
+                    .hook_names
+                    .insert(complete.display().to_string(), names);
+            }
             publisher.set(items);
         }
     }

@@ -42,6 +42,10 @@ pub fn to_items(hooks: &Statuses) -> Items {
 
         let item = Item {
             index: hook.index,
+            directory: hook
+                .directory
+                .as_ref()
+                .map(|path| path.display().to_string()),
             source: hook.source.clone(),
             follower: hook.to_follower(now()),
             progress: hook.to_progress(now()),

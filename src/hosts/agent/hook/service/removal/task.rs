@@ -154,6 +154,7 @@ impl RemovalTask {
         let keeps_following = self.hook.site.is_some() && self.retirement.is_none();
 
         self.notify.update(&self.name, |status| {
+            status.directory = Some(self.note.directory.clone());
             let progress = HookProgress {
                 // The first key identifies the hook, which no longer follows the keys below it.
                 scope: KeyScope {

@@ -1,6 +1,7 @@
 """A service's `health` behind redirects, and as a mapping. Needs root."""
 
 import contextlib
+import socket
 import subprocess
 import threading
 import time
@@ -97,6 +98,37 @@ def test_no_redirect_leaves_the_instance(web, probe, target):
     assert (len(web.requests), other.requests) == (3, [])
 
 
+@pytest.mark.parametrize(("target", "headers", "remedy"), [
+    ("https://shop.test/login", [], "`headers` such as Host or X-Forwarded-Proto, or another `path`"),
+    ("https://shop.test/login", ["host:shop.test"], "`headers` such as X-Forwarded-Proto, or another `path`"),
+    ("https://shop.test/login", ["Host:shop.test", "X-Forwarded-Proto:https"], "a `path` that responds with 2xx"),
+    ("http://shop.test/login", [], "`headers` such as Host, or another `path`"),
+    ("http://login.test/login", ["Host:shop.test"], "a `path` that responds with 2xx"),
+])
+def test_a_foreign_redirect_advises_only_the_headers_that_can_help(web, probe, target, headers, remedy):
+    web.answer = lambda _: target
+    said = probe("--require-success", *[f"--header={header}" for header in headers]).stderr
+    assert said.endswith(f"to {target}; in `health`, set {remedy}\n")
+
+
+@pytest.mark.parametrize("flags", [[], ["--path", "/"]])
+@pytest.mark.parametrize(("bound", "address", "shown"), [
+    ("127.0.0.1", "127.0.0.2", "127.0.0.1:80"),
+    ("127.0.1.1", "127.0.0.2", "127.0.1.1:80"),
+    ("::1", "127.0.0.2", "[::1]:80"),
+    ("0.0.0.0", "::1", "0.0.0.0:80"),
+])
+def test_a_refusal_names_the_address_at_which_the_port_is_open(programs, flags, bound, address, shown):
+    def run_probe():
+        command = [programs / "etcdctl", "site", "probe", "--port", "80", *flags]
+        return subprocess.run(command, env={"ETCD_HOST_ADDRESS": address}, capture_output=True, text=True, check=False).stderr
+
+    with enter_private_network():
+        assert run_probe().endswith("connection refused\n")
+        with socket.create_server((bound, 80), family=socket.AF_INET6 if ":" in bound else socket.AF_INET):
+            assert f"connection refused; the port is open at {shown}, but not" in run_probe()
+
+
 def test_a_redirect_to_the_name_in_the_host_header_keeps_the_headers(web, probe):
     web.answer = lambda request: "http://shop.test/a" if request.path == "/" else 200
     assert probe("--require-success", "--header", "host:shop.test", "--header", "Accept:a/b").returncode == 0
@@ -127,6 +159,23 @@ def site(programs, processes):
 def write_release(site, release, health, **settings):
     settings = {"restart": "shop", "port": site.server.server_port, "health-timeout": 10, **settings}
     site.write_service("shop", {"/srv/shop": release}, health=health, **settings)
+
+
+def test_the_advice_follows_from_the_result_of_the_check(site):
+    site.server.answer = lambda _: 200
+    write_release(site, "first", "/")
+    site.apply()
+    quick = {"health-timeout": 2}
+
+    with socket.create_server(("127.0.1.1", 0)) as misplaced:
+        write_release(site, "second", "/", port=misplaced.getsockname()[1], **quick)
+        said = site.ctl("apply", ".", status=FAILED)
+    assert "`port` failed on w1; the service must listen at the host's address" in said
+    assert "raise `health-timeout`" not in said
+
+    # The command's own words are those of a unit that has ended.
+    write_release(site, "third", "echo the replica is not active; exit 1", **quick)
+    assert "`health` failed on w1; if the service only needs longer" in site.ctl("apply", ".", status=FAILED)
 
 
 def test_only_a_new_change_must_work_behind_its_redirect(site):

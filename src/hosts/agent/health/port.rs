@@ -16,7 +16,7 @@ use oxetcd_system::net::{ConnectError, ConnectOptions, connect_tcp};
 
 use super::fault::HealthFault;
 use super::http;
-use super::tcp::{OwnSockets, TcpCheck};
+use super::tcp::{OwnSockets, TcpCheck, find_other_address};
 use crate::systemd::UnitWatch;
 
 const REDIRECTS_MAX: usize = 5;
@@ -52,8 +52,17 @@ enum ProbeFault {
 }
 
 impl ProbeFault {
-    /// Returns the fault of a check that has failed in this way at `place`.
-    fn to_health_fault(&self, place: &str) -> HealthFault {
+    /// Returns the fault of a check of `address` that has failed in this way. Its text begins with `place`.
+    fn to_health_fault(&self, address: &Address, place: &str) -> HealthFault {
+        if *self == Self::Connect(ConnectError::Refused)
+            && let Some(other) = find_other_address(address)
+        {
+            let text = format!(
+                "{place}: {self}; the port is open at {other}, but not at this host's address"
+            );
+            return HealthFault::Failed(HealthResult::OtherAddress, text);
+        }
+
         let result = match self {
             Self::Connect(ConnectError::Refused) => HealthResult::ClosedPort,
             Self::Connect(ConnectError::Timeout(_))
@@ -117,7 +126,9 @@ pub(super) async fn check_port(
         let own = OwnSockets::find(watch, &probe.units);
         return match tcp.run(&address, options, own).await {
             Ok(()) => Ok(None),
-            Err(error) => Err(ProbeFault::Connect(error).to_health_fault(&address.to_string())),
+            Err(error) => {
+                Err(ProbeFault::Connect(error).to_health_fault(&address, &address.to_string()))
+            }
         };
     };
 
@@ -135,7 +146,7 @@ pub(super) async fn check_port(
         if exchange.path != *path {
             place += &format!(", redirected to {}", strip_query(&exchange.path));
         }
-        fault.to_health_fault(&place)
+        fault.to_health_fault(&exchange.address, &place)
     })
 }
 

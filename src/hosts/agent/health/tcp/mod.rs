@@ -11,7 +11,7 @@ mod sock_diag;
 mod tests;
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -32,6 +32,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time for which checks only connect, after a connection has not reached a socket of the service.
 const TRACE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The addresses of `localhost`, and the one that Debian gives to the host's own name.
+const LOOPBACK: [IpAddr; 3] = [
+    IpAddr::V4(Ipv4Addr::LOCALHOST),
+    IpAddr::V6(Ipv6Addr::LOCALHOST),
+    IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1)),
+];
 
 /// The check of one service's port. Its clones share what it has learned.
 #[derive(Clone, Default)]
@@ -91,6 +98,20 @@ impl TcpCheck {
         };
         Ok(())
     }
+}
+
+/// Returns the address of a socket that has the port of `refused` open on loopback, but not at `refused`.
+pub(super) fn find_other_address(refused: &Address) -> Option<SocketAddr> {
+    let listen_at = |ip: IpAddr| find_listener(SocketAddr::new(ip, refused.port), 0);
+    let other = LOOPBACK.into_iter().find_map(listen_at)?.address;
+
+    // A wildcard also covers loopback. It is at fault only if it is of the other IP version, and not if
+    // a firewall has refused the connection.
+    let is_elsewhere = match refused.host.parse() {
+        Ok(ip) => listen_at(ip).is_none(),
+        Err(_) => !other.ip().is_unspecified(),
+    };
+    is_elsewhere.then_some(other)
 }
 
 impl DirectRoute {

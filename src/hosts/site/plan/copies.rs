@@ -7,7 +7,7 @@ use oxetcd_template::site::VarValue;
 
 use super::diff::to_text;
 use super::former_values::MASK;
-use super::model::{Plan, PlanInput};
+use super::model::{CommandKind, Plan, PlanInput};
 use super::version::Keys;
 
 /// The secrets of which a plan may meet a copy.
@@ -39,7 +39,9 @@ pub(super) fn hide(plan: &mut Plan, secrets: &Keys, input: &PlanInput<'_>) {
             }
         }
 
-        for command in &mut effect.commands {
+        // The other commands consist of the names of units and packages.
+        let commands = effect.commands.iter_mut();
+        for command in commands.filter(|command| is_shell_command(command.kind)) {
             let place = format!("`{}` of {service}", command.kind.name());
             copies.mask(&mut command.text, &place);
         }
@@ -111,7 +113,22 @@ fn may_be_copied_whole(json: &[u8], public: &[&str]) -> bool {
     lines.len() == 1 || lines.iter().all(is_public)
 }
 
-/// Masks `secrets` in `text`, but not in the word with which the plan introduces a secret's expression.
+fn is_shell_command(kind: CommandKind) -> bool {
+    use CommandKind::{AfterStart, BeforeStart, Check, Prepare};
+    matches!(kind, Prepare | Check | BeforeStart | AfterStart)
+}
+
+/// Masks `secrets` in `text`, but not in the word and the name with which a secret's expression begins.
+/// A gap in those would reveal the value.
 fn mask_copies(secrets: &Secrets, text: &str) -> String {
-    Vec::from_iter(text.split(MASK).map(|part| secrets.mask(part))).join(MASK)
+    let mut parts = text.split(MASK);
+    let mut masked = secrets.mask(parts.next().unwrap_or_default());
+
+    for expression in parts {
+        let rest = expression.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_');
+        masked += MASK;
+        masked += &expression[..expression.len() - rest.len()];
+        masked += &secrets.mask(rest);
+    }
+    masked
 }

@@ -720,6 +720,18 @@ fn a_copy_of_a_secret_is_masked_in_the_settings_of_another_service() {
 }
 
 #[test]
+fn a_secret_that_is_part_of_a_name_leaves_no_gap_in_it() {
+    for word in ["word", "shop"] {
+        let mut fleet = apply_beside_public_file(word, "port 1\n");
+        fleet.write(PAGE, "port 2\n{{ password }}\n");
+
+        let plan = format!("{:?}", fleet.plan());
+        assert!(plan.contains("<secret password>"), "{plan}");
+        assert!(!plan.contains("has a copy"), "{plan}");
+    }
+}
+
+#[test]
 fn a_public_part_of_a_secret_is_no_copy() {
     for secret in ["{user: alice, key: zqx1}", "\"alice\\nzqx1\""] {
         let mut fleet = apply_beside_public_file(secret, "port 1\nuser alice\n");

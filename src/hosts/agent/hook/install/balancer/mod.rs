@@ -203,7 +203,7 @@ impl Balancer {
             let awaited = self.awaited.get_or_insert_with(|| {
                 LateInstances::new(record.backends.clone(), &instances.lists, now)
             });
-            awaited.forget_stopped().await;
+            awaited.forget_stopped(now).await;
             if let Some(due_at) = awaited.correct(&mut instances.lists, now) {
                 self.due_at = Some(due_at);
                 return;

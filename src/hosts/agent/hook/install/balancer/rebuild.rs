@@ -18,8 +18,9 @@ use crate::hook::record::site::BackendLists;
 /// The time that instances get to return. systemd restarts a refused announcer every 5 s.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// The interval at which the ports of the awaited instances are tried.
-const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the ports of the awaited instances are tried. Servers such as MariaDB count
+/// each of these connections as an error.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The timeout of such a connection. It is short, because the balancer follows nothing meanwhile.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -34,6 +35,9 @@ pub(super) struct LateInstances {
     /// The announcements that only the new cluster had at first, and that may come from a backup.
     doubted: BackendLists,
     since: Instant,
+    next_probe: Instant,
+    /// Whether any instance has accepted a connection. Until then, a refusal may be a firewall's.
+    has_connected: bool,
 }
 
 impl LateInstances {
@@ -47,18 +51,27 @@ impl LateInstances {
             lists,
             doubted,
             since: now,
+            next_probe: now,
+            has_connected: false,
         }
     }
 
     /// Stops awaiting the instances whose ports refuse connections.
-    pub(super) async fn forget_stopped(&mut self) {
-        let endpoints = self.lists.values().flat_map(|list| list.values());
-        let probes =
-            endpoints.map(|endpoint| async move { (endpoint.clone(), is_closed(endpoint).await) });
+    pub(super) async fn forget_stopped(&mut self, now: Instant) {
+        if now < self.next_probe {
+            return;
+        }
+        self.next_probe = now + PROBE_INTERVAL;
 
-        for (endpoint, is_closed) in join_all(probes).await {
-            for list in self.lists.values_mut() {
-                list.retain(|_, awaited| !is_closed || *awaited != endpoint);
+        let endpoints = Vec::from_iter(self.lists.values().flat_map(|list| list.values().cloned()));
+        let results = join_all(endpoints.iter().map(|endpoint| is_open(endpoint))).await;
+        self.has_connected |= results.contains(&Some(true));
+
+        for (endpoint, is_open) in endpoints.iter().zip(results) {
+            if self.has_connected && is_open == Some(false) {
+                for list in self.lists.values_mut() {
+                    list.retain(|_, awaited| awaited != endpoint);
+                }
             }
         }
     }
@@ -82,7 +95,7 @@ impl LateInstances {
         }
 
         if !self.lists.is_empty() {
-            return Some(now + PROBE_INTERVAL);
+            return Some(self.next_probe.min(self.since + GRACE));
         }
         if !self.doubted.is_empty() {
             return Some(self.since + EXPIRY);
@@ -120,19 +133,18 @@ impl LateInstances {
     }
 }
 
-/// Returns whether `endpoint` refuses a connection. Silence does not count, because a busy instance is silent too.
-async fn is_closed(endpoint: &str) -> bool {
-    let Ok(address) = Address::parse(&format!("http://{endpoint}")) else {
-        return false;
-    };
+/// Returns whether `endpoint` accepts or refuses a connection. Silence is `None`, because a busy instance is silent too.
+async fn is_open(endpoint: &str) -> Option<bool> {
+    let address = Address::parse(&format!("http://{endpoint}")).ok()?;
     let options = ConnectOptions {
         timeout: PROBE_TIMEOUT,
         keepalive: None,
     };
-    matches!(
-        connect_tcp(&address, options).await,
-        Err(ConnectError::Refused)
-    )
+    match connect_tcp(&address, options).await {
+        Ok(_) => Some(true),
+        Err(ConnectError::Refused) => Some(false),
+        Err(_) => None,
+    }
 }
 
 fn has_instance(lists: &BackendLists, service: &str, host: &str, endpoint: &str) -> bool {
@@ -166,6 +178,28 @@ mod tests {
             let due_at = awaited.correct(&mut lists, start + Duration::from_secs(seconds));
             assert_eq!(lists, to_lists(listed));
             assert_eq!(due_at.is_some(), seconds < 30);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refusal_counts_once_another_instance_has_accepted() {
+        let bind = || std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let running = bind();
+        let open = running.local_addr().expect("an address").to_string();
+        let closed = bind().local_addr().expect("an address").to_string();
+
+        for (endpoints, kept) in [([&open, &closed], 1), ([&closed, &closed], 2)] {
+            let list = ["a", "b"]
+                .map(String::from)
+                .into_iter()
+                .zip(endpoints.map(String::clone));
+            let lists = BackendLists::from([(String::from("shop"), list.collect())]);
+            let now = Instant::now();
+
+            let mut awaited = LateInstances::new(lists, &BackendLists::new(), now);
+            awaited.forget_stopped(now).await;
+            assert_eq!(awaited.lists["shop"].len(), kept);
+            assert_eq!(awaited.lists["shop"]["a"], *endpoints[0]);
         }
     }
 

@@ -195,6 +195,10 @@ pub struct QueueStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TurnTerms {
+    /// Whether the cluster knows of the host's turn. If not, the other fields have their defaults.
+    /// Members before 0.8.0 do not send it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_granted: bool,
     /// The services that the hook is allowed to withdraw, because another instance can take over
     /// their traffic. Each entry is a key without a `v3:` prefix or leading slash.
     pub replaceable: Vec<String>,

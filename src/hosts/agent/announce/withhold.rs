@@ -91,7 +91,7 @@ struct LeaseFile {
     spared: Vec<String>,
 }
 
-/// A handle with which another task exempts keys from a [`ServiceLease`].
+/// A handle with which another task exempts keys from a [`ServiceLease`], until it is dropped.
 pub(crate) struct LeaseExemptions(Arc<Mutex<Option<LeaseFile>>>);
 
 impl LeaseExemptions {
@@ -99,7 +99,7 @@ impl LeaseExemptions {
         lock(&self.0).is_none()
     }
 
-    /// Exempts `keys`, and no others, until the lease ends.
+    /// Exempts `keys`, and no others.
     pub(crate) fn spare(&self, keys: Vec<String>) {
         if let Some(file) = &mut *lock(&self.0)
             && file.spared != keys
@@ -108,6 +108,12 @@ impl LeaseExemptions {
             // Ignore an error, because the next renewal writes the file again and reports it.
             let _ = file.write();
         }
+    }
+}
+
+impl Drop for LeaseExemptions {
+    fn drop(&mut self) {
+        self.spare(Vec::new());
     }
 }
 

@@ -253,6 +253,7 @@ impl<'a> Queue<'a> {
             name != host && wanted.is_some_and(|wanted| wanted.is_like(&participant.attempt.view))
         });
         Some(TurnTerms {
+            is_granted: true,
             forbids_rollback: self.is_undoing(turn.hook?)
                 && replaceable.iter().any(|key| self.has_balancer(key)),
             replaceable,

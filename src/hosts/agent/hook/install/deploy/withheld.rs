@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use oxetcd_fleet::report::{ANNOUNCED, Item, NOT_RUNNING};
@@ -152,7 +153,9 @@ impl Applier {
 
     /// Exempts each instance of an interrupted turn from the inherited lease, while the cluster says that
     /// it has no substitute. This runs beside the rollback, which must not wait for the cluster.
-    pub(crate) fn spare_last_instances(&self, group: Group) {
+    ///
+    /// The exemptions end when the result is dropped.
+    pub(crate) fn spare_last_instances(&self, group: Group) -> JoinSet<()> {
         let leftovers = self.lease.selection.leftovers.clone();
         let exemptions = self.lease.to_exemptions();
         let client = Arc::clone(&self.client);
@@ -163,19 +166,22 @@ impl Applier {
             ..QueueStatus::default()
         };
 
-        tokio::task::spawn_local(async move {
+        let mut task = JoinSet::new();
+        task.spawn_local(async move {
             while !leftovers.is_empty() && !exemptions.has_lease_ended() {
                 let asking = Box::pin(client.watch_turn(Some(&group), &outdated));
                 if let Ok(Ok(status)) = timeout(SUBSTITUTE_INTERVAL, asking).await
                     && let Some(terms) = status.terms
                 {
+                    // A cluster that knows of no turn, as after a restore, has looked for no substitutes.
                     let mut last = leftovers.clone();
-                    last.retain(|key| !contains_key(&terms.replaceable, key));
+                    last.retain(|key| terms.is_granted && !contains_key(&terms.replaceable, key));
                     exemptions.spare(last);
                 }
                 sleep(SUBSTITUTE_INTERVAL).await;
             }
         });
+        task
     }
 
     /// Waits until balancers have dropped the announcements that an interrupted turn has left.

@@ -151,15 +151,19 @@ impl Executor {
         let mut stage = self.applier.stage.clone();
         let mut targets = self.targets.clone();
         self.applier.inherit_lease();
-        if let Some(registration) = &self.turn.registration
-            && self.deployer.is_rolling_back()
-        {
-            self.applier
-                .spare_last_instances(registration.group.clone());
-        }
+        let mut sparing = match &self.turn.registration {
+            Some(registration) if self.deployer.is_rolling_back() => Some(
+                self.applier
+                    .spare_last_instances(registration.group.clone()),
+            ),
+            _ => None,
+        };
 
         loop {
             Box::pin(self.catch_up(&mut targets)).await;
+            if !self.deployer.is_rolling_back() {
+                drop(sparing.take());
+            }
             Box::pin(self.follow_backends()).await;
             Box::pin(self.survey_paths(&feed)).await;
             Box::pin(self.keep_order()).await;

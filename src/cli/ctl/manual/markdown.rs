@@ -48,7 +48,7 @@ fn format_commands() -> String {
         for command in commands {
             // Only the built copy of a command knows its full name and its usage.
             if let Some(built) = etcdctl.find_subcommand(command.get_name()) {
-                page += &format_command(built);
+                page += &format_command(built, None);
             }
         }
     }
@@ -59,13 +59,13 @@ fn format_commands() -> String {
         oxetcd_cloudinit::command::command(),
     ] {
         program.build();
-        page += &format_command(&program);
+        page += &format_command(&program, None);
     }
     page
 }
 
 /// Formats a command and its subcommands. A hidden command gives no text.
-fn format_command(command: &Command) -> String {
+fn format_command(command: &Command, parent: Option<&Command>) -> String {
     if command.is_hide_set() || command.get_name() == "help" {
         return String::new();
     }
@@ -74,7 +74,8 @@ fn format_command(command: &Command) -> String {
     let usage = command.clone().render_usage().to_string();
     let own_arguments = command
         .get_arguments()
-        .filter(|argument| argument.get_help_heading() != Some(global::HEADING));
+        .filter(|argument| argument.get_help_heading() != Some(global::HEADING))
+        .filter(|argument| !parent.is_some_and(|parent| is_inherited(argument, parent)));
     let notes = command.get_after_help().map(ToString::to_string);
 
     let mut text = format!("\n### {name}\n");
@@ -82,8 +83,17 @@ fn format_command(command: &Command) -> String {
     text += &format_block(&usage);
     text += &format_arguments(own_arguments);
     text += &format_paragraphs(&notes.unwrap_or_default());
-    text.extend(command.get_subcommands().map(format_command));
+    for subcommand in command.get_subcommands() {
+        text += &format_command(subcommand, Some(command));
+    }
     text
+}
+
+/// Returns whether a subcommand has this argument only because `parent` passes it on.
+fn is_inherited(argument: &Arg, parent: &Command) -> bool {
+    parent
+        .get_arguments()
+        .any(|passed| passed.is_global_set() && passed.get_id() == argument.get_id())
 }
 
 fn format_arguments<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {

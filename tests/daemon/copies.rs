@@ -128,30 +128,20 @@ fn an_imported_queue_continues_in_order() {
 }
 
 #[test]
-fn an_output_replaces_only_a_file_of_its_own_kind() {
-    let script = "ctl set /app/a 1; ctl secret new >secret; cp secret copy; mkdir state
-        ctl snapshot save backup; ctl export export
+fn an_output_replaces_any_file_but_a_credential() {
+    let script = "mkdir state; umask 077; ctl secret new >secret; ctl token new --role r --secret-file secret >token
+        ctl tls init tls --hosts a; ctl set /app/certificate <tls/ca.crt
+        credentials='secret token tls/ca.key tls/ca.crt'; cat $credentials >before
         for save in 'snapshot save' 'v3 snapshot save' export 'export --format keys --prefix /app' debug \
             'hook metrics --state-dir state'; do
-            if ctl $save secret; then exit 1; fi
-            : >own; ctl $save own; ctl $save own
+            for file in $credentials; do if ctl $save $file; then exit 1; fi; done
+            echo old >other; ctl $save other; if grep -qx old other; then exit 1; fi; ctl $save other
         done
-        cmp secret copy
-        if ctl export backup || ctl snapshot save export; then exit 1; fi
-        ctl v3 snapshot save backup; ctl snapshot save backup; ctl import export";
+        cat $credentials | cmp - before";
     let output = succeed(&Cluster::start(1), script);
     assert_eq!(
-        output.matches("so its content would be lost").count(),
-        8,
+        output.matches("which would be lost").count(),
+        24,
         "{output}"
-    );
-
-    let snapshot = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/data/etcd-snapshots/3.5.snap"
-    );
-    succeed(
-        &Cluster::start(1),
-        &format!("cp {snapshot} old; ctl snapshot save old"),
     );
 }

@@ -244,6 +244,11 @@ def test_another_etcd_is_not_renamed_while_it_runs(empty):
         fcntl.flock(database, fcntl.LOCK_EX)
         assert "another etcd runs on /var/lib/etcd/default as a" in empty.refuse(to_document("name: b"), "--from-file")
         empty.give("--from-file", to_document("name: a, snapshot-count: 5000"))
+
+        # The flag takes precedence, before and after the change.
+        empty.write("etc/systemd/system/etcd.service.d/flag.conf", "[Service]\nEnvironment=DAEMON_ARGS=--name=c\n")
+        empty.give("--from-file", to_document("name: c"))
+        (empty.root / "etc/systemd/system/etcd.service.d/flag.conf").unlink()
     empty.give("--from-file", to_document("name: b"))
 
 

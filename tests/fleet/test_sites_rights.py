@@ -85,20 +85,24 @@ def test_a_keys_file_cannot_remove_the_site(site):
     site.ctl("plan", ".")
 
 
-def test_an_import_takes_a_site_back_only_on_purpose(site):
+def test_an_import_that_takes_a_site_back_says_so(site):
     backup = site.home / "backup"
     site.member.ctl("set", "/own/key", "old")
     site.member.ctl("snapshot", "save", backup)
     site.member.ctl("set", "/own/key", "new")
     site.apply(secrets={"password": f"{MARK}-later"})
 
-    assert "another version of the site production" in site.member.ctl("import", backup, status=4)
-    assert site.member.ctl("get", "/own/key") == "new\n"
     assert site.fleet.read_warnings("import", "--prefix", "/own", backup) == ""
-    assert "later" in site.member.ctl("get", PASSWORD)
+    assert site.member.ctl("get", "/own/key") == "old\n" and "later" in site.member.ctl("get", PASSWORD)
 
-    assert "another version of the site production" in site.fleet.read_warnings("import", "--prefix", "/sites/production/secrets", backup)
+    assert "another version of the site production" in site.fleet.read_warnings("import", backup)
     assert "later" not in site.member.ctl("get", PASSWORD)
+    assert "the site" not in site.fleet.read_warnings("import", backup)
+
+    # The import has left the history without an owner of the site's keys.
+    file = site.write("../keys.yaml", {"keys": {"/sites": {"blog/url": "x"}}})
+    assert "keys of the site" in site.ctl("apply", file, status=4)
+    assert "change it in the site production" in site.member.ctl("set", PASSWORD, '"x"', "-m", "why")
 
 
 def test_a_command_of_etcd_says_that_it_ignores_the_site(site):

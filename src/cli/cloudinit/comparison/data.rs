@@ -16,7 +16,6 @@ use oxetcd_system::config::{has_snapshot, locate_data};
 
 use super::Comparison;
 use super::setup::{Setup, find_data_directory};
-use crate::merge::NAME;
 use crate::paths;
 use crate::prepare::EtcdOptions;
 
@@ -150,8 +149,8 @@ impl Comparison<'_> {
     /// Checks that the document does not rename an etcd that is not oxetcd, while that runs.
     fn check_name_of_other_etcd(&self, present: &Setup, next: &Setup) -> Result<(), Conflict> {
         // Debian's unit names the member after the host.
-        let current = present.get(NAME).or(self.host.hostname.as_deref());
-        let Some((current, wanted)) = current.zip(next.get(NAME)) else {
+        let current = present.fixed_name().or(self.host.hostname.as_deref());
+        let Some((current, wanted)) = current.zip(next.fixed_name()) else {
             return Ok(());
         };
 

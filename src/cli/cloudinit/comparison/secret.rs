@@ -28,10 +28,10 @@ pub(super) fn has_foreign_token(next: &Setup) -> bool {
         return false;
     };
 
-    if WorkerTrust::from_token(&token).accepts_any(&config.peers) == Some(true) {
+    if WorkerTrust::from_token(&token).accepts_any(&config.peers) {
         return false;
     }
-    if present.accepts_any(&config.peers) == Some(true) {
+    if present.accepts_any(&config.peers) {
         return true;
     }
 

@@ -7,7 +7,7 @@ use oxetcd_lifecycle::backup::Input;
 use oxetcd_system::host::atomic_file::{AtomicFile, PRIVATE};
 
 use crate::dash::is_dash;
-use crate::output_file::OutputKind;
+use crate::output_file::refuse_credential;
 
 /// A backup that is being downloaded.
 pub(crate) enum Destination {
@@ -21,7 +21,7 @@ impl Destination {
     /// Prepares to write to `path`, or to stdout if that is `-`.
     pub(crate) fn create(path: &Path) -> io::Result<Self> {
         if !is_dash(path) {
-            OutputKind::Backup.check_replacement(path)?;
+            refuse_credential(path)?;
             return AtomicFile::create(path, PRIVATE).map(Self::File);
         }
         if io::stdout().is_terminal() {

@@ -25,7 +25,7 @@ use super::keys_format::{list_doubtful, remove_confirmed, take_exact, to_keys_fi
 use super::v3::order::Order;
 use super::v3::{self, Apis, Keyspace};
 use crate::health::metrics::Metrics;
-use crate::output_file::{OutputKind, is_descriptor};
+use crate::output_file::refuse_credential;
 use crate::session::{self, Session};
 use crate::terminal::progress::Progress;
 use crate::{Exit, GlobalOptions, args};
@@ -76,7 +76,7 @@ pub(crate) fn command() -> Command {
             args::positional(
                 "file",
                 "FILE",
-                "Output file with mode 0600, which replaces an earlier export atomically; - for stdout (the default). With --format keys and no --prefix, the prefix.",
+                "Output file, replaced atomically with mode 0600; - for stdout (the default). With --format keys and no --prefix, the prefix.",
             ),
             args::option("format", "FORMAT", "json for import (the default), or keys for diff and apply.")
                 .value_parser(["json", "keys"]),
@@ -194,11 +194,13 @@ fn write_output(file: Option<&str>, content: WriteContent<'_>) -> Result<(), Exi
 
 /// Replaces a regular file atomically. Pipes, devices and inherited descriptors are written directly.
 fn write_file(path: &Path, content: WriteContent<'_>) -> io::Result<()> {
-    if is_descriptor(path) || path.metadata().is_ok_and(|found| !found.is_file()) {
+    let descriptors = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
+    let is_descriptor = descriptors.iter().any(|prefix| path.starts_with(prefix));
+    if is_descriptor || path.metadata().is_ok_and(|found| !found.is_file()) {
         return content(&mut File::create(path)?);
     }
 
-    OutputKind::Export.check_replacement(path)?;
+    refuse_credential(path)?;
     let next = AtomicFile::create(path, PRIVATE)?;
     content(&mut next.file())?;
     next.commit().map(drop)

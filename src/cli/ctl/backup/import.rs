@@ -48,7 +48,7 @@ pub(crate) fn command() -> Command {
              \n\
              Existing keys are overwritten, except v3 keys that another lease owns; an import may be repeated. TTLs \
              count from the time of the export or backup: keys that have expired since are omitted. Leases keep their IDs, \
-             and the waiters of locks and elections their order. Without --prefix, an import that would change a site is refused.",
+             and the waiters of locks and elections their order.",
         )
         .args([
             args::positional(
@@ -131,7 +131,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         .into_iter()
         .for_each(etcd_snapshot::warn_of_omissions);
     let work = async |session: &Session| {
-        sites::check(session, &sites, &source.dump.nodes, prefix.is_some()).await?;
+        sites::warn_of_changes(session, &sites, &source.dump.nodes).await;
         write(session, &source).await
     };
     if source.dump.nodes.is_empty() {

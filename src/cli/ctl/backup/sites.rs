@@ -1,11 +1,11 @@
-//! Keeps `etcdctl import` from taking a running site back to the state of a file by accident.
+//! Warns if `etcdctl import` takes a running site back to the state of a file.
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::util::lossy::lossy;
+use oxetcd_client::RecordError;
 use oxetcd_system::host::stderr;
 
 use super::dump::Saved;
-use crate::Exit;
 use crate::session::Session;
 
 /// Lists the sites whose definitions are among `nodes`.
@@ -16,45 +16,38 @@ pub(super) fn list_sites(nodes: &[Saved]) -> Vec<String> {
     sites.map(String::from).collect()
 }
 
-/// Fails if `nodes` would change one of `sites` in the cluster. Only warns if the operator `has_prefix`.
-pub(super) async fn check(
-    session: &Session,
-    sites: &[String],
-    nodes: &[Saved],
-    has_prefix: bool,
-) -> Result<(), Exit> {
+/// Warns of each of `sites` that `nodes` change in the cluster.
+pub(super) async fn warn_of_changes(session: &Session, sites: &[String], nodes: &[Saved]) {
     for site in sites {
-        if !would_change(session, site, nodes).await {
-            continue;
-        }
-
-        let effect = format!(
-            "the file has another version of the site {site}, to which its hosts would go back"
-        );
-        if !has_prefix {
-            return Err(Exit::refused(format!(
-                "nothing was imported, because {effect}; select your own keys with --prefix, and change the site with \
-                 etcdctl apply. To import the site too, pass --prefix /"
-            )));
-        }
+        let problem = match would_change(session, site, nodes).await {
+            Ok(false) | Err(RecordError::Unsupported(_)) => continue,
+            Ok(true) => format!(
+                "the file has another version of the site {site}, to which its hosts now go back"
+            ),
+            Err(error) => format!(
+                "the file has the site {site}, whose hosts may go back to that version; cannot compare it: {error}"
+            ),
+        };
         stderr::line(format_args!(
-            "warning: {effect}; to return to your current one, run etcdctl apply"
+            "warning: {problem}\nto return to your current version, run etcdctl apply in the site, with its secrets; \
+             --prefix imports only your own keys"
         ));
     }
-    Ok(())
 }
 
-/// Returns whether the cluster has a key of `site` with another value. A missing key does not count, so that an
-/// interrupted import can be repeated.
-async fn would_change(session: &Session, site: &str, nodes: &[Saved]) -> bool {
-    // A server without sites fails this request.
-    let client = session.with_secrecy(true).client;
-    let Ok(stored) = client.fetch_site_keys(site).await else {
-        return false;
-    };
+/// Returns whether the cluster has a key of `site` with another value. A missing key does not count, because an
+/// interrupted import leaves such keys.
+async fn would_change(session: &Session, site: &str, nodes: &[Saved]) -> Result<bool, RecordError> {
+    let is_of_site =
+        |saved: &Saved| layout::parse_key(&saved.key).is_some_and(|(name, _)| name == site);
+    if !nodes.iter().any(is_of_site) {
+        return Ok(false);
+    }
 
-    nodes.iter().any(|saved| {
+    let client = session.with_secrecy(true).client;
+    let stored = client.fetch_site_keys(site).await?;
+    Ok(nodes.iter().any(|saved| {
         let both = stored.keys.get(&saved.key).zip(saved.value.as_ref());
         both.is_some_and(|(current, imported)| lossy(current) != **imported)
-    })
+    }))
 }

@@ -51,7 +51,7 @@ pub(crate) fn command() -> Command {
                      etcdctl snapshot save - | gzip >backup.snap.gz\n  \
                      etcdctl snapshot save --keep 14 /var/backups/etcd\n\
                      \n\
-                     The file is verified before it is renamed into place, and replaces only a backup or an empty file. It contains users and their \
+                     The file is verified before it is renamed into place. It contains users and their \
                      password hashes, so only a caller who may change the cluster can save it: run the command on the \
                      host of a member, or with --username root.",
                 )

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Args, Command, CommandFactory, Parser};
 use tokio::time::timeout;
 
-use oxetcd_base::access::site_layout::FILE_LABEL;
+use oxetcd_base::access::site_layout::{FILE_LABEL, parse_assignments_key};
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
 use super::ChangeFlags;
@@ -236,7 +236,14 @@ async fn try_write(
 /// Fails if a keys file would remove what a site has applied, because the hosts would then retire those services.
 fn refuse_removal_from_site(plan: &PlannedChange) -> Result<(), Exit> {
     let removed = plan.keys.iter().filter(|diff| diff.after.is_none());
-    let mut sites = removed.filter_map(|diff| diff.other_file.as_ref()?.strip_prefix(FILE_LABEL));
+    let mut sites = removed.filter_map(|diff| {
+        // The history knows no owner of a site that was imported.
+        let by_owner = diff
+            .other_file
+            .as_ref()
+            .and_then(|file| file.strip_prefix(FILE_LABEL));
+        by_owner.or_else(|| parse_assignments_key(str::from_utf8(&diff.key).ok()?))
+    });
 
     match sites.next() {
         Some(site) => Err(Exit::refused(format!(

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 use serde_json::{Value, json};
 
+use oxetcd_base::access::site_layout::FILE_LABEL;
 use oxetcd_base::api::Api;
 use oxetcd_base::util::plural::counted;
 use oxetcd_client::HistoryError;
@@ -308,12 +309,16 @@ fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
 fn format_departure(plan: &PlannedChange) -> String {
     let mut text = String::new();
     for diff in plan.keys.iter().filter(|diff| !diff.is_rewrite()) {
-        if let Some(file) = &diff.other_file {
-            text += &format!(
-                "warning: {} has applied this key or its prefix; set it there too, or the next apply takes this value back\n",
-                to_safe_line(file.as_bytes())
-            );
-        }
+        let Some(file) = &diff.other_file else {
+            continue;
+        };
+
+        let file = to_safe_line(file.as_bytes());
+        let advice = match file.strip_prefix(FILE_LABEL) {
+            Some(site) => format!("this key belongs to a site; change it in the site {site}"),
+            None => format!("{file} has applied this key or its prefix; set it there too"),
+        };
+        text += &format!("warning: {advice}, or the next apply takes this value back\n");
     }
     text
 }

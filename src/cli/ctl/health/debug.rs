@@ -16,7 +16,7 @@ use super::rollouts::HaltDetails;
 use super::survey::Survey;
 use crate::dash::is_dash;
 use crate::hook::STATE_DIRECTORY;
-use crate::output_file::OutputKind;
+use crate::output_file::refuse_credential;
 use crate::session::{self, Session};
 use crate::terminal::output;
 use crate::terminal::progress::Progress;
@@ -73,8 +73,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             return Ok(output::print(&text)?);
         }
 
-        OutputKind::Diagnostics
-            .check_replacement(file)
+        refuse_credential(file)
             .and_then(|()| std::fs::write(file, text))
             .map_err(Exit::cannot("write", file.display()))?;
         let text = format!("written to {}\n", file.display());

@@ -10,7 +10,7 @@ use oxetcd_base::metrics::{Format, HOOK_TABLE, Sample};
 use oxetcd_system::host::atomic_file;
 
 use super::hook_status;
-use crate::output_file::OutputKind;
+use crate::output_file::refuse_credential;
 use crate::terminal::output;
 use crate::{Exit, args};
 
@@ -35,8 +35,7 @@ pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Ok(output::print(&text)?);
     };
-    OutputKind::Metrics
-        .check_replacement(file)
+    refuse_credential(file)
         .and_then(|()| atomic_file::write_unsynced(file, text.as_bytes(), 0o644))
         .map_err(Exit::cannot("write", file.display()))
 }

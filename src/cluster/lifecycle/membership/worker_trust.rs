@@ -15,7 +15,7 @@ use oxetcd_replication::wal::ENROLMENT_FILE;
 use oxetcd_system::net::http::Connection;
 use oxetcd_system::net::managed::HostKey;
 use oxetcd_system::net::tls::Connector;
-use oxetcd_system::net::{ConnectError, ConnectOptions, ProxyRule};
+use oxetcd_system::net::{ConnectOptions, ProxyRule};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -58,21 +58,26 @@ impl WorkerTrust {
         self.token != Some(token.claims.id) && !self.cas.contains(&token.claims.ca)
     }
 
-    /// Returns whether one of `members` has a certificate of these CAs, or `None` if none can be reached.
+    /// Returns whether one of `members` completes a TLS handshake with a certificate of these CAs.
     ///
-    /// This blocks for the TLS handshakes. It uses a throwaway key, and sends no request.
-    pub fn accepts_any(&self, members: &[Address]) -> Option<bool> {
+    /// This blocks. It uses a throwaway key, and sends no request.
+    pub fn accepts_any(&self, members: &[Address]) -> bool {
         let tls = Connector::required();
-        let key = HostKey::generate().ok()?;
-        key.configure(&tls, "probe", &self.cas).ok()?;
+        let configured =
+            HostKey::generate().and_then(|key| key.configure(&tls, "probe", &self.cas));
+        let (Ok(()), Ok(runtime)) = (
+            configured,
+            Builder::new_current_thread().enable_all().build(),
+        ) else {
+            return false;
+        };
 
-        let runtime = Builder::new_current_thread().enable_all().build().ok()?;
         let handshakes = members.iter().map(|member| shake_hands(member, &tls));
         let outcomes = runtime.block_on(join_all(handshakes));
         // Do not wait for a pending name lookup.
         runtime.shutdown_timeout(Duration::ZERO);
 
-        outcomes.into_iter().flatten().max()
+        outcomes.contains(&true)
     }
 }
 
@@ -86,15 +91,12 @@ pub fn parse_token(text: &str) -> Result<JoinToken, InvalidToken> {
     JoinToken::parse(&lines.flat_map(str::split_whitespace).collect::<String>())
 }
 
-/// Returns whether the handshake succeeds, or `None` if it cannot be tried.
-async fn shake_hands(member: &Address, tls: &Connector) -> Option<bool> {
+async fn shake_hands(member: &Address, tls: &Connector) -> bool {
     let options = ConnectOptions {
         timeout: CONNECT_TIMEOUT,
         keepalive: None,
     };
-    match Connection::open(member, tls, &ProxyRule::Direct, options).await {
-        Ok(_) => Some(true),
-        Err(ConnectError::Tls(..)) => Some(false),
-        Err(_) => None,
-    }
+    Connection::open(member, tls, &ProxyRule::Direct, options)
+        .await
+        .is_ok()
 }

@@ -90,7 +90,7 @@ impl Service {
             format!("cannot connect to {address}")
         } else if self.is_rejected_by_worker(address) {
             format!(
-                "{address} is not a member of this worker's fleet, which only etcd-cloudinit --join can change"
+                "this worker cannot verify {address} by TLS, so that host is still starting, or belongs to another fleet"
             )
         } else {
             return Ok(());
@@ -101,7 +101,7 @@ impl Service {
         )))
     }
 
-    /// Returns whether this host is an enrolled worker that would reject the certificate at `address`, and wait forever.
+    /// Returns whether this host is an enrolled worker that cannot verify the host at `address`. It would wait forever.
     fn is_rejected_by_worker(&self, address: &Address) -> bool {
         let Some(config) = self.config.as_ref().filter(|config| config.proxy.is_some()) else {
             return false;
@@ -118,7 +118,7 @@ impl Service {
         {
             trust = WorkerTrust::from_token(&token);
         }
-        trust.accepts_any(slice::from_ref(address)) == Some(false)
+        !trust.accepts_any(slice::from_ref(address))
     }
 
     /// Returns whether the data directory is known to hold the same member as before, or still none.

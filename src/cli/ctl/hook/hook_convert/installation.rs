@@ -57,7 +57,7 @@ pub(super) fn convert(
     confd.report(&remarks)?;
 
     let (hooks, unfinished) = convert_resources(confd, &resources, &target.join(HOOKS));
-    refuse_unseen_run(&target.join(HOOKS), &hooks)?;
+    refuse_unseen_run(target, &hooks, connection.is_some())?;
 
     // Write the connection first, so that no hook reads the keys of another server.
     let mut files = Vec::new();
@@ -202,16 +202,26 @@ fn list_connection_files(connection: Connection, target: &Path) -> Vec<NewFile> 
 }
 
 /// Fails if a new hook would replace confd's files before the operator has previewed them.
-fn refuse_unseen_run(directory: &Path, hooks: &[NewFile]) -> Result<(), Exit> {
+fn refuse_unseen_run(target: &Path, hooks: &[NewFile], has_connection: bool) -> Result<(), Exit> {
+    let directory = target.join(HOOKS);
     let has_new_hook = hooks.iter().any(|hook| !hook.path.exists());
-    if has_new_hook && host_hooks::is_live(directory) {
-        return Err(Exit::usage(format!(
-            "nothing was written, because etcd-hooks would run the converted hooks at once; pass --to DIRECTORY, preview \
-             them with hook run --once --dir DIRECTORY/{HOOKS}, and then move them to {}",
-            directory.display()
-        )));
+    if !has_new_hook || !host_hooks::is_live(&directory) {
+        return Ok(());
     }
-    Ok(())
+
+    let mut exit = Exit::usage(format!(
+        "nothing was written, because etcd-hooks would run the converted hooks at once; pass --to DIRECTORY, preview \
+         them with hook run --once --dir DIRECTORY/{HOOKS}, and then move them to {}",
+        directory.display()
+    ));
+    if has_connection {
+        exit = exit.with_note(&format!(
+            "they then read the keys of the server that this host's hooks use; confd's nodes will be in \
+             DIRECTORY/{CLIENT_CONFIG}, which you can pass to --config, or move to {} for all hooks",
+            target.display()
+        ));
+    }
+    Err(exit)
 }
 
 /// Fails if a new `client.conf` would send anything but the converted `hooks` to confd's nodes.

@@ -8,7 +8,7 @@ use oxetcd_fleet::rollout::state::{
     Setback, Ticket, Turn, TurnRequest, Watch,
 };
 use oxetcd_fleet::rollout::{
-    Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, TurnStage,
+    Cause, Condition, Group, HookFacts, Phase, Refusal, Request, RolloutStep, StepTrust, TurnStage,
     Verdict, View,
 };
 
@@ -510,6 +510,10 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
     let had_halted_values = state.rollouts[group]
         .halts()
         .any(|halt| before.has_passed_with(&halt.view));
+    // The previous values took a service down, and the new values render the same files.
+    let inherits_halted_files = had_halted_values && !before.has_passed_with(view);
+    // The halt for a rejected change covers older values too, so it leaves no record of their failure.
+    let may_hide_loss = before.phase() == Phase::Rejected && !had_halted_values;
     let was_edit = turn.is_some_and(|turn| turn.is_edit);
 
     let installed = &mut participant.installed;
@@ -530,12 +534,10 @@ fn record_pass(state: &mut FleetState, step: &HostRequest<'_>, view: &View, fact
         key,
         was_working: true,
     }) = &before.installed.watch
-        && !before.has_passed_with(view)
-        && had_halted_values
+        && (inherits_halted_files || may_hide_loss)
     {
-        // The previous values took this host's service down, and the new values render the same
-        // files. Treat the service as newly failed, so that the rollout also halts for the new
-        // values unless the service recovers.
+        // Treat the service as newly failed, so that the rollout halts for the values in `view`
+        // unless the service recovers.
         installed.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),

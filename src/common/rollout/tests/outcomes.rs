@@ -339,6 +339,23 @@ fn a_service_that_dies_after_a_returned_turn_halts_the_installed_change() {
 }
 
 #[test]
+fn a_service_that_dies_after_a_rejected_turn_halts_the_values_that_the_undo_restores() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.fail("a", 3, Phase::Rejected);
+    site.report("a", AnnouncerState::Down);
+    site.wait(35);
+
+    site.pass("a", (4, "2"));
+    assert!(site.ask("b", (4, "2")).starts_with("a has lost"));
+    site.wait(35);
+    assert!(
+        site.ask("b", (4, "2"))
+            .starts_with("the change failed on a")
+    );
+}
+
+#[test]
 fn each_open_change_is_judged_from_the_turn_that_has_installed_it() {
     let mut site = backends("a b");
     start_mail(&mut site);

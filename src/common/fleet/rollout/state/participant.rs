@@ -358,7 +358,8 @@ impl ParticipantState {
 
 impl Participant {
     /// Returns the active monitoring of the host's services. A change may restart them, so the
-    /// monitoring is suspended until the change ends. It resumes if no file was replaced.
+    /// monitoring is suspended until the change ends. It resumes unless the host reports that it has
+    /// replaced files.
     pub fn watch(&self) -> Option<&Watch> {
         if self.has_open_attempt() {
             return None;

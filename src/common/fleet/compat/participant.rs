@@ -40,15 +40,17 @@ struct StoredParticipant {
     applied_index: Option<u64>,
     passed_file: Option<String>,
     earlier_began_at: u64,
-    /// `None` if a leader before 0.7.0 has written the record, or a later one before any turn had passed.
+    /// Leaders before 0.7.0 do not update it.
     earlier_began_index: Option<u64>,
+    /// The `revision` at which `earlier_began_index` was last known to be current.
+    earlier_began_revision: Option<u64>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unjudged_turns: Vec<Began>,
     has_lost_passed_files: bool,
     rollback_index: u64,
     /// Only an active watch, because an older leader would act on it even during a turn.
     watch: Option<Watch>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// Written even as null, because a missing key would be copied from the previous document.
     suspended_watch: Option<SuspendedWatch>,
     former_roles: BTreeSet<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -70,14 +72,17 @@ impl<'de> Deserialize<'de> for Participant {
             index: stored.began_index,
         };
 
-        // Infer the last passed turn if its index is missing, as older leaders do.
-        let has_passed_latest = stored.applied_index >= Some(stored.began_index);
-        let passed_turn = match stored.earlier_began_index {
-            None if has_passed_latest => latest_turn,
-            index => Began {
+        // Infer the last passed turn as older leaders do, if one of them has changed the record.
+        let may_be_outdated = stored.earlier_began_revision != Some(stored.revision);
+        let has_passed_later_turn = stored.applied_index >= Some(stored.began_index)
+            && stored.earlier_began_index < Some(stored.began_index);
+        let passed_turn = if may_be_outdated && has_passed_later_turn {
+            latest_turn
+        } else {
+            Began {
                 at: stored.earlier_began_at,
-                index: index.unwrap_or(0),
-            },
+                index: stored.earlier_began_index.unwrap_or(0),
+            }
         };
 
         // Drop a suspended watch once an older leader has ended its turn, or has granted another.
@@ -164,6 +169,7 @@ impl Serialize for Participant {
             passed_file: installed.file,
             earlier_began_at: installed.began.at,
             earlier_began_index: Some(installed.began.index),
+            earlier_began_revision: Some(self.revision),
             unjudged_turns: installed.unjudged,
             has_lost_passed_files: installed.files == Files::Unknown,
             rollback_index: installed.rollback_index,
@@ -283,13 +289,31 @@ mod tests {
 
     #[test]
     fn each_key_of_release_0_7_0_is_written_as_it_was_read() {
-        let stored = rejected_after_a_loss();
+        let mut stored = rejected_after_a_loss();
         let participant = read(&stored);
 
         assert_eq!(participant.attempt.began, Began { at: 8, index: 9 });
         assert_eq!(participant.installed.began, Began { at: 10, index: 11 });
         assert_eq!(participant.installed.files, Files::Unknown);
+
+        stored["earlier_began_revision"] = json!(1);
+        stored["suspended_watch"] = Value::Null;
         assert_eq!(json!(participant), stored);
+    }
+
+    #[test]
+    fn a_pass_that_an_older_leader_has_recorded_replaces_the_installed_turn() {
+        let mut participant = Participant::default();
+        participant.installed.began = Began { at: 10, index: 2 };
+        participant.attempt.began = Began { at: 20, index: 3 };
+        participant.installed.index = Some(3);
+
+        // The host has returned its latest turn, and has then needed none for those keys.
+        let mut stored = json!(participant);
+        assert_eq!(read(&stored).installed.began, Began { at: 10, index: 2 });
+
+        stored["revision"] = json!(1);
+        assert_eq!(read(&stored).installed.began, Began { at: 20, index: 3 });
     }
 
     #[test]

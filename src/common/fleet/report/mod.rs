@@ -474,11 +474,13 @@ impl Items {
 
     /// Returns whether `hook` no longer exists, because the complete list of its directory omits it.
     fn rules_out(&self, hook: &Item) -> bool {
-        let Some(directory) = &hook.directory else {
-            return false;
+        // A status from before 0.8.0 names no directory, but only a hook service runs hooks from keys.
+        let covers = |directory: &String| match &hook.directory {
+            Some(own) => own == directory,
+            None => hook.source.is_some(),
         };
-        let names = self.hook_names.get(directory);
-        names.is_some_and(|names| !names.contains(&hook.name))
+        let mut lists = self.hook_names.iter();
+        lists.any(|(directory, names)| covers(directory) && !names.contains(&hook.name))
     }
 
     fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {

@@ -318,12 +318,18 @@ fn a_complete_list_drops_the_removed_hooks_of_its_own_directory() {
     push("ended", 0, hooks_in("/etc", &["gone", "kept"], true));
     push("files", 120, hooks_in("/etc", &["stopped"], false));
     push("other", 0, hooks_in("/srv", &["other"], true));
-    push("older", 0, hooks(UP_TO_DATE, Level::Ok));
+
+    let mut older = hooks(UP_TO_DATE, Level::Ok);
+    older.hooks.push(Item {
+        source: Some("/hooks/keyed".to_owned()),
+        ..Item::new("keyed", UP_TO_DATE, Level::Ok)
+    });
+    push("older", 0, older);
 
     let starting = push("current", 10, hooks_in("/etc", &["kept"], false));
     assert_eq!(
         list_hook_names(&starting),
-        ["app", "gone", "kept", "other", "stopped"]
+        ["app", "gone", "kept", "keyed", "other", "stopped"]
     );
 
     let started = push("current", 10, hooks_in("/etc", &["kept"], true));

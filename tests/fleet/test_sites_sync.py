@@ -4,7 +4,7 @@ import os
 
 import pytest
 from fixture.processes import wait_for
-from fixture.sites import SiteFleet
+from fixture.sites import FAILED, SiteFleet
 
 # Nothing reads the requests of this mount, so every access blocks, as with a lost server.
 STUCK_MOUNT = """
@@ -28,3 +28,69 @@ def test_a_stuck_network_mount_delays_no_step(programs, processes):
     site.write_service("web", {}, restart="web", prepare="echo 1 >/srv/release")
     assert site.apply() == {"w1": "changed"}
     assert "cannot sync /srv/remote" not in processes.read_log("w1-hooks")
+
+
+# Like a thin volume, it accepts more than its backing store holds, and fails only when the kernel writes the data back.
+THIN_VOLUME = """
+mkdir -p /run/store "$0"
+mount -t tmpfs -o size=8m none /run/store
+truncate -s 64M /run/store/image
+mkfs.ext4 -q -b 4096 -O ^has_journal -E lazy_itable_init=0 /run/store/image
+mount -o loop,errors=continue /run/store/image "$0"
+"""
+needs_loop_device = pytest.mark.skipif(not os.path.exists("/dev/loop-control"), reason="needs loop devices")
+
+
+@pytest.fixture
+def site(programs, processes):
+    site = SiteFleet(programs, processes)
+    [site.host] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    return site
+
+
+def to_lost_write(directory):
+    return f"head -c 20M /dev/urandom >{directory}/release"
+
+
+@needs_loop_device
+@pytest.mark.parametrize("settings", [{}, {"prepare": "true"}], ids=["turn", "prepare"])
+def test_an_earlier_error_fails_no_step(site, processes, settings):
+    site.host.run("sh", "-ec", THIN_VOLUME, "/opt")
+    site.host.run("sh", "-ec", f"{to_lost_write('/opt')}; if sync /opt/release; then exit 1; fi")
+    site.host.run("sh", "-ec", "mount -o remount,size=64m /run/store; rm /opt/release")
+
+    site.write_service("web", {"/etc/note.txt": "1"}, **settings)
+    assert site.apply() == {"w1": "changed"}
+    assert "an earlier write to /opt has failed" in processes.read_log("w1-hooks")
+
+
+@needs_loop_device
+def test_a_link_hides_no_lost_write(site):
+    site.host.run("sh", "-ec", THIN_VOLUME, "/run/data")
+    site.host.run("ln", "-s", "../run/data", "/srv/app")
+
+    site.write_service("web", {"/srv/app/note.txt": "1"}, prepare=to_lost_write("/srv/app"))
+    assert "cannot write /run/data" in site.ctl("apply", ".", status=FAILED)
+
+
+@needs_loop_device
+@pytest.mark.parametrize(("step", "status"), [("prepare", 0), ("after-start", FAILED)])
+def test_the_sync_of_another_program_hides_no_lost_write(site, processes, step, status):
+    site.host.run("sh", "-ec", THIN_VOLUME, "/opt")
+
+    # The volume works again before the step ends, so the repetition of `prepare` passes.
+    command = f"{to_lost_write('/opt')}; sync -f /opt || true; mount -o remount,size=64m /run/store; sync -f /opt || true"
+    site.write_service("web", {}, restart="web", **{step: command})
+    site.ctl("apply", ".", status=status)
+
+    log = processes.read_log("w1-hooks")
+    assert "cannot write /opt" in log
+    assert log.count("running prepare") == (2 if step == "prepare" else 0)
+
+
+@needs_loop_device
+def test_a_command_can_unmount_an_unrelated_disk(site):
+    site.host.run("sh", "-ec", THIN_VOLUME, "/run/data")
+    site.write_service("web", {}, restart="web", prepare="umount /run/data")
+    assert site.apply() == {"w1": "changed"}

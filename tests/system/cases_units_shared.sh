@@ -145,3 +145,28 @@ scenario_units_direct_restart() { # optional
   is 1 units_print_version direct
   units_apply 0 '' 1 >/dev/null
 }
+
+# The sync keeps the disk of /srv open during a turn, which must not make its mount busy.
+scenario_units_disk() { # optional
+  local image=$HOSTS_STATE/h1/srv.image device
+  truncate --size=32M "$image"
+  mkfs.ext4 -q "$image"
+  device=$(losetup --find --show "$image")
+  # shellcheck disable=SC2064 # The variable is gone when the shell exits.
+  trap "losetup --detach $device" EXIT
+  host_run h1 "mknod /dev/srv b $(stat -c '0x%t 0x%T' "$device")"
+
+  units_service disk 'restart: srv.mount'
+  units_unit disk srv.mount '[Mount]' What=/dev/srv Where=/srv Type=ext4 'Options=commit=1{{ version }}'
+  units_cycle disk units_check_disk
+  units_apply 0 '' 1 >/dev/null
+  is '' host_run h1 'findmnt -n /srv || true'
+
+  # A service unit mounts and unmounts the disk by itself.
+  units_service owner 'restart: owner'
+  units_daemon owner owner.service 'ExecStartPre=/bin/mount -o commit=1{{ version }} /dev/srv /srv' 'ExecStopPost=/bin/umount /srv'
+  units_cycle owner units_check_disk
+  units_apply 0 '' 1 >/dev/null
+}
+
+units_check_disk() { says "$(host_run h1 findmnt -n /srv)" "commit=1$1"; }

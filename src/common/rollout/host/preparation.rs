@@ -119,6 +119,11 @@ impl Preparation {
         }
     }
 
+    /// Returns whether a command has begun since the last change passed.
+    pub fn is_unfinished(&self) -> bool {
+        self.is_unfinished
+    }
+
     /// Records that a command begins. Returns whether that is news for the version that last passed.
     pub fn note_start(&mut self) -> bool {
         let is_news = self.passed.is_some() && !self.is_unfinished;

@@ -2,10 +2,16 @@
 //!
 //! A command may write anywhere. `sync(2)` would also wait for the server of each network mount, so
 //! `mounts` selects the local file systems, and each gets its own `syncfs(2)`.
+//!
+//! Linux reports a failed write once to each descriptor that was open at the time. A descriptor that is
+//! opened later gets the error only if nobody has seen it, however old it is. So a step begins with a
+//! sync that clears the old errors, and ends with one through the same descriptor, which `descriptors` keeps.
 
+mod descriptors;
 mod mounts;
 
 use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
@@ -16,14 +22,19 @@ use futures_util::future::join_all;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::schema::directory::PrintLine;
 
+use self::descriptors::KeptDirectory;
+pub(crate) use self::descriptors::UnmountGuard;
 use self::mounts::FileSystem;
 use crate::hook::output::WriteError;
 use crate::hook::plan::state::StatePlan;
+
+const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
 /// The directories in which packages and commands normally write.
 const USUAL_DIRECTORIES: [&str; 5] = ["/", "/opt", "/srv", "/usr", "/var/lib"];
@@ -36,38 +47,121 @@ const OTHER_DISK_TIMEOUT: Duration = Duration::from_secs(60);
 type OverdueSyncs = BTreeMap<String, JoinHandle<()>>;
 static OVERDUE: Mutex<OverdueSyncs> = Mutex::new(BTreeMap::new());
 
-/// Waits until everything that was written to a local file system is on disk.
-///
-/// # Errors
-///
-/// The sync has failed for a usual directory, the hook's state or one of its files. Any other
-/// failure is only a warning, so that an unrelated disk cannot block every change.
-pub(crate) async fn sync_local(plan: Arc<StatePlan>, print: PrintLine) -> Result<(), WriteError> {
-    let mut used = Vec::from(USUAL_DIRECTORIES.map(Path::new));
-    used.push(&plan.state);
-    used.extend(plan.hook.list_dests());
+/// A step whose writes are synced.
+#[derive(Clone, Copy)]
+pub(crate) struct SyncedStep {
+    /// Whether the step is a turn, which may stop units, and not a command that prepares one.
+    pub(crate) is_turn: bool,
+    /// Whether the step carries on earlier work, as a repetition or a rollback does. It then begins
+    /// without a sync, because an unseen error may be its own, and a rollback must not wait for disks.
+    pub(crate) is_continued: bool,
+}
 
-    let mounts = read_table("/proc/self/mountinfo")?;
-    // A unit with `ProcSubset=pid` cannot read this table.
-    let types = read_table("/proc/filesystems").unwrap_or_default();
-    let local = mounts::select_local(&mounts, &types, &used);
-    let results = join_all(local.iter().map(sync_in_thread)).await;
+/// The writes of one step, from [`Self::begin`] to [`Self::sync`].
+pub(crate) struct StepWrites {
+    /// The file systems that the hook is known to use, by device. Others are not kept open, because
+    /// their errors fail no step, and a command may want to unmount them.
+    kept: BTreeMap<String, Arc<KeptDirectory>>,
+}
 
-    for (file_system, result) in local.iter().zip(results) {
-        let path = &file_system.mount_points[0];
-        match result {
-            Ok(()) => {}
-            Err(error) if file_system.is_used => return Err(WriteError::new(path, error)),
-            Err(error) => {
+/// An open file system, and the result of its sync, if it had one.
+struct Synced {
+    mount_point: PathBuf,
+    descriptor: OwnedFd,
+    result: io::Result<()>,
+}
+
+/// The call that a thread makes on a file system once it is open.
+type Flush = fn(&OwnedFd) -> io::Result<()>;
+
+impl StepWrites {
+    /// Opens the file systems, and syncs the writes of others, whose errors are only warnings.
+    pub(crate) async fn begin(step: SyncedStep, plan: Arc<StatePlan>, print: PrintLine) -> Self {
+        // Leave any obstacle to the sync after the step, which meets it again if it lasts.
+        let local = list_local(&plan).await.unwrap_or_default();
+        let syncs = local.iter().map(async |disk| {
+            if step.is_continued && !disk.is_used {
+                return None;
+            }
+
+            let flush: Flush = if step.is_continued {
+                |_| Ok(())
+            } else {
+                sync_file_system
+            };
+            let synced = sync_in_thread(disk, None, flush).await.ok()??;
+            if let Err(error) = synced.result {
                 let warning = format!(
-                    "warning: cannot sync {}: {error}; a power cut may lose recent writes there, so check that disk",
-                    path.display()
+                    "warning: an earlier write to {} has failed: {error}; check that disk",
+                    synced.mount_point.display()
                 );
                 print(Some(&plan.name), &warning);
             }
-        }
+
+            if !disk.is_used {
+                return None;
+            }
+            let directory = KeptDirectory::keep(&synced.mount_point, synced.descriptor, step)?;
+            Some((disk.device.clone(), directory))
+        });
+
+        let kept = join_all(syncs).await.into_iter().flatten().collect();
+        Self { kept }
     }
-    Ok(())
+
+    /// Waits until everything that was written to a local file system is on disk.
+    ///
+    /// # Errors
+    ///
+    /// The sync has failed for a usual directory, the hook's state or one of its files. Any other
+    /// failure is only a warning, so that an unrelated disk cannot block every change.
+    pub(crate) async fn sync(
+        self,
+        plan: Arc<StatePlan>,
+        print: PrintLine,
+    ) -> Result<(), WriteError> {
+        // List the file systems again, because the step may have added a mount or a link.
+        let local = list_local(&plan).await?;
+        let syncs = local.iter().map(async |disk| {
+            let kept = self.kept.get(&disk.device);
+            let descriptor = kept.and_then(|directory| directory.take());
+            let synced = sync_in_thread(disk, descriptor, sync_file_system).await?;
+            synced.map_or(Ok(()), |synced| synced.result)
+        });
+        let results = join_all(syncs).await;
+
+        for (file_system, result) in local.iter().zip(results) {
+            let path = &file_system.mount_points[0];
+            match result {
+                Ok(()) => {}
+                Err(error) if file_system.is_used => return Err(WriteError::new(path, error)),
+                Err(error) => {
+                    let warning = format!(
+                        "warning: cannot sync {}: {error}; a power cut may lose recent writes there, so check that disk",
+                        path.display()
+                    );
+                    print(Some(&plan.name), &warning);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn list_local(plan: &StatePlan) -> Result<Vec<FileSystem>, WriteError> {
+    let mut used = Vec::from(USUAL_DIRECTORIES.map(PathBuf::from));
+    used.push(plan.state.clone());
+    used.extend(plan.hook.list_dests().map(Path::to_owned));
+
+    let mounts = read_table(MOUNT_TABLE)?;
+    // A unit with `ProcSubset=pid` cannot read this table.
+    let types = read_table("/proc/filesystems").unwrap_or_default();
+
+    // Use a thread, because reading a link may wait for a disk.
+    let read_link = |path: &Path| fs::read_link(path).ok();
+    let selecting = spawn_blocking(move || mounts::select_local(&mounts, &types, &used, read_link));
+    let selected = selecting.await.map_err(io::Error::other);
+    selected.map_err(|error| WriteError::reading(Path::new(MOUNT_TABLE), error))
 }
 
 fn read_table(path: &str) -> Result<String, WriteError> {
@@ -75,7 +169,13 @@ fn read_table(path: &str) -> Result<String, WriteError> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-async fn sync_in_thread(file_system: &FileSystem) -> io::Result<()> {
+/// Syncs a file system through `kept`, or else through a new descriptor. Returns `None` if no mount
+/// point of it is an accessible directory.
+async fn sync_in_thread(
+    file_system: &FileSystem,
+    kept: Option<OwnedFd>,
+    flush: Flush,
+) -> io::Result<Option<Synced>> {
     let limit = if file_system.is_used {
         Duration::MAX
     } else if lock_overdue().contains_key(&file_system.device) {
@@ -88,7 +188,7 @@ async fn sync_in_thread(file_system: &FileSystem) -> io::Result<()> {
     let (sender, receiver) = oneshot::channel();
     let mount_points = file_system.mount_points.clone();
     let thread = thread::Builder::new().spawn(move || {
-        let _ = sender.send(sync_through(&mount_points));
+        let _ = sender.send(sync_through(&mount_points, kept, flush));
     })?;
 
     let Ok(received) = timeout(limit, receiver).await else {
@@ -105,15 +205,36 @@ fn lock_overdue() -> MutexGuard<'static, OverdueSyncs> {
     overdue
 }
 
-/// Syncs a file system through the first of its mount points that is an accessible directory.
-fn sync_through(mount_points: &[PathBuf]) -> io::Result<()> {
+fn sync_file_system(descriptor: &OwnedFd) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(descriptor)?)
+}
+
+fn sync_through(
+    mount_points: &[PathBuf],
+    kept: Option<OwnedFd>,
+    flush: Flush,
+) -> io::Result<Option<Synced>> {
+    let opened = match kept {
+        Some(descriptor) => Some((&mount_points[0], descriptor)),
+        None => open_first(mount_points)?,
+    };
+
+    Ok(opened.map(|(mount_point, descriptor)| Synced {
+        mount_point: mount_point.clone(),
+        result: flush(&descriptor),
+        descriptor,
+    }))
+}
+
+/// Opens the first of `mount_points` that is an accessible directory.
+fn open_first(mount_points: &[PathBuf]) -> io::Result<Option<(&PathBuf, OwnedFd)>> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     for path in mount_points {
         match rustix::fs::open(path, flags, Mode::empty()) {
-            Ok(directory) => return Ok(rustix::fs::syncfs(directory)?),
+            Ok(directory) => return Ok(Some((path, directory))),
             Err(Errno::NOENT | Errno::NOTDIR | Errno::ACCESS) => {}
             Err(errno) => return Err(errno.into()),
         }
     }
-    Ok(())
+    Ok(None)
 }

@@ -1,6 +1,6 @@
 //! Selects the writable local file systems from the kernel's tables. This module does no I/O.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 /// The usual local types, and those that the kernel does not list as needing a block device.
 const LOCAL_TYPES: [&str; 6] = ["btrfs", "ext4", "jffs2", "ubifs", "xfs", "zfs"];
@@ -10,6 +10,9 @@ const CLUSTER_TYPES: [&str; 2] = ["gfs2", "ocfs2"];
 
 /// The types without a disk of their own through which a path can lead without asking a server.
 const VIRTUAL_TYPES: [&str; 4] = ["autofs", "overlay", "ramfs", "tmpfs"];
+
+/// The number of links that Linux follows in one path.
+const LINKS_MAX: usize = 40;
 
 pub(super) struct FileSystem {
     /// The device's number, as `MAJOR:MINOR`.
@@ -29,21 +32,37 @@ struct Mount<'t> {
     is_writable: bool,
 }
 
-/// Lists each file system once. `types` is the text of `/proc/filesystems`.
-pub(super) fn select_local(mountinfo: &str, types: &str, used: &[&Path]) -> Vec<FileSystem> {
+/// Lists each file system once. `types` is the text of `/proc/filesystems`, and `read_link` returns
+/// the target of a path that is a symbolic link.
+pub(super) fn select_local(
+    mountinfo: &str,
+    types: &str,
+    used: &[PathBuf],
+    read_link: impl Fn(&Path) -> Option<PathBuf>,
+) -> Vec<FileSystem> {
     let mounts = Vec::from_iter(mountinfo.lines().filter_map(Mount::parse));
-    let used_devices = Vec::from_iter(used.iter().filter_map(|path| find_device(&mounts, path)));
     let (local, mut remote): (Vec<_>, Vec<_>) =
         mounts.iter().partition(|mount| mount.is_local(types));
     remote.retain(|mount| !mount.is_root() && !VIRTUAL_TYPES.contains(&mount.kind));
 
+    // Read no link for which the kernel would ask a server, or mount something.
+    let read_local_link = |path: &Path| {
+        let is_automounted = find_mount(&mounts, path).is_some_and(|mount| mount.kind == "autofs");
+        if is_automounted || is_below(path, &remote) {
+            return None;
+        }
+        read_link(path)
+    };
+
+    // Count the directory of each path too, because the hook may write a link there.
+    let paths = used.iter().flat_map(|path| path.ancestors().take(2));
+    let used_mounts = paths.filter_map(|path| find_mount(&mounts, &resolve(path, read_local_link)));
+    let used_devices = Vec::from_iter(used_mounts.map(|mount| mount.device));
+
     let mut selected: Vec<FileSystem> = Vec::new();
     for mount in local {
         // Even opening a path below a stuck network mount would block.
-        let is_below_remote = remote
-            .iter()
-            .any(|above| mount.path.starts_with(&above.path));
-        if !mount.is_writable || is_below_remote {
+        if !mount.is_writable || is_below(&mount.path, &remote) {
             continue;
         }
 
@@ -62,10 +81,37 @@ pub(super) fn select_local(mountinfo: &str, types: &str, used: &[&Path]) -> Vec<
     selected
 }
 
-fn find_device<'t>(mounts: &[Mount<'t>], path: &Path) -> Option<&'t str> {
+/// Follows the links in an absolute path, whose end need not exist.
+fn resolve(path: &Path, read_link: impl Fn(&Path) -> Option<PathBuf>) -> PathBuf {
+    let (mut resolved, mut rest) = (PathBuf::new(), path.to_owned());
+    let mut links = 0;
+
+    while let Some(first) = rest.components().next() {
+        if first == Component::ParentDir {
+            resolved.pop();
+        } else {
+            resolved.push(first);
+        }
+        rest = rest.components().skip(1).collect();
+
+        if links < LINKS_MAX
+            && let Some(target) = read_link(&resolved)
+        {
+            links += 1;
+            resolved.pop();
+            rest = target.join(rest);
+        }
+    }
+    resolved
+}
+
+fn is_below(path: &Path, mounts: &[&Mount<'_>]) -> bool {
+    mounts.iter().any(|above| path.starts_with(&above.path))
+}
+
+fn find_mount<'m, 't>(mounts: &'m [Mount<'t>], path: &Path) -> Option<&'m Mount<'t>> {
     let above = mounts.iter().filter(|mount| path.starts_with(&mount.path));
-    let nearest = above.max_by_key(|mount| mount.path.as_os_str().len())?;
-    Some(nearest.device)
+    above.max_by_key(|mount| mount.path.as_os_str().len())
 }
 
 impl<'t> Mount<'t> {
@@ -123,7 +169,7 @@ mod tests {
 11 1 8:5 / /shared rw - gfs2 /dev/sda5 rw";
         let types = "\text4\n\tvfat\n\tsquashfs\n\tgfs2\nnodev\tnfs4\nnodev\tzfs\n";
 
-        let selected = select_local(mountinfo, types, &[Path::new("/srv/my data/a")]);
+        let selected = select_local(mountinfo, types, &["/srv/my data/a".into()], |_| None);
         let found = selected
             .iter()
             .map(|disk| (disk.mount_points[0].clone(), disk.is_used));
@@ -137,5 +183,41 @@ mod tests {
             Vec::from_iter(found),
             expected.map(|(path, is_used)| (PathBuf::from(path), is_used))
         );
+    }
+
+    #[test]
+    fn a_disk_is_used_through_links() {
+        let mountinfo = "1 0 8:1 / / rw - ext4 /dev/sda1 rw
+2 1 8:2 / /data rw - ext4 /dev/sda2 rw
+3 1 0:31 / /net rw - nfs4 server:/ rw
+4 1 0:32 / /auto rw - autofs systemd-1 rw";
+        let read_link = |path: &Path| {
+            let needs_server = path.starts_with("/net") || path.starts_with("/auto");
+            assert!(!needs_server, "{}", path.display());
+
+            let target = match path.to_str()? {
+                "/absolute" => "/data/opt",
+                "/var/relative" => "./../absolute",
+                "/data/back" => "/etc",
+                "/remote" => "/net/opt",
+                "/automounted" => "/auto/opt",
+                "/loop" => "loop",
+                _ => return None,
+            };
+            Some(PathBuf::from(target))
+        };
+
+        for (path, uses_data) in [
+            ("/absolute", true),
+            ("/var/relative/new/file", true),
+            ("/data/back", true),
+            ("/data/back/a/b", false),
+            ("/remote/file", false),
+            ("/automounted/file", false),
+            ("/loop/file", false),
+        ] {
+            let selected = select_local(mountinfo, "", &[path.into()], read_link);
+            assert_eq!(selected[1].is_used, uses_data, "{path}");
+        }
     }
 }

@@ -11,7 +11,7 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
-use crate::hook::install::durability::sync_local;
+use crate::hook::install::durability::{StepWrites, SyncedStep};
 use crate::hook::install::setup::system_files::to_sysusers_command;
 use crate::hook::install::writable::find_read_only;
 use crate::hook::output::WriteError;
@@ -45,8 +45,13 @@ impl Preparer<'_> {
         if let Some(command) = to_sysusers_command(&plan, &self.applier.record, files)? {
             let _lock = self.lock_preparation().await?;
             let stage = self.applier.stage.clone();
-            self.execute_early("systemd-sysusers", plan.to_spec(&command.words), stage)
-                .await?;
+            self.execute_early(
+                "systemd-sysusers",
+                plan.to_spec(&command.words),
+                stage,
+                false,
+            )
+            .await?;
             has_run = true;
         }
         has_run |= self.run_prepare_if_due().await?;
@@ -77,13 +82,14 @@ impl Preparer<'_> {
         let is_due = self.is_prepare_due(need).await?;
         if is_due {
             let _lock = self.lock_preparation().await?;
+            let is_repeated = self.applier.record.preparation.is_unfinished();
             if self.applier.record.preparation.note_start() {
                 // Go on without the note, because the command may be what frees the disk.
                 let _ = self.applier.save().await;
             }
 
             let stage = self.applier.stage.clone();
-            self.execute_early("prepare", plan.to_spec(words), stage)
+            self.execute_early("prepare", plan.to_spec(words), stage, is_repeated)
                 .await?;
             self.applier.record.preparation.note_run(&command);
             self.applier.save().await?;
@@ -134,17 +140,25 @@ impl Preparer<'_> {
     }
 
     /// Runs the command `name` outside the sandbox of the hook service, until it ends or `stage` ends it.
+    /// `is_repeated` says that an earlier run may have left unsynced writes.
     pub(super) async fn execute_early(
         &mut self,
         name: &'static str,
         spec: CommandSpec,
         stage: watch::Receiver<Stage>,
+        is_repeated: bool,
     ) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.applier.plan);
         let mut runner = self.applier.runner.clone();
         runner.stage = stage;
         runner.output.take();
         let unit = unconfined::choose_unit(&plan.name, &plan.state);
+
+        let step = SyncedStep {
+            is_turn: false,
+            is_continued: is_repeated,
+        };
+        let writes = self.begin_writes(step).await?;
 
         // Give the commands of following another buffer, so that they leave the output alone.
         self.applier.log(&format!("running {name}"));
@@ -155,7 +169,7 @@ impl Preparer<'_> {
         self.applier.runner.output = output;
 
         // Sync after a failure too, because the next try may skip the work that seems to be done.
-        let synced = self.sync_effects().await;
+        let synced = self.sync_writes(writes).await;
         let Err(outcome) = result else {
             return synced;
         };
@@ -182,20 +196,45 @@ impl Preparer<'_> {
         Box::pin(self.applier.follow_during(task)).await
     }
 
-    /// Syncs what the units and the start commands of a site's service have written in this turn.
-    pub(super) async fn sync_turn(&mut self) -> Result<(), ApplyError> {
-        if self.applier.plan.hook.site.is_none() {
-            return Ok(());
+    /// Begins the `writes` of a site's turn, unless they have begun.
+    pub(super) async fn begin_turn(
+        &mut self,
+        writes: &mut Option<StepWrites>,
+        is_return: bool,
+    ) -> Result<(), ApplyError> {
+        if writes.is_none() && self.applier.plan.hook.site.is_some() {
+            let step = SyncedStep {
+                is_turn: true,
+                is_continued: is_return || self.applier.record.is_command_pending,
+            };
+            *writes = Some(self.begin_writes(step).await?);
         }
-        self.sync_effects().await
+        Ok(())
+    }
+
+    /// Syncs what the units and the start commands of a site's service have written in this turn.
+    pub(super) async fn sync_turn(&mut self, writes: Option<StepWrites>) -> Result<(), ApplyError> {
+        match writes {
+            Some(writes) => self.sync_writes(writes).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn begin_writes(&mut self, step: SyncedStep) -> Result<StepWrites, ApplyError> {
+        let beginning = StepWrites::begin(step, Arc::clone(&self.applier.plan), self.applier.print);
+        self.wait_for_disks(beginning).await
     }
 
     /// Waits until the writes of all commands so far are on disk.
-    async fn sync_effects(&mut self) -> Result<(), ApplyError> {
-        let syncing = sync_local(Arc::clone(&self.applier.plan), self.applier.print);
+    async fn sync_writes(&mut self, writes: StepWrites) -> Result<(), ApplyError> {
+        let syncing = writes.sync(Arc::clone(&self.applier.plan), self.applier.print);
+        Ok(self.wait_for_disks(syncing).await??)
+    }
+
+    async fn wait_for_disks<T>(&mut self, task: impl Future<Output = T>) -> Result<T, ApplyError> {
         let stage = self.applier.stage.clone();
-        let waiting = Box::pin(run_until(stage, Stage::Terminating, syncing));
-        let synced = self.follow_during(waiting).await;
-        Ok(synced.ok_or(ApplyError::Interrupted)??)
+        let waiting = Box::pin(run_until(stage, Stage::Terminating, task));
+        let result = self.follow_during(waiting).await;
+        result.ok_or(ApplyError::Interrupted)
     }
 }

@@ -17,6 +17,7 @@ use crate::hook::install::deploy::contact::{
     ContactWatch, confirm_early, note_baseline, note_losses,
 };
 use crate::hook::install::deploy::{Applier, ApplyError, StagedChange};
+use crate::hook::install::durability::StepWrites;
 use crate::hook::install::setup::owed_starts::OwedStarts;
 use crate::hook::install::setup::start_owed_units;
 use crate::hook::install::site::overwrite::note_prepared_files;
@@ -36,6 +37,8 @@ struct Work {
     is_check_deferred: bool,
     /// Whether the trial has reached the commands that no rollback reverses.
     has_begun_prepare: bool,
+    /// The writes of a site's turn since its preparation, whose commands sync their own.
+    writes: Option<StepWrites>,
 }
 
 impl Work {
@@ -164,8 +167,16 @@ impl Executor {
         trial: &mut Trial,
         work: &mut Work,
     ) -> Result<(), ApplyError> {
+        if !matches!(step, Step::NoteServices | Step::ProbeBefore | Step::Prepare) {
+            Box::pin(
+                self.preparer()
+                    .begin_turn(&mut work.writes, trial.kind.is_return()),
+            )
+            .await?;
+        }
+
         if matches!(step, Step::Commit | Step::CommitRollback) {
-            Box::pin(self.preparer().sync_turn()).await?;
+            Box::pin(self.preparer().sync_turn(work.writes.take())).await?;
         } else if matches!(step, Step::Prepare | Step::Stage) && self.applier.plan.is_service() {
             Box::pin(self.inspect_host(step)).await?;
         }
@@ -515,7 +526,7 @@ impl Executor {
 
         if matches!(result, Err(ApplyError::Interrupted))
             && trial.can_resume(&activation.turn)
-            && self.preparer().sync_turn().await.is_ok()
+            && self.preparer().sync_turn(work.writes.take()).await.is_ok()
         {
             self.applier.record.holding = Some(work.digest.clone());
             // Ignore a failed save. At worst, the command runs again when the hook restarts.

@@ -146,3 +146,16 @@ scenario_ports_faults() {
   host_run h1 'systemctl stop clients; kill -CONT $(cat /run/9002.pid)'
   within 10 ports_has_instances 'activated hung'
 }
+
+# A wildcard socket still listens after the host has lost its address.
+scenario_ports_lost_address() {
+  local address
+  address=$(host_address h1)
+  units_service wildcard 'restart: wildcard' 'port: 9005'
+  units_unit wildcard wildcard.service '[Service]' 'ExecStart=/usr/bin/socat TCP-LISTEN:9005,fork OPEN:/dev/null'
+  ports_apply wildcard
+
+  host_run h1 ip address del "$address/24" dev eth0
+  within 10 host_run h1 'journalctl -q -u etcd-announce@production.wildcard | grep "9005: Network is unreachable"'
+  host_run h1 ip address add "$address/24" dev eth0
+}

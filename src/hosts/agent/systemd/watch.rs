@@ -16,8 +16,8 @@ use super::bus::{Bus, BusError, Change, QUERY_TIMEOUT};
 use super::query::to_object_path;
 use super::unit::UnitState;
 
-/// The longest time for which silence is trusted, because a frozen systemd is silent too.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The longest time for which a subscription is trusted, because a frozen systemd sends no signal.
+const SUBSCRIPTION_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The number of unread changes at which the subscription ends.
 const CHANGES_MAX: usize = 64;
@@ -98,7 +98,7 @@ impl UnitWatch {
 
 async fn forward_changes(mut bus: Bus, sender: Sender<Change>) {
     let forwarding = async {
-        while let Ok(Some(change)) = timeout(SILENCE_MAX, bus.receive_change()).await {
+        while let Some(change) = bus.receive_change().await {
             if sender.try_send(change).is_err() {
                 return;
             }
@@ -106,7 +106,7 @@ async fn forward_changes(mut bus: Bus, sender: Sender<Change>) {
     };
 
     tokio::select! {
-        () = forwarding => {}
+        _ = timeout(SUBSCRIPTION_AGE_MAX, forwarding) => {}
         () = sender.closed() => {}
     }
 }

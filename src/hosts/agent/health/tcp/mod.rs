@@ -11,7 +11,7 @@ mod sock_diag;
 mod tests;
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -143,6 +143,13 @@ impl DirectRoute {
 
     /// Returns whether an own socket listens, and has an empty or shrinking queue of connections.
     async fn is_accepting(&self) -> bool {
+        // A wildcard socket matches any address, even one that this host has lost and so cannot bind.
+        let mut local = self.resolved;
+        local.set_port(0);
+        if UdpSocket::bind(local).is_err() {
+            return false;
+        }
+
         // Sample the sockets that share the port as connections do, by a random port of the client.
         let [low, high, ..] = RandomState::new().hash_one(0).to_le_bytes();
         let client_port = u16::from_le_bytes([low, high]);

@@ -32,6 +32,7 @@ impl Service {
         host: String,
         query: OrderQuery,
     ) -> Result<Clearance, RecordError> {
+        // Most hooks need only this test.
         let may_wait = query.can_await_backends || is_ordered(reports, &query);
         if !may_wait && !query.awaits_survey {
             return Ok(Clearance::default());
@@ -120,17 +121,10 @@ pub(super) fn list_ordered_hooks(
     hooks
 }
 
-/// Returns whether the hook may have to wait because of `after` or its removals. Most
-/// hooks need only this test.
 fn is_ordered(reports: &Reports, query: &OrderQuery) -> bool {
-    query.order.has_predecessors()
-        || query.has_removals
-        || reports.list_heard().iter().any(|heard| {
-            let hooks = heard.report.items.hooks.iter();
-            hooks
-                .filter_map(|item| item.progress.as_ref())
-                .any(|progress| progress.order.names(&query.hook))
-        })
+    let heard = reports.list_heard();
+    let hooks = heard.iter().flat_map(|heard| &heard.report.items.hooks);
+    query.is_ordered(hooks.filter_map(|item| Some(&item.progress.as_ref()?.order)))
 }
 
 /// Returns the site whose service the sender of `query` is about to retire.
@@ -210,19 +204,5 @@ fn decide(
         query,
         is_awaited_follower,
     };
-    let mut clearance = Clearance::default();
-    if is_ordered(reports, query) {
-        clearance = request.decide(&turns);
-    }
-
-    let now = unix_time();
-    if clearance.wait.is_none()
-        && let Some(wait) = Survey::find(store, query, now)
-            .and_then(|survey| survey.find_wait(request.fleet))
-            .or_else(|| request.find_sole_backend_wait(&turns, now))
-    {
-        clearance.wait = Some(wait);
-        clearance.hosts = request.count_hosts();
-    }
-    Ok(clearance)
+    Ok(request.decide(&turns, unix_time()))
 }

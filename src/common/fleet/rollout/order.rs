@@ -147,6 +147,16 @@ impl OrderWait {
     }
 }
 
+impl OrderQuery {
+    /// Returns whether the hook may have to wait because of `after` or its removals. `reported` has
+    /// the orders of the fleet's hooks.
+    pub fn is_ordered<'a>(&self, mut reported: impl Iterator<Item = &'a HookOrder>) -> bool {
+        self.order.has_predecessors()
+            || self.has_removals
+            || reported.any(|order| order.names(&self.hook))
+    }
+}
+
 impl HookOrder {
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()

@@ -144,7 +144,7 @@ impl Fleet {
             query: &query,
             is_awaited_follower: self.is_awaited_follower,
         };
-        let clearance = request.decide(&Queue::new(state, &|_| Vec::new()));
+        let clearance = request.decide(&Queue::new(state, &|_| Vec::new()), 0);
         self.progress(hook).order.wait.clone_from(&clearance.wait);
         clearance
     }

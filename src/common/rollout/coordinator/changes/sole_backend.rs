@@ -27,7 +27,7 @@ const WAIT_SECONDS_MAX: u64 = 600;
 
 impl OrderRequest<'_> {
     /// Returns why a site's balancer must not ask for a turn yet. `now` is the Unix time in seconds.
-    pub fn find_sole_backend_wait(&self, turns: &Queue<'_>, now: u64) -> Option<OrderWait> {
+    pub(crate) fn find_sole_backend_wait(&self, turns: &Queue<'_>, now: u64) -> Option<OrderWait> {
         let query = self.query;
         let (site, _) = layout::parse_key(query.scope.keys.first()?)?;
         let placement = self.fleet.reports.sites.get(site)?;

@@ -52,7 +52,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns why the hook must not ask for a turn yet.
-    pub fn find_wait(&self, fleet: FleetHooks<'_>) -> Option<OrderWait> {
+    pub(super) fn find_wait(&self, fleet: FleetHooks<'_>) -> Option<OrderWait> {
         Some(OrderWait {
             is_for_survey: true,
             ..OrderWait::new(self.query.index, self.find_reason(fleet)?)

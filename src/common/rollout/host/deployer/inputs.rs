@@ -52,6 +52,8 @@ pub struct HostFacts {
     pub is_stale: bool,
     /// Whether the hook's key has a newer definition that this host cannot use.
     pub is_suspended: bool,
+    /// Whether the files are those of the last good values, because the latest ones are halted.
+    pub has_fallen_back: bool,
     /// Whether the hook must restart to drop the safeguards of its previous version.
     pub has_finished_transition: bool,
     pub stop: Option<Stop>,

@@ -3,6 +3,7 @@
 //!
 //! The deployer owns the [`Machine`], which takes turns and remembers failures, and adds the rest:
 //!
+//! - `order` makes a change wait for the hooks in `after`.
 //! - `trial` orders the steps of a change or a rollback.
 //! - `baseline` records the state of the services before a change.
 //! - `repair` restores files without a turn.
@@ -19,6 +20,7 @@ mod drift;
 mod edited_verify;
 mod first_run;
 mod inputs;
+mod order;
 mod repair;
 mod reports;
 mod succession;
@@ -38,6 +40,8 @@ use self::edited_verify::EditedVerify;
 pub use self::edited_verify::VerifyResult;
 use self::first_run::FirstRun;
 pub use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings, Update};
+use self::order::OrderGate;
+pub use self::order::{OrderError, QueryNeed};
 use self::repair::Repair;
 pub use self::reports::end_attempt;
 pub use self::succession::{Stop, Succession};
@@ -61,6 +65,9 @@ pub enum Task {
     Save(Progress),
     /// Send this request, then call [`Deployer::responded`], even if the request fails.
     Send(Box<Request>),
+    /// Describe the rendered files in a query, and call [`Deployer::complete_query`]. Send the query
+    /// if necessary, then call [`Deployer::cleared`].
+    AskOrder,
     /// Carry out the steps that [`Deployer::advance`] returns, then call [`Deployer::finish`].
     Run(Box<Trial>),
     /// Run `verify` once, then call [`Deployer::tested_verify`].
@@ -99,6 +106,7 @@ pub struct Deployer {
     sources: String,
     /// Whether the hook file on disk differs from the running version.
     is_file_outdated: bool,
+    order: OrderGate,
     first_run: FirstRun,
     edited_verify: Option<EditedVerify>,
     repair: Repair,
@@ -126,6 +134,7 @@ impl Deployer {
             is_held: false,
             sources: String::new(),
             is_file_outdated: false,
+            order: OrderGate::default(),
             first_run: FirstRun::default(),
             repair: Repair::new(facts),
             cutoff: None,
@@ -177,6 +186,10 @@ impl Deployer {
 
     /// Returns the caller's next task.
     pub fn next(&mut self, facts: &HostFacts, now: Instant) -> Task {
+        if self.needs_clearance(facts, now) {
+            return Task::AskOrder;
+        }
+
         self.end_cutoff_at_stop(facts);
         if facts.has_outage || self.is_held {
             self.machine.undo_interrupted();
@@ -240,11 +253,6 @@ impl Deployer {
         self.follow_restart(owed.as_ref());
     }
 
-    /// Sets whether the next change must wait for another hook.
-    pub fn defer(&mut self, is_deferred: bool) {
-        self.machine.defer(is_deferred);
-    }
-
     /// Fails the change without a turn. Call this only if [`Machine::can_reject`] allows it.
     pub fn reject(&mut self, fault: Fault, now: Instant) {
         self.machine.reject(fault.reason, now);
@@ -304,7 +312,8 @@ impl Deployer {
             Action::Wait(_) if self.needs_survey(facts) => Task::SurveyContact,
             Action::Wait(until) => {
                 let recheck = self.has_interrupted_version().then(|| now + STRANDED_PAUSE);
-                Task::Wait([until, wake, recheck].into_iter().flatten().min())
+                let ends = [until, wake, recheck, self.find_poll()];
+                Task::Wait(ends.into_iter().flatten().min())
             }
         }
     }

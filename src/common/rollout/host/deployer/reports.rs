@@ -76,6 +76,7 @@ impl Deployer {
             progress.applied = view.index;
             progress.failure = None;
         }
+        self.show_order(progress);
     }
 
     /// Adds what the machine does not know to one of its requests.
@@ -119,7 +120,7 @@ impl Deployer {
 
     /// Returns whether a local edit is untried. If the next key change fails, the coordinator must
     /// suspect that edit as well.
-    fn is_edited(&self, facts: &HostFacts) -> bool {
+    pub(super) fn is_edited(&self, facts: &HostFacts) -> bool {
         if self.settings.is_from_key {
             return false;
         }

@@ -1,6 +1,7 @@
 //! The decisions that the simulation of rollouts does not reach, or cannot judge.
 
 use oxetcd_fleet::contact::{ContactSurvey, MemberPort, PortProbe, PortState};
+use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
 use oxetcd_fleet::rollout::{
     Baseline, CauseKind, Condition, EarlierHealth, FailureCause, HookProgress, Obstacle, Phase,
     TurnStep, TurnTerms, UntriedSteps, Verdict,
@@ -61,14 +62,19 @@ impl Host {
         }
     }
 
-    /// Returns the next task that is no save.
+    /// Returns the next task that is neither a save nor a query about the order.
     fn next(&mut self) -> Task {
         loop {
             let task = self.deployer.next(&self.facts, self.now);
-            if !matches!(task, Task::Save(_)) {
+            if matches!(task, Task::Save(_)) {
+                self.deployer.saved(Ok::<(), &str>(()), self.now);
+            } else if matches!(task, Task::AskOrder) {
+                let answer = Ok(Clearance::default());
+                self.deployer
+                    .cleared(&OrderQuery::default(), answer, None, self.now);
+            } else {
                 return task;
             }
-            self.deployer.saved(Ok::<(), &str>(()), self.now);
         }
     }
 

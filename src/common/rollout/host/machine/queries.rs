@@ -33,7 +33,7 @@ impl Machine {
 
     /// Returns whether the next change can wait for another hook. An unfinished change cannot if it
     /// has interrupted a service, or if it holds a turn that the other hook would need.
-    pub fn can_defer(&self) -> bool {
+    pub(crate) fn can_defer(&self) -> bool {
         match &self.progress {
             Progress::Settled | Progress::Undone { .. } => true,
             Progress::Failed { .. } => {
@@ -48,7 +48,7 @@ impl Machine {
     }
 
     /// Returns whether the host has begun a turn whose end the cluster has not acknowledged.
-    pub fn may_hold_turn(&self) -> bool {
+    pub(crate) fn may_hold_turn(&self) -> bool {
         let has_returned_turn = match self.progress {
             Progress::Settled => self.passed.is_none(),
             Progress::Undone { is_reported, .. } => is_reported,

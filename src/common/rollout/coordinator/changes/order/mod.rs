@@ -29,6 +29,7 @@ use oxetcd_fleet::rollout::state::{Participant, Priority};
 use self::peer::Peer;
 use self::site::Site;
 use super::hooks::{FleetHooks, KnownHook};
+use super::survey::Survey;
 use crate::coordinator::Queue;
 use crate::coordinator::history::{has_unrecorded_change, split_undone};
 
@@ -65,7 +66,32 @@ struct Sequence<'a> {
 }
 
 impl OrderRequest<'_> {
-    pub fn decide(self, turns: &Queue<'_>) -> Clearance {
+    /// Returns the response to the query. `now` is the Unix time in seconds.
+    pub fn decide(self, turns: &Queue<'_>, now: u64) -> Clearance {
+        let hosts = self.fleet.reports.hosts.values();
+        let reported = hosts.flat_map(|host| host.hooks.values());
+
+        let mut clearance = Clearance::default();
+        if self
+            .query
+            .is_ordered(reported.map(|hook| &hook.progress.order))
+        {
+            clearance = self.follow_after(turns);
+        }
+
+        if clearance.wait.is_none()
+            && let Some(wait) = Survey::find(self.history, self.query, now)
+                .and_then(|survey| survey.find_wait(self.fleet))
+                .or_else(|| self.find_sole_backend_wait(turns, now))
+        {
+            clearance.wait = Some(wait);
+            clearance.hosts = self.count_hosts();
+        }
+        clearance
+    }
+
+    /// Returns the clearance that follows from the `after` of the fleet's hooks.
+    fn follow_after(self, turns: &Queue<'_>) -> Clearance {
         let sequence = Sequence::new(self);
         let mut clearance = Clearance {
             mistake: sequence.find_mistake(),
@@ -127,7 +153,7 @@ impl OrderRequest<'_> {
         clearance
     }
 
-    pub fn count_hosts(&self) -> u32 {
+    fn count_hosts(&self) -> u32 {
         u32::try_from(self.fleet.reports.hosts.len()).unwrap_or(u32::MAX)
     }
 }

@@ -19,6 +19,7 @@ use crate::coordinator::Coordinator;
 mod fleet;
 mod health;
 mod process;
+mod release;
 mod replica;
 mod requests;
 mod seeds;

@@ -2,11 +2,11 @@
 //! hook's state machine ([`Deployer`]) chooses the tasks, and the executor executes them one at a
 //! time.
 
+mod clearance;
 mod drift;
 mod facts;
 mod failures;
 mod idle;
-mod order;
 mod packages;
 mod prepare;
 mod show;
@@ -29,7 +29,6 @@ use oxetcd_rollout::host::{Progress, Status};
 
 use self::drift::DriftMonitor;
 use self::failures::FailureReporter;
-use self::order::OrderGate;
 use self::turn::{TurnContext, probe_liveness};
 use crate::hook::install::balancer::Balancer;
 use crate::hook::install::deploy::contact::survey_between_trials;
@@ -64,7 +63,6 @@ pub(crate) struct Executor {
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
     turn: TurnContext,
     failures: FailureReporter,
-    order: OrderGate,
     targets: watch::Receiver<Option<Prepared>>,
     /// Tells the render loop to reread the hook file and keys when the cluster asks for that. The
     /// value is the ID of the cluster's latest request.
@@ -119,7 +117,6 @@ impl Executor {
             is_rolling_back,
             turn: TurnContext::new(plan, Rc::clone(&notify), registration),
             failures: FailureReporter::new(Rc::clone(&notify)),
-            order: OrderGate::default(),
             drift: DriftMonitor {
                 detector: DriftDetector::default(),
                 notify: Rc::clone(&notify),
@@ -159,14 +156,18 @@ impl Executor {
             _ => None,
         };
 
+        let mut has_new_clearance = false;
         loop {
-            Box::pin(self.catch_up(&mut targets)).await;
+            // Act on a clearance before looking at newer keys, or busy keys would starve all other tasks.
+            if !std::mem::take(&mut has_new_clearance) {
+                Box::pin(self.catch_up(&mut targets)).await;
+                Box::pin(self.follow_backends()).await;
+                Box::pin(self.survey_paths(&feed)).await;
+            }
             if !self.deployer.is_rolling_back() {
                 drop(sparing.take());
             }
-            Box::pin(self.follow_backends()).await;
-            Box::pin(self.survey_paths(&feed)).await;
-            Box::pin(self.keep_order()).await;
+
             let facts = self.gather_facts(&feed.borrow_and_update(), *stage.borrow_and_update());
             let task = self.deployer.next(&facts, Instant::now());
             self.is_rolling_back.set(self.deployer.is_rolling_back());
@@ -177,6 +178,10 @@ impl Executor {
                 Task::Send(request) => {
                     self.show(true);
                     Box::pin(self.take_step(*request)).await;
+                }
+                Task::AskOrder => {
+                    Box::pin(self.ask_order(&facts)).await;
+                    has_new_clearance = true;
                 }
                 Task::Run(mut trial) => Box::pin(self.run_trial(&mut trial)).await,
                 Task::TestVerify => Box::pin(self.try_edited_verify()).await,
@@ -259,47 +264,6 @@ impl Executor {
             .await;
     }
 
-    /// Asks for a new clearance if one is due, and passes it to the deployer.
-    async fn keep_order(&mut self) {
-        let applier = &self.applier;
-        let deployer = &self.deployer;
-        // A rollback needs no cluster, and the last good values of a halted rollout need no order.
-        if applier.is_ending() || deployer.is_rolling_back() || self.turn.deferred.is_some() {
-            self.order.asked_at = None;
-            return;
-        }
-        let Some(prepared) = &self.prepared else {
-            self.order = OrderGate::default();
-            return;
-        };
-
-        let was_deferred = self.order.clearance.removal_wait.is_some();
-        let may_follow = self.find_following().is_some();
-        self.order
-            .renew(applier, deployer, &self.notify, prepared, may_follow)
-            .await;
-
-        // The files that have passed still include the paths that may now be removed.
-        let is_deferred = self.order.clearance.removal_wait.is_some();
-        if was_deferred && !is_deferred {
-            self.passed = None;
-        }
-
-        self.deployer.defer(self.order.clearance.wait.is_some());
-
-        // Keep or release the paths that the hook would prune, as the clearance says.
-        if let Some(prepared) = &mut self.prepared
-            && (prepared.removals.is_deferred != is_deferred || was_deferred != is_deferred)
-        {
-            prepared.removals.is_deferred = is_deferred;
-            self.observe().await;
-        }
-
-        if !is_deferred && self.deployer.machine().is_current() {
-            self.order.owes_removals = false;
-        }
-    }
-
     fn gather_facts(&self, feed: &FeedState, stage: Stage) -> HostFacts {
         let Applier { plan, record, .. } = &self.applier;
         let stop = match stage {
@@ -322,6 +286,7 @@ impl Executor {
                 .is_some_and(|prepared| prepared.index < feed.start)
                 || self.has_keys_of_former_cluster(),
             is_suspended: self.prepared.is_none() && self.update(|status| status.is_suspended()),
+            has_fallen_back: self.turn.deferred.is_some(),
             has_finished_transition: plan.has_finished_transition(record)
                 && RenderRecord::peek(&plan.state).hook == record.hook,
             stop,
@@ -338,7 +303,7 @@ impl Executor {
     }
 
     /// Saves the last good files and publishes the status. Returns the end of the wait, which is
-    /// before `until` if the save, the announcer's update or the query about the order must be repeated.
+    /// before `until` if the save or the announcer's update must be repeated.
     async fn prepare_wait(&mut self, until: Option<Instant>) -> Option<Instant> {
         let mut save_retry = None;
         if let Err(error) = self.applier.good.save(&self.applier.plan).await {
@@ -347,8 +312,7 @@ impl Executor {
         }
 
         self.show(true);
-        let poll = self.order.find_poll(&self.deployer);
-        let ends = [until, save_retry, poll, self.announcer_retry];
+        let ends = [until, save_retry, self.announcer_retry];
         ends.into_iter().flatten().min()
     }
 
@@ -404,6 +368,7 @@ impl Executor {
         }
 
         if let Some(prepared) = &mut self.prepared {
+            prepared.removals.is_deferred = self.deployer.clearance().removal_wait.is_some();
             self.applier.refresh_backends(prepared).await;
         }
         let Some(prepared) = self.prepared.clone() else {

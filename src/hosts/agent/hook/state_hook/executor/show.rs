@@ -2,6 +2,7 @@
 //! change's outcome from the progress in that status.
 
 use oxetcd_fleet::rollout::advice::format_resume;
+use oxetcd_fleet::rollout::order::Clearance;
 use oxetcd_fleet::rollout::progress::HookProgress;
 use oxetcd_fleet::rollout::{ListedBlocker, Obstacle};
 use oxetcd_rollout::host::Status;
@@ -74,8 +75,8 @@ impl Executor {
             }
         });
 
+        self.show_order();
         self.show_progress();
-        self.order.show(&self.applier, &self.deployer, &self.notify);
         if self.deployer.machine().status() == Status::UpToDate && self.applier.balancer.is_none() {
             self.confirm_applied();
         }
@@ -85,6 +86,42 @@ impl Executor {
             self.print_status(&now, blocker);
         }
         self.shown = Some(now);
+    }
+
+    /// Adds a wait for another hook to the status, and logs a new reason.
+    fn show_order(&self) {
+        let wait = self.deployer.find_awaited_hook();
+
+        // A follower cannot confirm a withdrawal while its change is stuck. Do not count other waits,
+        // because a failing follower would block the turns that it is waiting for.
+        let is_change_stuck =
+            wait.is_some_and(|wait| wait.is_stuck) && !self.deployer.machine().is_current();
+
+        let before = self.update(|status| {
+            status.is_behind = false;
+            if let Some(follower) = &mut status.follower {
+                follower.is_failing = is_change_stuck;
+            }
+
+            let progress = status.progress.as_ref()?;
+            match wait {
+                Some(wait) if wait.is_stuck => status.halted = Some(wait.reason.clone()),
+                Some(wait) => status.queued = Some(wait.reason.clone()),
+                None => {}
+            }
+            progress.order.wait.clone()
+        });
+
+        // Hooks on other hosts may be waiting for this status.
+        let is_ordered = *self.deployer.clearance() != Clearance::default();
+        if is_ordered && (wait.is_none() || wait != before.as_ref()) {
+            self.notify.report_soon();
+        }
+        if let Some(wait) = wait
+            && before.is_none_or(|before| before.reason != wait.reason)
+        {
+            self.print(&format!("waiting: {}", wait.reason));
+        }
     }
 
     /// Publishes the store index that this hook has applied. Announcers use it to tell when a hook,
@@ -124,6 +161,7 @@ impl Executor {
     /// Publishes the hook's progress in applying its keys, including any failure. Call this only
     /// between attempts to apply them, because it reports that no attempt is running.
     fn show_progress(&self) {
+        let plan = &self.applier.plan;
         let facts = self.applier.to_recorded_facts();
         self.update_progress(|progress| {
             if progress.applied == 0
@@ -131,7 +169,14 @@ impl Executor {
             {
                 progress.applied = find_saved_index(&self.applier, prepared);
             }
+            progress.order = plan.to_order();
             self.deployer.show_progress(progress, &facts);
+
+            // The previous version no longer matters once the present one has replaced all its files.
+            if !plan.is_untried(&self.applier.record) && !progress.order.owes_removals {
+                progress.order.was_after.clear();
+                progress.order.backends = plan.list_instance_prefixes(false);
+            }
         });
     }
 

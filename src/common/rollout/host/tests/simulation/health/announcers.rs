@@ -6,7 +6,6 @@ use oxetcd_fleet::rollout::presence::AnnouncerState;
 use oxetcd_testing::random::Random;
 
 use super::config::Service;
-use super::hosts::Release;
 use super::{Millis, SECOND, World};
 use crate::coordinator::ObservedService;
 use crate::coordinator::rules::Rule;
@@ -167,7 +166,7 @@ impl World {
     pub(super) fn announcer_state(&self, id: usize) -> AnnouncerState {
         let announcer = &self.instances[id].announcer;
         let host = self.instances[id].host;
-        let is_current = self.hosts[host].release == Release::Current;
+        let is_current = self.hosts[host].release.is_recent();
 
         if let Life::Stopping { cause, .. } | Life::Ended(cause) = announcer.life {
             return match cause {
@@ -196,7 +195,7 @@ impl World {
 
     pub(super) fn describe_announcer(&self, id: usize, state: AnnouncerState) -> ObservedService {
         let instance = &self.instances[id];
-        let is_current = self.hosts[instance.host].release == Release::Current;
+        let is_current = self.hosts[instance.host].release.is_recent();
         ObservedService {
             key: instance.key.clone(),
             state,
@@ -244,9 +243,7 @@ impl World {
         {
             return false;
         }
-        if self.hosts[instance.host].release != Release::Current
-            || !Rule::FollowersConfirm.applies()
-        {
+        if !self.hosts[instance.host].release.is_recent() || !Rule::FollowersConfirm.applies() {
             return true;
         }
 

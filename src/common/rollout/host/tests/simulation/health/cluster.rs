@@ -203,10 +203,11 @@ impl World {
                 .hooks
                 .iter()
                 .map(|hook| {
-                    member.queue_status(
-                        &self.hosts[hook.host].name,
-                        &self.deployments[hook.deployment].group,
-                    )
+                    let host = &self.hosts[hook.host];
+                    let group = &self.deployments[hook.deployment].group;
+                    let mut status = member.queue_status(&host.name, group)?;
+                    host.release.restrict_status(&mut status);
+                    Some(status)
                 })
                 .collect();
             drop(member);

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
 use oxetcd_fleet::rollout::{
     Change, HookFacts, HookProgress, Obstacle, Request, Response, RolloutStep, Verdict,
 };
 
+use super::super::release::Release;
 use super::cluster::Sender;
 use super::config::Config;
 use super::edits::Loader;
-use super::hosts::Release;
 use super::keys::DEFINITION_KEY;
 use super::turns::RunningTurn;
 use super::{Millis, SECOND, World};
@@ -45,6 +46,8 @@ pub(super) struct Hook {
     /// Whether this process has attempted the rollback of its last change, and has failed.
     pub(super) has_failed_rollback: bool,
     pub(super) is_restart_queued: bool,
+    /// The result of the run of `verify` before a degraded turn.
+    pub(super) was_failing: Option<bool>,
     progress: Progress,
     pub(super) evidence: HookEvidence,
     pub(super) deployer: Option<Deployer>,
@@ -159,8 +162,12 @@ impl World {
             confirmation.seen = response.revision;
             return turn.confirmed(Some(&response), now);
         }
-        if self.hosts[hook.host].release == Release::Oldest {
+        let release = self.hosts[hook.host].release;
+        if release == Release::V0_2 {
             response.queue_status = None;
+        }
+        if let Some(status) = &mut response.queue_status {
+            release.restrict_status(status);
         }
 
         let is_halted = matches!(response.verdict, Verdict::Wait(Obstacle::Halted { .. }));
@@ -192,7 +199,7 @@ impl World {
     pub(super) fn names_services(&self, id: usize) -> bool {
         let hook = &self.hooks[id];
         self.deployments[hook.deployment].names_services
-            && self.hosts[hook.host].release == Release::Current
+            && self.hosts[hook.host].release.is_recent()
     }
 
     /// Lists the instances that a hook affects according to its file.
@@ -367,6 +374,10 @@ impl World {
                     hook.progress = progress;
                     deployer.saved(Ok::<(), &str>(()), now);
                 }
+                // No hook of these fleets has a place in an order.
+                Task::AskOrder => {
+                    deployer.cleared(&OrderQuery::default(), Ok(Clearance::default()), None, now)
+                }
                 Task::Send(request) => return self.send_step(id, *request),
                 Task::Run(trial) => return self.begin_trial(id, trial),
                 Task::ProbeService => {
@@ -406,16 +417,10 @@ impl World {
             return;
         }
 
-        if self.hosts[hook.host].release != Release::Current
-            && let Some(facts) = &mut request.hook
-        {
-            facts.is_edited = None;
-        }
+        let release = self.hosts[hook.host].release;
+        release.restrict_request(&mut request, hook.was_failing);
 
         let mut origin = self.origin(hook.host);
-        if self.hosts[hook.host].release == Release::Oldest {
-            request.hook = None;
-        }
         if request.hook.is_none() || !matches!(request.step, RolloutStep::Ask { .. }) {
             origin.services.clear();
         }

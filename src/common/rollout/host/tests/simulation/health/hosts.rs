@@ -7,6 +7,7 @@ use oxetcd_fleet::rollout::{
     Cause, Change, HookProgress, Obstacle, RebootRequest, StepOrigin, StepTrust, Verdict,
 };
 
+use super::super::release::Release;
 use super::announcers::{Life, Stop};
 use super::cluster::Sender;
 use super::plain_hooks::PlainHook;
@@ -16,17 +17,6 @@ use super::{Millis, SECOND, World};
 
 /// The time for which a reboot waits for a host that goes first, and afterwards for its own services.
 const REBOOT_PATIENCE: Millis = 30 * SECOND;
-
-/// The release of a host's programs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Release {
-    #[default]
-    Current,
-    /// 0.3.0, which knows neither `services` nor followers.
-    Previous,
-    /// 0.2.0, which also has no hold, gets no queue status, and here sends no reports.
-    Oldest,
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Host {
@@ -206,7 +196,7 @@ impl World {
     }
 
     fn request_reboot(&mut self, host: usize, preceded_since: Option<Millis>) {
-        let change = if self.hosts[host].release == Release::Oldest {
+        let change = if self.hosts[host].release == Release::V0_2 {
             self.to_drain(host, Cause::Reboot, Some("update"))
         } else {
             Change::Reboot(RebootRequest {

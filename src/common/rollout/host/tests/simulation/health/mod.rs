@@ -39,11 +39,12 @@ use self::cluster::Cluster;
 use self::config::{Config, Deployment, Service};
 use self::events::Backup;
 use self::hooks::Hook;
-use self::hosts::{Host, Release};
+use self::hosts::Host;
 use self::keys::{Keys, Quality};
 use self::plain_hooks::PlainHook;
 use self::reports::Reporter;
 use self::services::{Instance, Process};
+use super::release::Release;
 use super::replica::Replica;
 
 /// A duration, or the time since the start of the run.
@@ -157,6 +158,7 @@ impl World {
             coverage: BTreeSet::new(),
         };
         world.populate();
+        world.mix_releases(seed);
         world.store(replica);
         world
     }
@@ -172,8 +174,8 @@ impl World {
             {
                 &[Release::Current]
             }
-            0 => &[Release::Current, Release::Previous],
-            1 => &[Release::Current, Release::Previous, Release::Oldest],
+            0 => &[Release::Current, Release::V0_3],
+            1 => &[Release::Current, Release::V0_3, Release::V0_2],
             _ => &[Release::Current],
         };
 
@@ -194,6 +196,21 @@ impl World {
         self.primary = primary;
         self.balancer.reload_time = *self.random.pick(&[0, 0, 2, 6]) * SECOND;
         self.judge = Judge::new(self);
+    }
+
+    /// Gives some hosts of every fourth fleet release 0.6.0. Release 0.7.0 differs from the current one
+    /// only in the order, which the simulation of a site has.
+    fn mix_releases(&mut self, seed: u64) {
+        let mut random = Random::new(!seed);
+        if !random.permille(250) {
+            return;
+        }
+
+        for host in &mut self.hosts {
+            if random.permille(600) {
+                host.release = host.release.min(Release::V0_6);
+            }
+        }
     }
 
     /// Adds a host with all hooks and services. A new one has no files, and boots while the events happen.
@@ -226,9 +243,8 @@ impl World {
         } else {
             0
         };
-        let has_plain_hook = release == Release::Current
-            && !self.deployments[0].is_from_key
-            && self.random.permille(300);
+        let has_plain_hook =
+            release.is_recent() && !self.deployments[0].is_from_key && self.random.permille(300);
         self.hosts.push(Host {
             name: format!("h{host}"),
             release,

@@ -7,7 +7,6 @@ use oxetcd_fleet::rollout::{AtOnce, MinHealthy, Pace};
 use super::super::seeds::{Seeds, all_seeds};
 use super::checks::Promise;
 use super::config::Service;
-use super::hosts::Release;
 use super::{Rules, World};
 use crate::coordinator::rules::{REMOVED, Rule};
 
@@ -27,10 +26,7 @@ impl World {
     fn with_pace(seed: u64) -> Option<Self> {
         let mut world = Self::new(seed, Rules::Current);
         let is_current = world.cluster.replica.version() >= 6
-            && world
-                .hosts
-                .iter()
-                .all(|host| host.release == Release::Current);
+            && world.hosts.iter().all(|host| host.release.is_recent());
         let mut services = world.deployments.iter().map(|hook| hook.service);
         if !is_current || services.any(|service| service == Some(Service::Database)) {
             return None;

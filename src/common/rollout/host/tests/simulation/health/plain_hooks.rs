@@ -2,6 +2,7 @@
 
 use oxetcd_fleet::report::TurnStep;
 use oxetcd_fleet::rollout::HookProgress;
+use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
 
 use super::config::{Config, Version};
 use super::trials::to_failure;
@@ -101,6 +102,12 @@ impl World {
             }
             if matches!(task, Task::Wait(_)) {
                 return;
+            }
+            if matches!(task, Task::AskOrder) {
+                let answer = Ok(Clearance::default());
+                hook.deployer()
+                    .cleared(&OrderQuery::default(), answer, None, now);
+                continue;
             }
 
             // Such a hook keeps its progress only in memory.

@@ -5,7 +5,6 @@ use oxetcd_fleet::rollout::presence::SILENCE;
 use oxetcd_fleet::rollout::{Group, HookProgress, KeyScope};
 
 use super::edits::HOOKS_PREFIX;
-use super::hosts::Release;
 use super::keys::DEFINITION_KEY;
 use super::{Defect, World};
 use crate::coordinator::ReportedHook;
@@ -15,7 +14,7 @@ impl World {
     /// without `rollout`, or the loader of hooks from keys.
     pub(super) fn list_progress(&self, host: usize) -> Vec<HookProgress> {
         let host = &self.hosts[host];
-        if host.release != Release::Current {
+        if !host.release.is_recent() {
             return Vec::new();
         }
 

@@ -5,7 +5,6 @@ use oxetcd_fleet::rollout::MinHealthy;
 use super::super::seeds::{Seeds, all_seeds};
 use super::checks::Promise;
 use super::config::Service;
-use super::hosts::Release;
 use super::{Rules, World};
 use crate::coordinator::rules::{REMOVED, Rule};
 
@@ -16,7 +15,7 @@ impl World {
         let is_complete = world
             .hosts
             .iter()
-            .all(|host| host.release == Release::Current && host.off_until == Some(0));
+            .all(|host| host.release.is_recent() && host.off_until == Some(0));
         let has_web = world.deployments[0].service == Some(Service::Web);
         if !is_complete || !has_web || world.hosts.len() < 3 || world.cluster.replica.version() < 6
         {

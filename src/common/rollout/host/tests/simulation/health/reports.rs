@@ -6,8 +6,8 @@ use oxetcd_fleet::rollout::HookProgress;
 use oxetcd_fleet::rollout::presence::AnnouncerState;
 use oxetcd_testing::random::Random;
 
+use super::super::release::Release;
 use super::checks::REPORT_LAG;
-use super::hosts::Release;
 use super::{Millis, SECOND, STEP, World};
 
 /// The longest time by which the hooks' part of a report is older than the rest. The hook service
@@ -69,7 +69,7 @@ impl Reporter {
 
 impl World {
     pub(super) fn send_report(&mut self, host: usize) {
-        if self.hosts[host].release == Release::Oldest || !self.is_connected(host) {
+        if self.hosts[host].release == Release::V0_2 || !self.is_connected(host) {
             return self.hosts[host].reporter.disconnect();
         }
 

@@ -2,10 +2,10 @@
 
 use oxetcd_fleet::rollout::{CauseKind, FailureCause, TurnStep, TurnTerms};
 
+use super::super::release::Release;
 use super::World;
 use super::announcers::Life;
 use super::config::{Config, Effect};
-use super::hosts::Release;
 use crate::host::TrialOutcome;
 use crate::host::deployer::{Fault, FaultKind, Step, Trial, TrialKind, end_attempt};
 
@@ -18,15 +18,20 @@ pub(super) fn to_failure(step: TurnStep, reason: &str) -> Fault {
 
 impl World {
     pub(super) fn begin_trial(&mut self, id: usize, mut trial: Box<Trial>) {
-        if self.hosts[self.hooks[id].host].release != Release::Current {
+        if !self.hosts[self.hooks[id].host].release.is_recent() {
             self.count("turn of an older agent");
             trial.terms.granted = TurnTerms::default();
             trial.terms.proven = None;
         }
 
+        self.count_trial(id, &trial);
         match trial.kind {
             TrialKind::Change | TrialKind::Checks => {
-                self.hooks[id].reported.attempt = Some(self.hooks[id].index)
+                let hook = &mut self.hooks[id];
+                hook.reported.attempt = Some(hook.index);
+                if !hook.is_command_pending {
+                    hook.was_failing = None;
+                }
             }
             TrialKind::Rollback => self.note_rollback(id),
             TrialKind::Recreate | TrialKind::Restart => self.count("command without a turn"),
@@ -58,15 +63,37 @@ impl World {
         has_verify.then(|| self.passes_verify(id))
     }
 
+    fn count_trial(&mut self, id: usize, trial: &Trial) {
+        let hook = &self.hooks[id];
+        let effect = match hook.wanted.effect() {
+            _ if trial.kind.is_return() => "trial: rollback",
+            Effect::Good => "trial: good files",
+            Effect::DiesAfter(_) => "trial: late failure",
+            Effect::CrashLoop => "trial: crash loop",
+            Effect::WrongResponses | Effect::NeverWorks => "trial: failure",
+            Effect::Rejected => "trial: rejection",
+        };
+        if self.hosts[hook.host].release == Release::V0_6 {
+            self.count("turn of release 0.6.0");
+        }
+
+        self.count(effect);
+        if trial.terms.granted.is_repair {
+            self.count("trial: repair");
+        }
+    }
+
     fn run_step(&mut self, id: usize, step: Step, trial: &mut Trial) -> Result<(), Fault> {
         let is_new_version = self.has_previous_version(id);
         let hook = &mut self.hooks[id];
         hook.evidence.baseline = hook.deployer().evidence().baseline;
         match step {
             Step::NoteServices => self.note_owed_services(id),
-            Step::ProbeBefore | Step::ProbeInterrupted => {
-                trial.findings.passes = self.probe_service(id)
+            Step::ProbeBefore => {
+                trial.findings.passes = self.probe_service(id);
+                self.hooks[id].was_failing = trial.findings.passes.map(|passes| !passes);
             }
+            Step::ProbeInterrupted => trial.findings.passes = self.probe_service(id),
             Step::Stage if hook.wanted.effect() == Effect::Rejected => {
                 return Err(to_failure(TurnStep::Check, "the check failed"));
             }
@@ -105,6 +132,9 @@ impl World {
         if trial.kind == TrialKind::Rollback {
             hook.has_failed_rollback = result.is_err();
             hook.has_run_rollback = result.is_err() && trial.findings.is_after_command;
+            if result.is_err() {
+                self.count("failed rollback");
+            }
         }
 
         if result.is_ok() {

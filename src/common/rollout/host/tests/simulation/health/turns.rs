@@ -9,7 +9,6 @@ use oxetcd_fleet::rollout::{Request, TurnStep};
 
 use super::announcers::{Life, STOP_DELAY, Stop, Withholding};
 use super::config::{Config, Effect};
-use super::hosts::Release;
 use super::services::Process;
 use super::trials::to_failure;
 use super::{Millis, NEVER, SECOND, World};
@@ -60,6 +59,7 @@ impl World {
                     self.send_step(id, request);
                 }
                 TurnAction::Replace if observed.has_newer_files && self.can_cancel(id) => {
+                    self.count("cancelled change");
                     self.withhold(id, running.earlier_withholding);
                     return self.continue_trial(id, Err(Fault::new(FaultKind::Cancelled, "")));
                 }
@@ -81,7 +81,7 @@ impl World {
     fn can_cancel(&self, id: usize) -> bool {
         let hook = &self.hooks[id];
         let running = hook.deployer.as_ref().zip(hook.trial.as_ref());
-        self.hosts[hook.host].release == Release::Current
+        self.hosts[hook.host].release.can_cancel()
             && running.is_some_and(|(deployer, trial)| deployer.can_cancel(trial))
     }
 
@@ -236,7 +236,7 @@ impl World {
         let has_other_value = self.deployments[hook.deployment].config.value != hook.wanted.value;
 
         let services = hook.owed.iter().map(|&owed| {
-            let status = if release == Release::Current {
+            let status = if release.is_recent() {
                 self.observe_service(owed, running.has_restarted && hook.instance == Some(owed))
             } else {
                 self.observe_announcer(owed)
@@ -244,7 +244,7 @@ impl World {
             (self.instances[owed].key.clone(), status)
         });
         Observation {
-            is_cluster_down: !is_connected && release == Release::Current,
+            is_cluster_down: !is_connected && release.is_recent(),
             has_newer_files: has_other_value
                 && self.deployments[hook.deployment].definition() == hook.loader.running
                 && is_connected
@@ -270,7 +270,7 @@ impl World {
                 AnnouncementState::Announced
             }
             (_, AnnouncerState::Withdrawn) if host.knows_drain => AnnouncementState::Drained,
-            (_, AnnouncerState::Disconnected) if host.release == Release::Current => {
+            (_, AnnouncerState::Disconnected) if host.release.is_recent() => {
                 AnnouncementState::Disconnected
             }
             (Life::Running, _) => AnnouncementState::Absent("not announced".to_owned()),

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use oxetcd_fleet::rollout::RolloutStep;
+use oxetcd_fleet::rollout::state::Participant;
 
+use super::super::release::Release;
 use super::jobs::RunningJob;
 use super::member::to_group;
 use super::store::{SiteFile, Write, is_bad};
@@ -22,6 +24,8 @@ pub(super) enum Promise {
     ReportsEffects,
     /// A change passes on all working hosts of a predecessor before it begins on a successor. An undo goes in reverse.
     KeepsOrder,
+    /// No host waits for the order while it holds a turn.
+    WaitsOutsideTurns,
     /// A working instance of a service that stays in the site retires only while one of its remaining hosts works.
     RetiresLast,
     /// Without a fault, no host waits out its time limit for another host that should go first.
@@ -78,7 +82,8 @@ impl World {
     /// Updates the expectations of all jobs after a step of one hook.
     pub(super) fn note_truth(&mut self, host: usize, service: usize) {
         let hook = self.hosts[host].hooks[service].as_ref();
-        let is_installed = hook.is_some_and(|hook| hook.good.is_some() && hook.work.is_none());
+        let is_installed =
+            hook.is_some_and(|hook| hook.good.is_some() && !hook.is_restarting(self.now));
         let is_down = is_installed && !self.hosts[host].is_working(service, self.now);
 
         let mut jobs = std::mem::take(&mut self.jobs);
@@ -199,6 +204,12 @@ impl World {
             return;
         }
 
+        // A host begins newer keys at once in a turn that it already holds.
+        let hook = self.hosts[host].hooks[service].as_ref();
+        if hook.is_some_and(|hook| hook.continues_turn) {
+            return;
+        }
+
         let undone = last.change.undoes.and_then(|id| self.store.find(id));
         let is_reversed = undone.is_some_and(|undone| undone.change.undoes.is_none());
         let has_undone_value = self.hosts[host].passed(DB) == Some(before[DB].value);
@@ -227,6 +238,23 @@ impl World {
             self.fail(
                 Promise::KeepsOrder,
                 format!("{} begins {value} on h{host}", SERVICES[service]),
+            );
+        }
+    }
+
+    /// Judges a hook that has nothing to do at present.
+    pub(super) fn check_wait(&mut self, host: usize, service: usize) {
+        let is_waiting = self.hook(host, service).reported.order.wait.is_some();
+        let participant = self
+            .member
+            .state
+            .participant(HOSTS[host], &to_group(service));
+        let has_turn = participant.is_some_and(Participant::has_turn);
+
+        if is_waiting && has_turn && self.hosts[host].release == Release::Current {
+            self.fail(
+                Promise::WaitsOutsideTurns,
+                format!("{} waits in its turn on h{host}", SERVICES[service]),
             );
         }
     }

@@ -1,22 +1,31 @@
-//! The hosts. Each loads its services, carries out the actions of their real machines, and retires those that it loses.
+//! The hosts. Each loads its services, carries out the tasks of their real deployers, and retires those that it loses.
+
+use std::time::Duration;
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
-use oxetcd_fleet::rollout::order::{HookOrder, OrderQuery};
+use oxetcd_fleet::rollout::order::{Clearance, HookOrder, OrderQuery};
 use oxetcd_fleet::rollout::{
     AtOnce, HookFacts, HookProgress, KeyScope, Pace, Request, RolloutStep, View,
 };
 use oxetcd_testing::random::Random;
 
+use super::super::release::Release;
 use super::store::{ServiceFile, is_bad};
+use super::trials::RunningTrial;
 use super::{DB, Defect, Millis, SECOND, SERVICES, SITE, WEB, World};
-use crate::host::{Action, Machine, Options, Progress, Target, TrialOutcome};
+use crate::host::deployer::{
+    Comparison, Deployer, HostFacts, QueryNeed, ServiceProbe, Settings, Stop, Task,
+};
+use crate::host::evidence::{Definition, HookEvidence};
+use crate::host::{Options, Progress};
 
 /// The time after a fault in which the cluster may still go by it.
 const AFTERMATH: Millis = 5 * SECOND;
 
 #[derive(Default)]
 pub(super) struct Host {
+    pub(super) release: Release,
     pub(super) off_until: Millis,
     /// The end of a fault in which a service works with no value.
     pub(super) broken_until: [Millis; SERVICES.len()],
@@ -27,6 +36,8 @@ pub(super) struct Host {
     pub(super) installed_at_undo: Option<u64>,
     /// The time between two reports of its hooks.
     pub(super) report_interval: Millis,
+    /// Whether its services have a `prepare`, so that even their first run needs a turn.
+    has_prepare: bool,
 }
 
 #[derive(Default)]
@@ -35,32 +46,48 @@ pub(super) struct Hook {
     pub(super) files: Option<u64>,
     /// The last value that has passed.
     pub(super) good: Option<u64>,
-    /// The running change or rollback, and its end.
-    pub(super) work: Option<(Action, Millis)>,
+    pub(super) trial: Option<RunningTrial>,
+    /// The time at which the service is up after its last restart.
+    pub(super) starts_until: Millis,
     pub(super) reported: HookProgress,
-    machine: Option<Machine>,
+    pub(super) is_command_pending: bool,
+    /// Whether the service was up before the unfinished change.
+    pub(super) was_announced: bool,
+    /// The result of the run of `verify` before a degraded turn.
+    pub(super) was_failing: Option<bool>,
+    /// Whether the hook has reported no result of its last granted turn.
+    pub(super) has_open_turn: bool,
+    /// Whether that was so when the latest turn was granted.
+    pub(super) continues_turn: bool,
+    pub(super) wanted: ServiceFile,
+    /// The index of `wanted`, or 0 until the process has read its keys.
+    pub(super) index: u64,
+    pub(super) evidence: HookEvidence,
+    deployer: Option<Deployer>,
     saved: Progress,
-    is_command_pending: bool,
-    wanted: ServiceFile,
-    index: u64,
     confirmed: u64,
-    /// Whether the order lets the wanted keys begin.
-    is_cleared: bool,
 }
 
 impl Host {
-    pub(super) fn draw(random: &mut Random) -> Self {
+    pub(super) fn draw(random: &mut Random, releases: &[Release]) -> Self {
         Self {
+            release: *random.pick(releases),
             report_interval: *random.pick(&[1, 1, 2]) * SECOND,
+            has_prepare: random.permille(500),
             ..Self::default()
         }
     }
 
     pub(super) fn power_off(&mut self, until: Millis) {
         self.off_until = until;
+        self.kill_hooks();
+    }
+
+    /// Ends the processes of the hooks, as an upgrade or an edit of their settings does.
+    pub(super) fn kill_hooks(&mut self) {
         for hook in self.hooks.iter_mut().flatten() {
-            hook.machine = None;
-            hook.work = None;
+            hook.deployer = None;
+            hook.trial = None;
         }
     }
 
@@ -80,66 +107,36 @@ impl Host {
 
     pub(super) fn is_working(&self, service: usize, now: Millis) -> bool {
         let has_good_files = self.hooks[service].as_ref().is_some_and(|hook| {
-            hook.work.is_none() && hook.files.is_some_and(|value| !is_bad(value))
+            hook.starts_until <= now && hook.files.is_some_and(|value| !is_bad(value))
         });
         has_good_files && self.off_until <= now && self.broken_until[service] <= now
     }
 }
 
 impl Hook {
-    fn machine(&mut self) -> &mut Machine {
-        self.machine.as_mut().expect("the hook runs")
+    pub(super) fn deployer(&mut self) -> &mut Deployer {
+        self.deployer.as_mut().expect("the hook runs")
     }
 
-    fn start(&mut self, service: usize) {
-        self.saved.recover(self.is_command_pending);
-        let options = Options {
-            at_once: Some(1),
-            recursive: true,
-        };
-        self.machine = Some(Machine::new(options, self.saved.clone()));
-        self.index = 0;
-
-        let name = SERVICES[service];
-        self.reported.has_rollout = true;
-        self.reported.scope = KeyScope {
-            api: Api::V2,
-            keys: vec![
-                layout::service_prefix(SITE, name),
-                layout::hook_key(SITE, name),
-            ],
-            recursive: true,
-        };
-        self.reported.order = HookOrder {
-            prunes: true,
-            ..HookOrder::default()
-        };
-        if service == WEB {
-            self.reported.order.after.push(SERVICES[DB].to_owned());
-        }
+    /// Returns whether the service is out of its balancer for a restart, and not for a fault.
+    pub(super) fn is_restarting(&self, now: Millis) -> bool {
+        self.trial.is_some() && self.is_command_pending || self.starts_until > now
     }
 
-    fn show_target(&mut self) {
-        let target = Target {
-            view: View {
-                index: self.index,
-                state: self.wanted.to_digest(),
-                content: self.wanted.value.to_string(),
-                gap: None,
-            },
+    pub(super) fn show_target(&mut self) {
+        let view = View {
+            index: self.index,
+            state: self.wanted.to_digest(),
+            content: self.wanted.value.to_string(),
+            gap: None,
+        };
+        let comparison = Comparison {
             is_current: self.files == Some(self.wanted.value) && !self.is_command_pending,
             is_new: self.files.is_none(),
             can_roll_back: self.good.is_some(),
+            ..Comparison::default()
         };
-        self.machine().observe(target);
-    }
-
-    fn show_progress(&mut self) {
-        self.reported.attempt = self.work.as_ref().map(|_| self.index);
-        self.reported.failure = self.machine().find_failure();
-        if self.machine().is_current() {
-            self.reported.applied = self.index;
-        }
+        self.deployer().observe(view, comparison);
     }
 }
 
@@ -159,36 +156,119 @@ impl World {
         self.receive_report(host);
     }
 
-    fn hook(&mut self, host: usize, service: usize) -> &mut Hook {
+    pub(super) fn hook(&mut self, host: usize, service: usize) -> &mut Hook {
         self.hosts[host].hooks[service].get_or_insert_default()
     }
 
-    fn advance_hook(&mut self, host: usize, service: usize) {
+    pub(super) fn gather_facts(&mut self, host: usize, service: usize) -> HostFacts {
+        let is_assigned = self.is_assigned(host, service);
+        let must_prepare = self.hosts[host].has_prepare;
+        let hook = self.hook(host, service);
+        HostFacts {
+            is_command_pending: hook.is_command_pending,
+            has_never_passed: hook.good.is_none(),
+            must_prepare,
+            has_services: hook.was_announced,
+            has_intact_files: true,
+            stop: (!is_assigned).then_some(Stop::Retire),
+            ..HostFacts::default()
+        }
+    }
+
+    /// Returns the service's part of the present keys, if the host has learned that it still has the service.
+    pub(super) fn read_keys(&self, host: usize, service: usize) -> Option<ServiceFile> {
+        let stored = self.store.file()[service];
+        let is_loaded = self.hosts[host].loaded == self.store.index();
+        (is_loaded && stored.value_on(host).is_some()).then_some(stored)
+    }
+
+    fn is_assigned(&self, host: usize, service: usize) -> bool {
         let loaded = self.store.find(self.hosts[host].loaded.saturating_sub(1));
-        let is_assigned = loaded.is_some_and(|write| write.after[service].value_on(host).is_some());
+        loaded.is_some_and(|write| write.after[service].value_on(host).is_some())
+    }
+
+    fn advance_hook(&mut self, host: usize, service: usize) {
+        let is_assigned = self.is_assigned(host, service);
         if !is_assigned && self.hosts[host].hooks[service].is_none() {
             return;
         }
 
-        self.finish_work(host, service);
-        let hook = self.hook(host, service);
-        if hook.work.is_some() {
-            return;
-        }
-        if !is_assigned && !hook.machine.as_ref().is_some_and(Machine::owes_rollback) {
-            return self.retire(host, service);
-        }
-        if !is_assigned {
-            // Roll back an interrupted change, as `Deployer::next` does for a retiring hook.
-            hook.machine().abandon();
+        if self.hook(host, service).deployer.is_none() {
+            if !is_assigned {
+                return self.retire(host, service);
+            }
+            self.start_hook(host, service);
         }
 
-        if hook.machine.is_none() {
-            hook.start(service);
+        self.advance_trial(host, service);
+        if self.hook(host, service).trial.is_none() {
+            self.follow_watches(host, service);
+            self.act(host, service);
         }
-        self.follow_watches(host, service);
-        self.act(host, service);
-        self.hook(host, service).show_progress();
+    }
+
+    fn start_hook(&mut self, host: usize, service: usize) {
+        let facts = self.gather_facts(host, service);
+        let settings = Settings {
+            options: Options {
+                at_once: Some(1),
+                recursive: true,
+            },
+            definition: Definition {
+                has_verify: true,
+                rolls_back: true,
+                ..Definition::default()
+            },
+            is_from_key: true,
+            healthy_for: Some(Duration::ZERO),
+            needs_first_turn: facts.must_prepare,
+            ..Settings::default()
+        };
+
+        let hook = self.hook(host, service);
+        hook.saved.recover(hook.is_command_pending);
+        hook.evidence
+            .complete(&settings.definition, settings.definition.limits);
+        let deployer = Deployer::new(settings, hook.saved.clone(), hook.evidence.clone(), &facts);
+        hook.deployer = Some(deployer);
+        hook.index = 0;
+
+        let name = SERVICES[service];
+        hook.reported.has_rollout = true;
+        hook.reported.scope = KeyScope {
+            api: Api::V2,
+            keys: vec![
+                layout::service_prefix(SITE, name),
+                layout::hook_key(SITE, name),
+            ],
+            recursive: true,
+        };
+        hook.reported.order = HookOrder {
+            prunes: true,
+            ..HookOrder::default()
+        };
+        if service == WEB {
+            hook.reported.order.after.push(SERVICES[DB].to_owned());
+        }
+        self.describe_hook(host, service);
+    }
+
+    pub(super) fn describe_hook(&mut self, host: usize, service: usize) {
+        let now = self.instant();
+        let hook = self.hook(host, service);
+        let facts = HookFacts {
+            keys: vec![layout::hook_key(SITE, SERVICES[service])],
+            file: "site".to_owned(),
+            confirmed: hook.confirmed,
+            pace: Some(Pace {
+                at_once: AtOnce::Hosts(1),
+                has_before_start: false,
+            }),
+            has_never_passed: hook.good.is_none(),
+            affected: Some(vec![format!("{SITE}.{}", SERVICES[service])]),
+            ..HookFacts::default()
+        };
+        hook.deployer().describe(facts, false, now);
     }
 
     fn follow_watches(&mut self, host: usize, service: usize) {
@@ -196,64 +276,97 @@ impl World {
         let status = self.read_queue_status(host, service);
         let probe = status.probe;
         let hook = self.hook(host, service);
-        if hook.machine().queue_status().is_some() {
-            hook.machine().hear(status, now);
+        if hook.deployer().machine().queue_status().is_some() {
+            hook.deployer().hear(Some(status), now);
         }
 
         let is_probed = hook.confirmed < probe;
         let known = hook.index;
         let mut unseen = self.store.list_after(known).iter();
         let has_news = unseen.any(|write| write.before[service] != write.after[service]);
-        let wanted = self.store.file()[service];
-        let index = self.store.index();
-        let may_read = wanted.value_on(host).is_some() && self.hosts[host].loaded == index;
-        if !may_read || !has_news && !is_probed {
+        let Some(wanted) = self.read_keys(host, service) else {
+            return;
+        };
+        if !has_news && !is_probed {
             return;
         }
 
+        let index = self.store.index();
         let hook = self.hook(host, service);
         hook.wanted = wanted;
         hook.index = index;
         hook.confirmed = probe;
-        hook.is_cleared = false;
-
-        let facts = HookFacts {
-            keys: vec![layout::hook_key(SITE, SERVICES[service])],
-            file: "site".to_owned(),
-            confirmed: probe,
-            pace: Some(Pace {
-                at_once: AtOnce::Hosts(1),
-                has_before_start: false,
-            }),
-            has_never_passed: hook.good.is_none(),
-            is_edited: Some(false),
-            affected: Some(vec![format!("{SITE}.{}", SERVICES[service])]),
-            ..HookFacts::default()
-        };
-        hook.machine().describe(facts, now);
-        hook.show_target();
+        self.describe_hook(host, service);
+        self.hook(host, service).show_target();
     }
 
-    fn keep_order(&mut self, host: usize, service: usize) {
-        let ignores_order = self.defect == Some(Defect::IgnoresOrder);
-        let hook = self.hook(host, service);
-        if hook.is_cleared || hook.machine().is_current() || ignores_order {
-            hook.reported.order.wait = None;
-            return;
-        }
+    fn act(&mut self, host: usize, service: usize) {
+        let now = self.instant();
+        let release = self.hosts[host].release;
 
-        let query = OrderQuery {
+        while self.hook(host, service).trial.is_none() {
+            let facts = self.gather_facts(host, service);
+            let hook = self.hook(host, service);
+            let deployer = hook.deployer.as_mut().expect("the hook runs");
+            let task = deployer.next(&facts, now);
+            deployer.show_progress(&mut hook.reported, &facts);
+            hook.evidence.clone_from(deployer.evidence());
+
+            match task {
+                Task::Wait(_) => return self.check_wait(host, service),
+                Task::Exit => return self.retire(host, service),
+                Task::Save(progress) => {
+                    hook.saved = progress;
+                    deployer.saved(Ok::<(), &str>(()), now);
+                }
+                Task::Send(mut request) => {
+                    release.restrict_request(&mut request, hook.was_failing);
+                    let response = self.send_step(host, service, *request);
+                    let deployer = self.hook(host, service).deployer();
+                    deployer.responded(Ok::<_, &str>(response), now);
+                }
+                Task::AskOrder => self.ask_order(host, service, &facts),
+                Task::Run(trial) => self.begin_trial(host, service, trial),
+                Task::ProbeService => {
+                    let probe = ServiceProbe {
+                        passes: Some(false),
+                        is_announced: false,
+                    };
+                    deployer.probed(Some(probe), now);
+                }
+
+                Task::TestVerify
+                | Task::SurveyContact
+                | Task::CompareFiles
+                | Task::RestoreFiles
+                | Task::RewriteFiles
+                | Task::RepairInPlace { .. } => panic!("no event causes {task:?}"),
+            }
+        }
+    }
+
+    fn ask_order(&mut self, host: usize, service: usize, facts: &HostFacts) {
+        let now = self.instant();
+        let hook = self.hook(host, service);
+        let mut query = OrderQuery {
             hook: SERVICES[service].to_owned(),
             scope: hook.reported.scope.clone(),
             order: hook.reported.order.clone(),
             applied: hook.reported.applied,
             index: hook.index,
-            has_never_passed: hook.good.is_none(),
-            awaits_survey: hook.machine().can_reject(),
+            awaits_survey: true,
             ..OrderQuery::default()
         };
-        let wait = self.find_order_wait(host, &query);
-        if let Some(wait) = &wait {
+
+        let need = hook.deployer().complete_query(&mut query, facts, now);
+        let mut clearance = Clearance::default();
+        if need != QueryNeed::Needless && self.defect != Some(Defect::IgnoresOrder) {
+            clearance = self.read_clearance(host, &query);
+        }
+
+        let deployer = self.hook(host, service).deployer();
+        deployer.cleared(&query, Ok(clearance), None, now);
+        if let Some(wait) = deployer.find_awaited_hook().cloned() {
             self.trace(format_args!(
                 "h{host}/{} waits: {}",
                 query.hook, wait.reason
@@ -266,81 +379,6 @@ impl World {
                 "wait: predecessor"
             });
         }
-
-        let hook = self.hook(host, service);
-        hook.is_cleared = wait.is_none() && !hook.machine().may_hold_turn();
-        hook.machine().defer(wait.is_some());
-        hook.reported.order.wait = if hook.machine().can_defer() {
-            wait
-        } else {
-            None
-        };
-    }
-
-    fn act(&mut self, host: usize, service: usize) {
-        let now = self.instant();
-        let end = self.now + *self.random.pick(&[1, 1, 3]) * SECOND;
-
-        loop {
-            self.keep_order(host, service);
-            let hook = self.hook(host, service);
-            let action = hook.machine().next(now);
-            match action {
-                Action::Wait(_) => return,
-                Action::Save(progress) => {
-                    hook.saved = progress;
-                    hook.machine().saved(Ok::<(), &str>(()), now);
-                }
-                Action::Send(request) => {
-                    let response = self.send_step(host, service, request);
-                    let machine = self.hook(host, service).machine();
-                    machine.responded(Ok::<_, &str>(response), now);
-                }
-                Action::Apply => {
-                    let value = hook.wanted.value;
-                    hook.files = Some(value);
-                    hook.is_command_pending = true;
-                    hook.work = Some((action, end));
-                    return self.check_order(host, service, value);
-                }
-                Action::RollBack => {
-                    hook.files = hook.good;
-                    hook.work = Some((action, end));
-                    return;
-                }
-            }
-        }
-    }
-
-    fn finish_work(&mut self, host: usize, service: usize) {
-        let time = self.now;
-        let work = &mut self.hook(host, service).work;
-        let Some((action, _)) = work.take_if(|(_, end)| *end <= time) else {
-            return;
-        };
-
-        let now = self.instant();
-        let works = self.hosts[host].is_working(service, time);
-        let hook = self.hook(host, service);
-        hook.is_command_pending = !works;
-
-        if action == Action::RollBack {
-            let result = if works { Ok(()) } else { Err("exit 1") };
-            hook.machine().rolled_back(result, now);
-        } else if works {
-            hook.good = hook.files;
-            hook.reported.applied = hook.index;
-            hook.reported.acted_at = Some(hook.index);
-            hook.machine().applied(TrialOutcome::Passed, now);
-        } else {
-            hook.machine()
-                .applied(TrialOutcome::Failed("verify".to_owned()), now);
-        }
-
-        if hook.index > 0 {
-            hook.show_target();
-        }
-        self.receive_announcers(host);
     }
 
     fn retire(&mut self, host: usize, service: usize) {
@@ -368,13 +406,19 @@ impl World {
 
         self.count("wait: retirement");
         let hook = self.hook(host, service);
-        hook.machine = None;
+        hook.deployer = None;
         hook.reported.has_rollout = false;
         hook.reported.attempt = None;
         hook.reported.failure = None;
+        hook.reported.inability = None;
         hook.reported.scope.keys.truncate(1);
         hook.reported.scope.recursive = false;
         hook.reported.order.is_retiring = true;
+        if let Some(wait) = &wait
+            && wait.is_stuck
+        {
+            hook.reported.inability = Some(wait.reason.clone());
+        }
         hook.reported.order.wait = wait;
     }
 }

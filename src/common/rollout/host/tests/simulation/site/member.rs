@@ -8,12 +8,12 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::hook_source::HookSource;
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::order::{OrderQuery, OrderWait};
+use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
 use oxetcd_fleet::rollout::presence::{Announcement, AnnouncerState, SILENCE};
 use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{
     Change, ChangeProgress, ChangeQueueQuery, FleetRequest, Group, OpenState, ProgressQuery,
-    QueueStatus, Request, Response, StepOrigin, StepTrust,
+    QueueStatus, Request, Response, RolloutStep, StepOrigin, StepTrust, Verdict,
 };
 use oxetcd_fleet::services::view::{ListedService, ServiceHost, ServiceView};
 
@@ -21,7 +21,7 @@ use super::store::{SiteFile, to_placement};
 use super::{DB, HOSTS, SECOND, SERVICES, SITE, STEP, WEB, World, list_places};
 use crate::coordinator::{
     Coordinator, Departure, FleetHooks, HookReports, Observations, ObservedHost, ObservedService,
-    OrderRequest, ProgressRequest, Queue, ReportedHook, ReportedHooks, ReportedSite, Survey,
+    OrderRequest, ProgressRequest, Queue, ReportedHook, ReportedHooks, ReportedSite,
 };
 
 #[derive(Default)]
@@ -134,6 +134,18 @@ impl World {
             "h{host}/{} {step:?}: {:?}",
             SERVICES[service], response.verdict
         ));
+        if response.verdict == Verdict::Accepted {
+            let hook = self.hook(host, service);
+            hook.continues_turn = hook.has_open_turn;
+            hook.has_open_turn = match step {
+                RolloutStep::Ask { .. } => true,
+                RolloutStep::Failed { phase, .. } => !phase.is_undone(),
+                RolloutStep::Applied { .. } | RolloutStep::Unable { .. } | RolloutStep::Leave => {
+                    false
+                }
+            };
+        }
+
         response.queue_status = Some(self.read_queue_status(host, service));
         response
     }
@@ -144,13 +156,14 @@ impl World {
             return status.clone();
         }
 
-        let status =
+        let mut status =
             member.with_queue(|queue| queue.queue_status(HOSTS[host], Some(&to_group(service))));
+        self.hosts[host].release.restrict_status(&mut status);
         member.statuses.insert((host, service), status.clone());
         status
     }
 
-    pub(super) fn find_order_wait(&self, host: usize, query: &OrderQuery) -> Option<OrderWait> {
+    pub(super) fn read_clearance(&self, host: usize, query: &OrderQuery) -> Clearance {
         let request = OrderRequest {
             fleet: self.member.fleet(),
             history: &self.store,
@@ -158,10 +171,8 @@ impl World {
             query,
             is_awaited_follower: false,
         };
-        let wait = self.member.with_queue(|queue| request.decide(queue)).wait;
-        wait.or_else(|| {
-            Survey::find(&self.store, query, self.now / SECOND)?.find_wait(request.fleet)
-        })
+        let now = self.now / SECOND;
+        self.member.with_queue(|queue| request.decide(queue, now))
     }
 
     pub(super) fn find_departure_wait(&self, host: usize, service: usize) -> Option<OrderWait> {
@@ -271,7 +282,7 @@ impl World {
         for service in [DB, WEB] {
             let state = match &self.hosts[host].hooks[service] {
                 _ if self.hosts[host].is_working(service, self.now) => AnnouncerState::Announced,
-                Some(hook) if hook.good.is_some() && hook.work.is_some() => {
+                Some(hook) if hook.good.is_some() && hook.is_restarting(self.now) => {
                     AnnouncerState::Withdrawn
                 }
                 Some(hook) if hook.good.is_some() => AnnouncerState::Down,
@@ -308,17 +319,13 @@ impl World {
             let Some(hook) = &self.hosts[host].hooks[service] else {
                 continue;
             };
-            let mut progress = hook.reported.clone();
-            let stuck = progress.order.wait.as_ref().filter(|wait| wait.is_stuck);
-            progress.inability = stuck.map(|wait| wait.reason.clone());
-
             report
                 .hook_keys
                 .insert(name.to_owned(), layout::hook_key(SITE, name));
             report.hooks.insert(
                 to_group(service),
                 ReportedHook {
-                    progress,
+                    progress: hook.reported.clone(),
                     is_trusted: true,
                 },
             );

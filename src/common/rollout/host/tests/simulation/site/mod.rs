@@ -1,6 +1,6 @@
 //! A seeded simulation of a site: operators apply, undo and wait, while services arrive, follow `after` and retire.
 //!
-//! The hooks' machines, the coordinator, the answers of the `member` and the verdicts of the `jobs` are real. The `store` and
+//! The hooks' deployers and turns, the coordinator, the answers of the `member` and the verdicts of the `jobs` are real. The `store` and
 //! the `hosts` are models. The `checks` compare with what the hosts truly run, and use none of the rollout code.
 
 mod cases;
@@ -10,6 +10,7 @@ mod jobs;
 mod member;
 mod probes;
 mod store;
+mod trials;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,6 +23,7 @@ use self::hosts::Host;
 use self::jobs::RunningJob;
 use self::member::Member;
 use self::store::{SiteFile, Store, is_bad};
+use super::release::Release;
 use crate::coordinator::Coordinator;
 
 /// A duration, or the time since the start of the run.
@@ -68,8 +70,13 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
+        let releases: &[Release] = match random.below(4) {
+            0 => &[Release::Current, Release::V0_7, Release::V0_6],
+            _ => &[Release::Current],
+        };
+
         Self {
-            hosts: HOSTS.map(|_| Host::draw(&mut random)),
+            hosts: HOSTS.map(|_| Host::draw(&mut random, releases)),
             random,
             defect: None,
             is_traced: false,
@@ -98,12 +105,7 @@ impl World {
                 self.await_rollout(service);
             }
 
-            if self.random.permille(500) {
-                self.await_jobs();
-            }
-            for _ in 0..self.random.below(5) {
-                self.advance();
-            }
+            self.pause_operator();
         }
 
         self.await_jobs();
@@ -115,6 +117,41 @@ impl World {
             self.advance();
         }
         self.apply_good_site();
+    }
+
+    /// Lets time pass until the next command, which may interrupt the running jobs.
+    fn pause_operator(&mut self) {
+        let choice = self.random.below(10);
+        if choice < 3 {
+            return self.await_trial(WEB);
+        }
+
+        if choice < 7 {
+            self.await_jobs();
+        }
+        for _ in 0..self.random.below(5) {
+            self.advance();
+        }
+    }
+
+    /// Waits until a host tries a change of `service`, or no job is left. That host's hooks may then restart.
+    fn await_trial(&mut self, service: usize) {
+        let is_trying = |host: &Host| {
+            let hook = host.hooks[service].as_ref();
+            hook.is_some_and(|hook| hook.trial.is_some())
+        };
+
+        while !self.jobs.is_empty() {
+            self.advance();
+            if let Some(host) = self.hosts.iter().position(is_trying) {
+                if self.random.permille(250) {
+                    self.trace(format_args!("** the hooks of h{host} restart"));
+                    self.count("restart of the hooks");
+                    self.hosts[host].kill_hooks();
+                }
+                return;
+            }
+        }
     }
 
     fn run_command(&mut self) {

@@ -2,10 +2,10 @@
 
 use oxetcd_fleet::rollout::Cause;
 
+use super::super::super::release::Release;
 use super::super::announcers::Life;
 use super::super::cluster::TICK_INTERVAL;
 use super::super::config::{Effect, Service};
-use super::super::hosts::Release;
 use super::super::{Millis, SECOND, STEP, World};
 use super::Judge;
 use super::history::Grant;
@@ -41,7 +41,7 @@ impl World {
         let instance = &self.instances[id];
         let delay = if self.is_connected(instance.host) {
             self.check_delay(id)
-        } else if self.hosts[instance.host].release == Release::Oldest {
+        } else if self.hosts[instance.host].release == Release::V0_2 {
             instance.announcer.ttl
         } else {
             SILENCE
@@ -59,11 +59,7 @@ impl World {
     /// is a check's interval and timeout, or 20 s with an older announcer. A declaration only has to arrive.
     pub(crate) fn redundancy_delay(&self) -> Millis {
         let announcer = &self.instances[0].announcer;
-        let check_period = if self
-            .hosts
-            .iter()
-            .any(|host| host.release != Release::Current)
-        {
+        let check_period = if self.hosts.iter().any(|host| !host.release.is_recent()) {
             20 * SECOND
         } else if announcer.declares_redundancy {
             0
@@ -95,7 +91,7 @@ impl World {
     /// Returns whether the cluster can tell which host an instance belongs to. Without reports, that takes a registered hook.
     fn is_attributable(&self, id: usize) -> bool {
         let host = self.instances[id].host;
-        self.hosts[host].release != Release::Oldest || self.judge.hosts[host].dismissed_at == 0
+        self.hosts[host].release != Release::V0_2 || self.judge.hosts[host].dismissed_at == 0
     }
 
     /// Lists the instances of a host whose recovery, if they had failed, is no longer news to the cluster.
@@ -132,7 +128,7 @@ impl World {
         };
 
         let can_tell = self.deployments[hook.deployment].has_verify
-            && self.hosts[hook.host].release == Release::Current;
+            && self.hosts[hook.host].release.is_recent();
         hook.instance.is_some_and(is_down)
             && (can_tell || self.list_affected(id).into_iter().all(is_down))
     }
@@ -153,7 +149,7 @@ impl World {
         let host = &self.judge.hosts[instance.host];
 
         // An older announcer does not wait for the balancer, and no announcer waits for one that is failing.
-        let is_old = self.hosts[instance.host].release != Release::Current;
+        let is_old = !self.hosts[instance.host].release.is_recent();
         let awaits_balancer = history.healthy.end == self.now
             && (is_old
                 || self.judge.balancer_failed_at + self.balancer.reload_time + STEP >= granted);
@@ -205,7 +201,7 @@ impl World {
         let instance = &self.instances[id];
         // The retry of a hook that has never passed needs no turn, and so withdraws nothing.
         let is_first_run = hook.is_some_and(|hook| self.hooks[hook].good.is_none());
-        if is_first_run || self.hosts[instance.host].release != Release::Current {
+        if is_first_run || !self.hosts[instance.host].release.is_recent() {
             return true;
         }
 
@@ -245,7 +241,7 @@ impl World {
             }
         });
 
-        had_fault || self.may_miss_takeover(hook) || self.hosts[host].release != Release::Current
+        had_fault || self.may_miss_takeover(hook) || !self.hosts[host].release.is_recent()
     }
 
     /// Returns whether a former primary may wait for its role although another host has it, because the cluster has lost the
@@ -329,7 +325,7 @@ impl World {
 
         // Without reports, a dead host looks like a dead service.
         let host = self.hooks[hook].host;
-        let is_unheard = self.hosts[host].release != Release::Current
+        let is_unheard = !self.hosts[host].release.is_recent()
             && self.judge.hosts[host].disconnected_at >= grant.first_time;
         has_new_fault || is_unheard
     }
@@ -469,8 +465,7 @@ impl World {
     /// Returns whether the cluster may hold the state of a host's services against its present files.
     pub(super) fn may_seem_harmed(&self, hook: usize) -> bool {
         let host = &self.hosts[self.hooks[hook].host];
-        let is_unheard =
-            host.release != Release::Current && !self.is_connected(self.hooks[hook].host);
+        let is_unheard = !host.release.is_recent() && !self.is_connected(self.hooks[hook].host);
         is_unheard
             || host
                 .instances

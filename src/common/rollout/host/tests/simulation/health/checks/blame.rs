@@ -1,7 +1,6 @@
 //! The checks of each result of a turn, and of each halt, against the true quality of the change.
 
 use super::super::config::Config;
-use super::super::hosts::Release;
 use super::super::{STEP, World};
 use super::Promise;
 use crate::host::TrialOutcome;
@@ -118,7 +117,7 @@ impl World {
         });
         is_dead
             && grant.was_healthy
-            && self.hosts[hook.host].release == Release::Current
+            && self.hosts[hook.host].release.is_recent()
             && !self.may_pass_dead_service(id)
     }
 }

@@ -188,6 +188,53 @@ def test_a_change_that_arrives_during_a_hold_keeps_the_order(site, journal):
     assert take_lines(journal)[-2:] == ["db two", "app two"]
 
 
+@pytest.mark.parametrize("step", ["prepare", "health"])
+def test_a_change_that_supersedes_a_running_one_keeps_the_order(site, journal, step):
+    # The instance of db beside app needs the turn that app holds.
+    hosts = {"db": [DB, APP], "app": [APP]}
+    settings = {"after": ["db"], "health": "test ! -e /srv/edited -o ! -e /run/app.closed"}
+    write_logged(site, journal, "db", check=to_gate("db"))
+    write_logged(site, journal, "app", **settings)
+    site.place(**hosts)
+    site.apply()
+    take_lines(journal)
+
+    def read_log():
+        return site.processes.read_log(f"{APP}-hooks")
+
+    earlier = len(read_log())
+    if step == "prepare":
+        settings["prepare"] = to_gate("app")
+    write_logged(site, journal, "app", files={"/srv/edited": {"directory": True}}, **settings)
+    site.hosts[DB].close_gate("db")
+    site.hosts[APP].close_gate("app")
+
+    earlier_job = ThreadPoolExecutor(1).submit(site.attempt, "apply", ".")
+    if step == "prepare":
+        site.hosts[APP].wait_at_gate("app")
+    else:
+        wait_for(lambda: "app one" in journal.read_text(), "app has restarted with its edit")
+
+    site.place("two", **hosts)
+    applying = site.start_apply("--now")
+    if step == "prepare":
+        wait_for(lambda: "has the turn of the hook app" in read_log()[earlier:], "the host has seen the second change")
+        site.hosts[APP].open_gate("app")
+    wait_for(lambda: "it comes after the service db" in read_log()[earlier:] or "app two" in journal.read_text(), "app has left its edit")
+
+    site.hosts[DB].open_gate("db")
+    wait_for(lambda: "app two" in journal.read_text(), "app begins the second change")
+    if step == "health":
+        site.hosts[APP].open_gate("app")
+    applying.result()
+    earlier_job.result()
+
+    # Only an edit that has replaced files is rolled back.
+    restarts = ["app one", "app one"] if step == "health" else []
+    lines = take_lines(journal)
+    assert sorted(lines[:-1]) == [*restarts, "db two", "db two"] and lines[-1] == "app two"
+
+
 def test_a_service_that_left_a_host_while_it_was_off_fails_no_later_apply(site):
     site.write_service("notes", {"/srv/notes": "text\n"})
 

@@ -75,6 +75,10 @@ pub struct OrderQuery {
     /// Whether the hook is a site's, needs a turn, and lets all hosts look for foreign files first.
     #[serde(skip_serializing_if = "Not::not")]
     pub awaits_survey: bool,
+    /// Whether the hook would give up a turn that it holds, in order to wait. Otherwise the holder of a
+    /// turn does not wait. Releases before 0.8.0 do not send it.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub can_return_turn: bool,
     /// The direct predecessors in the hook's own process. No report is as recent as these stages.
     pub local_predecessors: BTreeMap<String, HookStage>,
     /// The direct successors in the hook's own process.
@@ -107,6 +111,9 @@ pub struct RetirementQuery {
 pub struct Clearance {
     /// The reason why the hook must not begin.
     pub wait: Option<OrderWait>,
+    /// Whether the hook holds a turn, which it must return before it waits.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub must_return_turn: bool,
     /// The reason why the hook must keep the paths that it would prune.
     pub removal_wait: Option<OrderWait>,
     /// A cycle or an unknown name in the hook's `after`.

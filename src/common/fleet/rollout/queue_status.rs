@@ -85,6 +85,9 @@ pub struct HookFacts {
     /// Whether a fault of the host, such as a full disk, keeps it from beginning the change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_own_fault: bool,
+    /// Whether the host is unable to begin only because the change must wait for another hook.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_order: bool,
 }
 
 /// The last output lines of a hook's failed command or check. They may contain secrets, so members

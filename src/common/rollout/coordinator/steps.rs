@@ -311,6 +311,12 @@ fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
             );
         }
 
+        RolloutStep::Unable { view, .. } if facts.awaits_order => {
+            state.update_hooks(host, Some(group), |participant| {
+                participant.wait(view);
+                participant.request = None;
+            });
+        }
         RolloutStep::Unable { view, reason } => {
             state.update_hooks(host, Some(group), |participant| {
                 participant.give_up(view, reason);

@@ -11,6 +11,6 @@ mod tests;
 mod timer;
 pub mod turn;
 
-pub(crate) use machine::{Action, Machine, Target};
+pub(crate) use machine::{Action, Deferral, Machine, Target};
 pub use machine::{Options, Progress, TrialOutcome};
 pub use status::Status;

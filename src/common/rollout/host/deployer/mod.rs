@@ -31,7 +31,9 @@ mod trial;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-use oxetcd_fleet::rollout::{HookFacts, QueueStatus, Request, Response, RolloutStep, View};
+use oxetcd_fleet::rollout::{
+    HookFacts, QueueStatus, Request, Response, RolloutStep, Verdict, View,
+};
 
 use self::cutoff::Cutoff;
 use self::drift::DriftRepair;
@@ -232,6 +234,12 @@ impl Deployer {
 
     /// Records the result of [`Task::Send`].
     pub fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
+        let is_decided =
+            (response.as_ref()).is_ok_and(|response| response.verdict != Verdict::Outdated);
+        if is_decided && self.machine.is_reporting() {
+            self.order.note_report();
+        }
+
         let owed = self.find_owed_restart();
         self.machine.responded(response, now);
         self.drift.forget_result();
@@ -277,6 +285,9 @@ impl Deployer {
     }
 
     fn follow_machine(&mut self, facts: &HostFacts, now: Instant, wake: Option<Instant>) -> Task {
+        let deferral = self.choose_deferral(facts);
+        self.machine.defer(deferral, facts.is_command_pending);
+
         let action = self.machine.next(now);
         let is_ending = self.is_ending(&action, facts);
 

@@ -2,14 +2,18 @@
 //!
 //! A member decides, because the other hooks may run on other hosts. A hook without `after` asks
 //! too, because its undo and its removals follow the hooks that name it.
+//!
+//! No hook waits inside a turn, because its predecessor on this host may need that turn. So if newer
+//! keys supersede a change and must wait, the hook rolls that change back and returns the turn.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
-use oxetcd_fleet::rollout::{HookProgress, HookStage, View};
+use oxetcd_fleet::rollout::{EarlierHealth, HookProgress, HookStage, View};
 
 use super::{Deployer, HostFacts};
+use crate::host::Deferral;
 
 /// The bounds of the polling interval, which grows with the length of the wait.
 const POLL_MIN: Duration = Duration::from_millis(100);
@@ -46,9 +50,11 @@ pub(super) struct OrderGate {
     clearance: Clearance,
     /// The version of the keys that `clearance` is about.
     subject: Option<View>,
-    /// Whether `clearance` was given during a turn. The order exempts the holder of a turn, so it
+    /// Whether `clearance` was given during a turn. The order may exempt the holder of a turn, so it
     /// says nothing about the next one.
     is_for_turn: bool,
+    has_expired: bool,
+    has_predecessors: bool,
     /// The time of the next query, should the hook be waiting. `None` while it sends no queries.
     poll_at: Option<Instant>,
     waiting_since: Option<Instant>,
@@ -58,6 +64,12 @@ pub(super) struct OrderGate {
 }
 
 impl OrderGate {
+    /// Records that the cluster has responded to a report, which may have ended the hook's turn.
+    pub(super) fn note_report(&mut self) {
+        self.clearance.must_return_turn = false;
+        self.has_expired = self.is_for_turn && self.clearance.wait.is_none();
+    }
+
     /// Returns whether the hook is known to follow other hooks.
     fn has_place(&self, query: &OrderQuery) -> bool {
         query.order.has_predecessors()
@@ -102,6 +114,8 @@ impl Deployer {
         query.is_edited = self.is_edited(facts);
         query.awaits_survey &= self.machine.can_reject();
         query.can_await_backends &= is_behind;
+        query.can_return_turn =
+            is_behind && self.machine.can_defer() && self.can_return_turn(facts);
         if self.order.has_place(query) || query.can_await_backends || query.awaits_survey {
             return QueryNeed::Required;
         }
@@ -134,7 +148,7 @@ impl Deployer {
             Err(OrderError::Unavailable(cause)) => gate.decide_during_outage(query, &cause),
             Err(OrderError::Unsupported(cause)) => {
                 gate.unsupported_at = Some(now);
-                decide_locally(query, &cause)
+                decide_locally(query, self.machine.may_hold_turn(), &cause)
             }
         };
         if clearance.wait.is_none() {
@@ -155,6 +169,8 @@ impl Deployer {
         gate.clearance = clearance;
         gate.subject = self.rendering.as_ref().map(|(view, _)| view.clone());
         gate.is_for_turn = self.machine.may_hold_turn();
+        gate.has_expired = false;
+        gate.has_predecessors = query.order.has_predecessors();
     }
 
     /// Returns the reason why the hook is waiting for another hook, if it is.
@@ -170,7 +186,7 @@ impl Deployer {
         }
     }
 
-    /// Returns whether the hook needs a new clearance. If not, the machine goes by the present one.
+    /// Returns whether the hook needs a new clearance.
     pub(super) fn needs_clearance(&mut self, facts: &HostFacts, now: Instant) -> bool {
         // A rollback needs no cluster, and the last good values of a halted rollout need no order.
         if facts.stop.is_some() || self.is_rolling_back() || facts.has_fallen_back {
@@ -183,18 +199,65 @@ impl Deployer {
         };
 
         let gate = &self.order;
-        let has_expired = gate.is_for_turn && !self.machine.may_hold_turn();
         let is_poll_due =
             self.find_awaited_hook().is_some() && gate.poll_at.is_none_or(|time| time <= now);
-        if gate.subject.as_ref() != Some(view) || has_expired || is_poll_due {
+        if gate.subject.as_ref() != Some(view) || gate.has_expired || is_poll_due {
             return true;
         }
 
-        self.machine.defer(gate.clearance.wait.is_some());
         if gate.clearance.removal_wait.is_none() && self.machine.is_current() {
             self.order.owes_removals = false;
         }
         false
+    }
+
+    /// Returns what the host does instead of its next change, if that change must wait.
+    pub(super) fn choose_deferral(&self, facts: &HostFacts) -> Option<Deferral> {
+        let clearance = &self.order.clearance;
+        if clearance.wait.is_none() || !self.machine.can_defer() {
+            return None;
+        }
+
+        // A hook with `rollout` may restart its service only in a turn.
+        let may_restart = clearance.must_return_turn || !self.settings.has_rollout();
+        if may_restart && facts.is_command_pending && self.should_restore_files() {
+            Some(Deferral::RollBack)
+        } else if clearance.must_return_turn && self.can_return_turn(facts) {
+            Some(Deferral::ReturnTurn)
+        } else {
+            Some(Deferral::Wait)
+        }
+    }
+
+    /// Returns whether newer keys may end the running change early. They may not if the host would then
+    /// have to install them before its predecessors.
+    pub(super) fn can_leave_change(&self, facts: &HostFacts) -> bool {
+        let may_need_to_wait = self.order.has_predecessors && self.settings.has_rollout();
+        !may_need_to_wait || self.should_restore_files() || self.had_no_service(facts)
+    }
+
+    /// Returns whether the host can end its turn without leaving a working service broken.
+    fn can_return_turn(&self, facts: &HostFacts) -> bool {
+        if self.machine.is_broken() {
+            return false;
+        }
+        !facts.is_command_pending || self.should_restore_files() || self.had_no_service(facts)
+    }
+
+    /// Returns whether a rollback of the unfinished change would bring back a working service.
+    fn should_restore_files(&self) -> bool {
+        let queue_status = self.machine.queue_status();
+        let terms = queue_status.and_then(|status| status.terms.as_ref());
+        let is_forbidden = terms.is_some_and(|terms| terms.forbids_rollback);
+        self.machine.can_restore_files() && !is_forbidden && !self.was_failing()
+    }
+
+    fn had_no_service(&self, facts: &HostFacts) -> bool {
+        facts.has_never_passed || self.was_failing()
+    }
+
+    fn was_failing(&self) -> bool {
+        self.evidence.baseline.unwrap_or_default().health == EarlierHealth::Failing
     }
 
     /// Returns the time of the next query, if the hook is waiting.
@@ -216,7 +279,7 @@ impl Deployer {
 }
 
 /// Orders the hooks of this process as far as their status allows, because the cluster cannot.
-fn decide_locally(query: &OrderQuery, cause: &str) -> Clearance {
+fn decide_locally(query: &OrderQuery, may_hold_turn: bool, cause: &str) -> Clearance {
     let find_wait = |hooks: &BTreeMap<String, HookStage>, start: &str, has_yielded: bool| {
         let (name, stage) = hooks
             .iter()
@@ -231,8 +294,9 @@ fn decide_locally(query: &OrderQuery, cause: &str) -> Clearance {
     };
 
     // A load balancer must not wait, because the turn of the other hook may be waiting for it.
+    let is_balancer = query.scope.keys.iter().any(|key| has_announcements(key));
     let mut clearance = Clearance::default();
-    if query.has_never_passed || !query.scope.keys.iter().any(|key| has_announcements(key)) {
+    if !may_hold_turn && (query.has_never_passed || !is_balancer) {
         clearance.wait = find_wait(&query.local_predecessors, "it comes after", false);
     }
     if query.has_removals {

@@ -339,7 +339,11 @@ impl Deployer {
             ..Terms::default()
         };
 
-        if kind.is_return() {
+        if kind == TrialKind::Rollback && self.machine.is_interrupted() {
+            // Nothing has failed, and the newer keys must wait. So return to the very files that last passed.
+            terms.skips_verify = self.find_verify_failure().is_some();
+            terms.can_be_superseded = false;
+        } else if kind.is_return() {
             terms.skips_verify = self.find_verify_failure().is_some();
             // Files that succeeded only on this host could still be faulty, and those that succeeded
             // on all hosts could be obsolete. So the attempts alternate between them.
@@ -454,6 +458,7 @@ impl Deployer {
             return;
         }
 
+        trial.terms.can_be_superseded &= self.can_leave_change(facts);
         trial.terms.is_forced =
             self.settings.is_guarded() || found.untried == UntriedSteps::Command;
         // Skip a command that ran before the hook was interrupted. Otherwise a command that reboots

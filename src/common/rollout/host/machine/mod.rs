@@ -111,6 +111,15 @@ pub(crate) enum Action {
     Wait(Option<Instant>),
 }
 
+/// What a host does instead of beginning a change that must wait for another hook.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deferral {
+    /// Restore the files from before the superseded change, which does not count as failed.
+    RollBack,
+    ReturnTurn,
+    Wait,
+}
+
 /// The result of an attempt to apply a change on this host ([`Action::Apply`]).
 #[derive(Clone, Debug)]
 pub enum TrialOutcome {
@@ -124,7 +133,7 @@ pub enum TrialOutcome {
     Postponed(String),
     Failed(String),
     /// The change was abandoned for a newer version of the keys. If it has replaced files, the host
-    /// applies that version in the same turn.
+    /// applies that version in the same turn, unless that version must wait for another hook.
     Superseded,
 }
 
@@ -146,8 +155,7 @@ pub struct Machine {
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
-    /// Whether the next change must wait for another hook.
-    is_deferred: bool,
+    deferral: Option<Deferral>,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     /// Whether that reason is a fault of this host, and not a wait for others.
@@ -196,7 +204,7 @@ impl Attempt {
 }
 
 impl Progress {
-    /// Corrects the saved progress when the hook starts.
+    /// Corrects the progress while no change is running, as when the hook starts.
     pub fn recover(&mut self, is_command_pending: bool) {
         // If an interrupted change has no pending command, it either touched no file or has already
         // succeeded. Mark it as finished. Running it again would be unsafe, because the host might
@@ -299,13 +307,18 @@ impl Machine {
     }
 
     /// Sets whether the next change must wait for another hook. Reports and rollbacks continue.
-    pub(crate) fn defer(&mut self, is_deferred: bool) {
-        self.is_deferred = is_deferred;
+    pub(crate) fn defer(&mut self, deferral: Option<Deferral>, is_command_pending: bool) {
+        self.deferral = deferral;
+        if deferral.is_none() {
+            return;
+        }
+
+        // A superseded change that has replaced no file leaves nothing to finish.
+        self.progress.recover(is_command_pending);
 
         // A deferred hook stops asking, so it would not learn that the other host has had its turn.
         // End that wait, or the next request would be overdue and could skip a working host.
-        let awaits_other_host = matches!(self.obstacle, Some((Obstacle::Precedence { .. }, _)));
-        if is_deferred && self.can_defer() && awaits_other_host {
+        if matches!(self.obstacle, Some((Obstacle::Precedence { .. }, _))) {
             self.obstacle = None;
         }
     }
@@ -346,10 +359,7 @@ impl Machine {
     pub(crate) fn undo_interrupted(&mut self) {
         // Do not roll back if the hook takes part in a rollout (`at_once` is set). Such a rollback
         // needs a turn, and an operator could have revoked this host's turn since the crash.
-        if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
-            && self.options.at_once.is_none()
-            && self.target.is_none()
-        {
+        if self.can_restore_files() && self.options.at_once.is_none() && self.target.is_none() {
             let reason = String::from("interrupted, and the keys cannot be read");
             self.fail(Attempt::to_undo(View::default()), reason);
         }
@@ -398,7 +408,7 @@ impl Machine {
             return Some(Action::Save(self.progress.clone()));
         }
 
-        let is_broken = matches!(self.progress, Progress::Failed { .. });
+        let is_broken = self.is_broken();
         // Do nothing else until the progress is on disk. There are two exceptions, because saving
         // may never succeed on a full disk:
         //
@@ -446,7 +456,20 @@ impl Machine {
             return self.decide(now, wake);
         }
 
-        if self.is_deferred && self.can_defer() || !self.applying.is_due(now, wake) {
+        match self.deferral {
+            Some(Deferral::RollBack) => return Some(Action::RollBack),
+            Some(Deferral::ReturnTurn) => {
+                let step = RolloutStep::Unable {
+                    view: target.view,
+                    reason: String::from("it waits for another hook"),
+                };
+                return self.send(step, now, wake);
+            }
+            Some(Deferral::Wait) => return None,
+            None => {}
+        }
+
+        if !self.applying.is_due(now, wake) {
             return None;
         }
         if self.options.at_once.is_some() {
@@ -608,6 +631,17 @@ impl Machine {
 
     /// Records the result of [`Action::RollBack`].
     pub(crate) fn rolled_back(&mut self, result: Result<(), impl Display>, now: Instant) {
+        if let Some(target) = &mut self.target {
+            target.is_current = false;
+        }
+
+        // A superseded change has not failed. If it cannot be rolled back, the newer keys replace it.
+        if self.is_interrupted() {
+            self.forgo_rollback();
+            self.progress.recover(result.is_err());
+            return;
+        }
+
         let cause = self.find_cause();
         let Progress::Failed {
             attempt, reason, ..
@@ -615,9 +649,6 @@ impl Machine {
         else {
             return;
         };
-        if let Some(target) = &mut self.target {
-            target.is_current = false;
-        }
 
         const MARK: &str = "; the rollback failed: ";
         reason.truncate(reason.find(MARK).unwrap_or(reason.len()));

@@ -183,8 +183,7 @@ impl Machine {
         let unfinished = self.progress.unfinished();
         // A hook that has never succeeded on this host gives up its turn when it fails. Its retry
         // must therefore ask for a new turn, instead of resuming the old one.
-        let is_between_tries =
-            self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
+        let is_between_tries = self.may_retry_first_apply() && self.is_broken();
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
         let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
             Condition::New
@@ -242,12 +241,15 @@ impl Machine {
             self.confirmed = self.facts.confirmed;
         }
 
+        let is_unable = matches!(step, RolloutStep::Unable { .. });
+        let awaits_order = is_unable && self.inability.is_none();
         let content = step.view().map(|view| &view.content);
         HookFacts {
             confirmed: self.confirmed,
-            is_broken: matches!(self.progress, Progress::Failed { .. }),
+            is_broken: self.is_broken(),
             has_held: is_applied && self.passed.as_ref().map(|view| &view.content) == content,
-            has_own_fault: self.has_own_fault && matches!(step, RolloutStep::Unable { .. }),
+            has_own_fault: self.has_own_fault && is_unable && !awaits_order,
+            awaits_order,
             ..self.facts.clone()
         }
     }

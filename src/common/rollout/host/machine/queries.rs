@@ -6,7 +6,7 @@ use oxetcd_fleet::compat::read_cause;
 use oxetcd_fleet::rollout::progress::HookFailure;
 use oxetcd_fleet::rollout::{FailureCause, RolloutStep};
 
-use super::{Machine, Progress};
+use super::{Attempt, Machine, Progress};
 
 impl Machine {
     /// Returns whether the host's files match the desired version of the keys. Returns false while
@@ -31,31 +31,49 @@ impl Machine {
         *repeat_at == time && self.is_current() && is_reported && is_saved
     }
 
-    /// Returns whether the next change can wait for another hook. An unfinished change cannot if it
-    /// has interrupted a service, or if it holds a turn that the other hook would need.
+    /// Returns whether the next change can wait for another hook. The continuation of an unfinished
+    /// change cannot, because the order has already allowed it. Nor can a retry within a turn.
     pub(crate) fn can_defer(&self) -> bool {
+        let is_outdated = |attempt: &Attempt| {
+            let target = self.target.as_ref();
+            target.is_some_and(|target| !target.view.is_like(&attempt.view))
+        };
+
         match &self.progress {
             Progress::Settled | Progress::Undone { .. } => true,
-            Progress::Failed { .. } => {
-                self.options.at_once.is_none() || self.may_retry_first_apply()
+            Progress::Failed { attempt, .. } => {
+                is_outdated(attempt)
+                    || self.options.at_once.is_none()
+                    || self.may_retry_first_apply()
             }
-            Progress::Changing(attempt) => {
-                let target = self.target.as_ref();
-                let is_outdated = target.is_some_and(|target| !target.view.is_like(&attempt.view));
-                self.options.at_once.is_some() && attempt.is_new && is_outdated
-            }
+            Progress::Changing(attempt) => is_outdated(attempt),
         }
     }
 
     /// Returns whether the host has begun a turn whose end the cluster has not acknowledged.
     pub(crate) fn may_hold_turn(&self) -> bool {
-        let has_returned_turn = match self.progress {
+        let has_no_turn = match &self.progress {
             Progress::Settled => self.passed.is_none(),
-            Progress::Undone { is_reported, .. } => is_reported,
-            Progress::Failed { .. } => self.can_defer() && self.reported.is_some(),
-            Progress::Changing(_) => false,
+            Progress::Undone { is_reported, .. } => *is_reported,
+            Progress::Failed { .. } => self.may_retry_first_apply() && self.reported.is_some(),
+            Progress::Changing(attempt) => attempt.is_new,
         };
-        self.options.at_once.is_some() && !has_returned_turn
+        self.options.at_once.is_some() && !has_no_turn
+    }
+
+    /// Returns whether a change has failed, and is not rolled back.
+    pub(crate) fn is_broken(&self) -> bool {
+        matches!(self.progress, Progress::Failed { .. })
+    }
+
+    /// Returns whether a change has neither passed nor failed, and has files to roll back to.
+    pub(crate) fn can_restore_files(&self) -> bool {
+        matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
+    }
+
+    /// Returns whether the request in flight is a report, and so may end a turn.
+    pub(crate) fn is_reporting(&self) -> bool {
+        !matches!(self.sent, None | Some(RolloutStep::Ask { .. }))
     }
 
     /// Returns whether the host has a change that it has not tried, and has finished the last one.

@@ -1,7 +1,7 @@
 //! Decides whether the setting `after` lets a hook begin a change.
 //!
 //! The decision stores nothing, so any member can make it. A hook asks before it requests a turn,
-//! and therefore blocks no other hook in the queue while it waits.
+//! and returns a turn that it holds for earlier keys. So it blocks no other hook while it waits.
 //!
 //! A hook waits for a predecessor until that has passed or *yielded*. A hook yields when its
 //! remaining work must follow its successors, which is the case for an undo and for removals.
@@ -19,12 +19,12 @@ mod successors;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::order::{
     Clearance, OrderGraph, OrderQuery, OrderWait, describe_unknown,
 };
 use oxetcd_fleet::rollout::state::{Participant, Priority};
+use oxetcd_fleet::rollout::{Group, KeyScope};
 
 use self::peer::Peer;
 use self::site::Site;
@@ -87,6 +87,8 @@ impl OrderRequest<'_> {
             clearance.wait = Some(wait);
             clearance.hosts = self.count_hosts();
         }
+
+        clearance.must_return_turn = clearance.wait.is_some() && self.has_returnable_turn();
         clearance
     }
 
@@ -109,11 +111,11 @@ impl OrderRequest<'_> {
             }
         }
 
-        // The other hooks of the host need the turn, so its holder must go on.
-        if sequence
+        // The other hooks of the host need the turn, so a holder that cannot return it must go on.
+        let has_turn = sequence
             .find_participant()
-            .is_some_and(Participant::has_turn)
-        {
+            .is_some_and(Participant::has_turn);
+        if has_turn && !self.has_returnable_turn() {
             return clearance;
         }
 
@@ -151,6 +153,17 @@ impl OrderRequest<'_> {
             clearance.wait = discovery_wait;
         }
         clearance
+    }
+
+    fn has_returnable_turn(&self) -> bool {
+        let query = self.query;
+        let Some(key) = query.scope.keys.first() else {
+            return false;
+        };
+
+        let group = Group::new(query.scope.api, key, &query.hook);
+        let participant = self.fleet.state.participant(self.host, &group);
+        query.can_return_turn && participant.is_some_and(Participant::has_turn)
     }
 
     fn count_hosts(&self) -> u32 {
@@ -266,6 +279,11 @@ impl<'a> Sequence<'a> {
     /// Removes from `awaited` the hooks whose turns may need the asking hook to act first. Returns
     /// a warning if there were any.
     fn break_deadlock(&self, awaited: &mut Vec<Peer<'a>>, turns: &Queue<'_>) -> Option<String> {
+        // The return of the turn may be all that those hooks need.
+        if self.request.has_returnable_turn() {
+            return None;
+        }
+
         let host = self.request.host;
         // A site's balancer confirms its backends while it waits.
         let holds_announcer =

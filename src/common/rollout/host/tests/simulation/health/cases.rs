@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::seeds::{Seeds, all_seeds};
+use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
 use super::checks::Promise;
 use super::events::{CHANGES, DISTURBANCES};
 use super::{Defect, Rules, World};
@@ -57,6 +57,7 @@ const SITUATIONS: &[&str] = &[
     "superseded: never passed",
     "superseded: reverted",
     "turn of an older agent",
+    "turn of release 0.6.0",
     "undo of a bad change",
     "undo of a hook's edit",
     "value that changes no file",
@@ -68,6 +69,39 @@ const SITUATIONS: &[&str] = &[
     "wait: new leader",
     "wait: pause",
     "wait: set aside",
+];
+
+const PINNED: &[PinnedSeed] = &[
+    PinnedSeed {
+        seed: 18_635,
+        case: "a primary moves just after it was announced",
+        situations: &["primary moves"],
+    },
+    PinnedSeed {
+        seed: 21_905,
+        case: "a host that stays down rejects a later change",
+        situations: &["trial: rejection", "trial: host is down"],
+    },
+    PinnedSeed {
+        seed: 41_255,
+        case: "an old agent gets a bad template in a rollout",
+        situations: &["turn of an older agent", "edited hook"],
+    },
+    PinnedSeed {
+        seed: 42_753,
+        case: "a rejected change follows the loss of a service",
+        situations: &["trial: rejection", "trial: late failure"],
+    },
+    PinnedSeed {
+        seed: 43_826,
+        case: "crash loops coincide for moments",
+        situations: &["trial: crash loop"],
+    },
+    PinnedSeed {
+        seed: 43_892,
+        case: "values are written again during their turn",
+        situations: &["rerun of a killed job", "superseded: reverted"],
+    },
 ];
 
 /// Returns whether some seed breaks a promise.
@@ -109,18 +143,9 @@ fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
 
 #[test]
 fn rare_situations_keep_the_promises() {
-    for (seed, situation) in [
-        (18_635, "a primary moves just after it was announced"),
-        (21_905, "a host that stays down rejects a later change"),
-        (41_255, "an old agent gets a bad template in a rollout"),
-        (42_753, "a rejected change follows the loss of a service"),
-        (43_826, "crash loops coincide for moments"),
-        (43_892, "values are written again during their turn"),
-    ] {
-        if let Err(violation) = World::new(seed, Rules::Current).run() {
-            panic!("{situation}: {}", violation.detail);
-        }
-    }
+    check_pinned_seeds(PINNED, |seed| {
+        World::run_pinned(Some(World::new(seed, Rules::Current)))
+    });
 }
 
 #[test]

@@ -44,8 +44,10 @@ use self::keys::{Keys, Quality};
 use self::plain_hooks::PlainHook;
 use self::reports::Reporter;
 use self::services::{Instance, Process};
+pub(super) use self::trials::to_failure;
 use super::release::Release;
 use super::replica::Replica;
+use super::seeds::RunResult;
 
 /// A duration, or the time since the start of the run.
 type Millis = u64;
@@ -262,6 +264,19 @@ impl World {
         self.run_for(self.redundancy_delay() + 5 * SECOND)?;
         self.inject_events()?;
         self.finish()
+    }
+
+    /// Runs the fleet of a pinned seed. `world` is `None` if the seed has no fleet of the wanted kind.
+    fn run_pinned(world: Option<Self>) -> RunResult {
+        let Some(mut world) = world else {
+            return RunResult::default();
+        };
+
+        let violation = world.run().err();
+        RunResult {
+            violation: violation.map(|found| format!("{:?}: {}", found.promise, found.detail)),
+            coverage: world.coverage,
+        }
     }
 
     fn run_for(&mut self, duration: Millis) -> Result<(), Violation> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use oxetcd_fleet::rollout::{AtOnce, MinHealthy, Pace};
 
-use super::super::seeds::{Seeds, all_seeds};
+use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
 use super::checks::Promise;
 use super::config::Service;
 use super::{Rules, World};
@@ -19,6 +19,83 @@ const SITUATIONS: &[&str] = &[
     "judged: turn beside a repair",
     "wait: before-start",
     "wait: minimum",
+];
+
+const PINNED: &[PinnedSeed] = &[
+    PinnedSeed {
+        seed: 1_138,
+        case: "hosts recover together",
+        situations: &[
+            "failing dependency",
+            "trial: host is down",
+            "wait: set aside",
+        ],
+    },
+    PinnedSeed {
+        seed: 1_385,
+        case: "a restore brings back a rollback that has ended",
+        situations: &["restore", "trial: rollback"],
+    },
+    PinnedSeed {
+        seed: 2_814,
+        case: "a host that was down recovers during a halt",
+        situations: &["trial: host is down", "wait: halt"],
+    },
+    PinnedSeed {
+        seed: 6_337,
+        case: "a dead host is forgotten before its key expires",
+        situations: &["partition", "host forget"],
+    },
+    PinnedSeed {
+        seed: 13_661,
+        case: "a new leader is asked to drain a recovered host",
+        situations: &["host drain", "wait: new leader"],
+    },
+    PinnedSeed {
+        seed: 23_728,
+        case: "a service dies while it awaits before-start",
+        situations: &["wait: before-start", "trial: late failure"],
+    },
+    PinnedSeed {
+        seed: 25_427,
+        case: "a resumed host meets a withheld instance",
+        situations: &["host drain", "dead host", "wait: last instance"],
+    },
+    PinnedSeed {
+        seed: 26_836,
+        case: "a restore meets a host that is set aside",
+        situations: &["restore", "broken service", "failed rollback"],
+    },
+    PinnedSeed {
+        seed: 28_590,
+        case: "a host that is down returns the turn of an edit",
+        situations: &["edited hook", "trial: host is down"],
+    },
+    PinnedSeed {
+        seed: 38_771,
+        case: "a host that is set aside keeps crashing",
+        situations: &["trial: crash loop", "wait: set aside"],
+    },
+    PinnedSeed {
+        seed: 41_385,
+        case: "a crash loop postpones every turn",
+        situations: &["trial: crash loop", "postponed turn"],
+    },
+    PinnedSeed {
+        seed: 41_565,
+        case: "all hosts are drained during their turns",
+        situations: &["host drain", "failed rollback", "wait: last instance"],
+    },
+    PinnedSeed {
+        seed: 48_241,
+        case: "a failed undo rolls back into a crash loop",
+        situations: &["trial: crash loop", "trial: rollback"],
+    },
+    PinnedSeed {
+        seed: 48_499,
+        case: "a host reconnects too briefly to report",
+        situations: &["partition"],
+    },
 ];
 
 impl World {
@@ -88,27 +165,7 @@ fn parallel_turns_keep_the_promises_in_an_unhealthy_fleet() {
 
 #[test]
 fn rare_situations_of_parallel_turns_keep_the_promises() {
-    for (seed, situation) in [
-        (1_138, "hosts recover together"),
-        (1_385, "a restore brings back a rollback that has ended"),
-        (2_814, "a host that was down recovers during a halt"),
-        (6_337, "a dead host is forgotten before its key expires"),
-        (13_661, "a new leader is asked to drain a recovered host"),
-        (23_728, "a service dies while it awaits before-start"),
-        (25_427, "a resumed host meets a withheld instance"),
-        (26_836, "a restore meets a host that is set aside"),
-        (28_590, "a host that is down returns the turn of an edit"),
-        (38_771, "a host that is set aside keeps crashing"),
-        (41_385, "a crash loop postpones every turn"),
-        (41_565, "all hosts are drained during their turns"),
-        (48_241, "a failed undo rolls back into a crash loop"),
-        (48_499, "a host reconnects too briefly to report"),
-    ] {
-        let mut world = World::with_pace(seed).expect("a fleet with a pace");
-        if let Err(violation) = world.run() {
-            panic!("{situation}: {}", violation.detail);
-        }
-    }
+    check_pinned_seeds(PINNED, |seed| World::run_pinned(World::with_pace(seed)));
 }
 
 #[test]

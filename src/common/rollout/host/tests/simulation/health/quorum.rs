@@ -2,11 +2,28 @@
 
 use oxetcd_fleet::rollout::MinHealthy;
 
-use super::super::seeds::{Seeds, all_seeds};
+use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
 use super::checks::Promise;
 use super::config::Service;
 use super::{Rules, World};
 use crate::coordinator::rules::{REMOVED, Rule};
+
+const PINNED: &[PinnedSeed] = &[
+    PinnedSeed {
+        seed: 7_636,
+        case: "a failed host waits for a withheld instance",
+        situations: &["crashed service", "trial: host is down", "wait: minimum"],
+    },
+    PinnedSeed {
+        seed: 9_133,
+        case: "two failed hosts recover together",
+        situations: &[
+            "failing dependency",
+            "service that cannot restart",
+            "trial: host is down",
+        ],
+    },
+];
 
 impl World {
     /// Returns the fleet of `seed` with a minimum, unless it is too small or too old for one.
@@ -85,13 +102,5 @@ fn the_last_instance_alone_does_not_keep_the_minimum() {
 
 #[test]
 fn rare_situations_keep_the_minimum() {
-    for (seed, situation) in [
-        (7_636, "a failed host waits for a withheld instance"),
-        (9_133, "two failed hosts recover together"),
-    ] {
-        let mut world = World::with_minimum(seed).expect("a fleet with a minimum");
-        if let Err(violation) = world.run() {
-            panic!("{situation}: {}", violation.detail);
-        }
-    }
+    check_pinned_seeds(PINNED, |seed| World::run_pinned(World::with_minimum(seed)));
 }

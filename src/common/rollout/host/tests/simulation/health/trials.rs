@@ -9,7 +9,7 @@ use super::config::{Config, Effect};
 use crate::host::TrialOutcome;
 use crate::host::deployer::{Fault, FaultKind, Step, Trial, TrialKind, end_attempt};
 
-pub(super) fn to_failure(step: TurnStep, reason: &str) -> Fault {
+pub(crate) fn to_failure(step: TurnStep, reason: &str) -> Fault {
     Fault {
         cause: FailureCause::new(CauseKind::Other, step),
         ..Fault::new(FaultKind::Failure, reason)
@@ -78,8 +78,10 @@ impl World {
         }
 
         self.count(effect);
-        if trial.terms.granted.is_repair {
-            self.count("trial: repair");
+        let instance = self.hooks[id].instance;
+        let is_down = instance.is_some_and(|instance| !self.instances[instance].is_working);
+        if is_down && !self.hooks[id].is_command_pending && self.hooks[id].good.is_some() {
+            self.count("trial: host is down");
         }
     }
 

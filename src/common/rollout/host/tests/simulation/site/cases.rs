@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::seeds::{Seeds, all_seeds};
+use super::super::seeds::{PinnedSeed, RunResult, Seeds, all_seeds, check_pinned_seeds};
 use super::checks::Promise;
 use super::{Defect, World};
 
@@ -11,6 +11,12 @@ const SITUATIONS: &[&str] = &[
     "automatic undo",
     "bad value",
     "broken instance",
+    "cancelled change",
+    "finale: change during a hold",
+    "finale: change during a wait for precedence",
+    "finale: undo during a hold",
+    "judged: change during an outage",
+    "judged: crash loop on release 0.6.0",
     "judged: disturbed success",
     "judged: effect",
     "judged: failure",
@@ -34,11 +40,72 @@ const SITUATIONS: &[&str] = &[
     "question: reversals",
     "question: values",
     "removed service",
+    "restart of the hooks",
     "rollout wait",
+    "superseded change",
+    "turn of an older release",
     "wait: predecessor",
     "wait: retirement",
     "wait: successor",
+    "wait: superseded turn",
     "wait: survey",
+    "wait: unused turn",
+];
+
+const PINNED: &[PinnedSeed] = &[
+    PinnedSeed {
+        seed: 18,
+        case: "newer keys supersede the health check of a successor",
+        situations: &["superseded change", "wait: superseded turn"],
+    },
+    PinnedSeed {
+        seed: 71,
+        case: "newer keys cancel the change of a successor",
+        situations: &["cancelled change", "wait: unused turn"],
+    },
+    PinnedSeed {
+        seed: 39,
+        case: "keys arrive during the turn of an older release",
+        situations: &["finale: change during a hold", "turn of an older release"],
+    },
+    PinnedSeed {
+        seed: 37,
+        case: "a host retires the predecessor",
+        situations: &[
+            "predecessor leaves its successor's host",
+            "wait: retirement",
+        ],
+    },
+    PinnedSeed {
+        seed: 2,
+        case: "an undo waits for a successor that is still in its turn",
+        situations: &["finale: undo during a hold", "wait: successor"],
+    },
+    PinnedSeed {
+        seed: 58,
+        case: "newer keys interrupt a first run",
+        situations: &["wait: unfinished first run"],
+    },
+    PinnedSeed {
+        seed: 52,
+        case: "a change meets a host that has yet to start the service",
+        situations: &["change of a service that has yet to start"],
+    },
+    PinnedSeed {
+        seed: 34,
+        case: "a change awaits its effects while a report shows an earlier failure",
+        situations: &["change after a failure", "question: effects"],
+    },
+    PinnedSeed {
+        seed: 10,
+        case: "a host loses a service during a power cut",
+        situations: &["service leaves during a power cut in its turn"],
+    },
+    PinnedSeed {
+        seed: 11,
+        case: "a wait for a predecessor follows a wait for another host",
+        situations: &["finale: change during a wait for precedence"],
+    },
 ];
 
 #[test]
@@ -70,51 +137,17 @@ fn a_site_keeps_its_order_and_its_jobs_get_true_verdicts() {
 }
 
 #[test]
-fn keys_that_arrive_during_a_turn_keep_the_order() {
-    assert_promises(&[145, 384]);
-}
-
-#[test]
-fn a_host_that_retires_the_predecessor_keeps_the_order() {
-    assert_promises(&[634]);
-}
-
-#[test]
-fn an_undo_waits_for_a_successor_that_is_still_in_its_turn() {
-    assert_promises(&[742]);
-}
-
-#[test]
-fn an_interrupted_first_run_keeps_the_order_for_newer_keys() {
-    assert_promises(&[923]);
-}
-
-#[test]
-fn a_change_waits_for_a_host_that_has_yet_to_start_the_service() {
-    assert_promises(&[5097]);
-}
-
-#[test]
-fn a_change_waits_for_its_effects_while_a_report_shows_an_earlier_failure() {
-    assert_promises(&[23_869, 28_056]);
-}
-
-#[test]
-fn a_host_that_loses_a_service_during_a_power_cut_returns_its_turn() {
-    assert_promises(&[33_971, 48_040]);
-}
-
-#[test]
-fn a_long_wait_for_a_predecessor_makes_no_request_overdue() {
-    assert_promises(&[38_927]);
-}
-
-fn assert_promises(seeds: &[u64]) {
-    for &seed in seeds {
+fn rare_situations_keep_the_promises_of_a_site() {
+    check_pinned_seeds(PINNED, |seed| {
         let mut world = World::new(seed);
         world.run();
-        assert_eq!(world.violation, None, "seed {seed}");
-    }
+        RunResult {
+            violation: world
+                .violation
+                .map(|(promise, detail)| format!("{promise:?}: {detail}")),
+            coverage: world.coverage,
+        }
+    });
 }
 
 #[test]

@@ -26,6 +26,12 @@ pub(super) enum Promise {
     KeepsOrder,
     /// No host waits for the order while it holds a turn.
     WaitsOutsideTurns,
+    /// A host installs no files that it knows to be outdated, unless the keys keep changing.
+    InstallsLatest,
+    /// A good change is not undone for a fault that a host had before.
+    BlamesOnlyBadChanges,
+    /// While a service is down on all hosts, only one of them at a time has an untried value.
+    TriesOnOneHost,
     /// A working instance of a service that stays in the site retires only while one of its remaining hosts works.
     RetiresLast,
     /// Without a fault, no host waits out its time limit for another host that should go first.
@@ -200,13 +206,15 @@ impl World {
         let changes_both = [DB, WEB]
             .iter()
             .all(|&any| before[any].value != after[any].value);
-        if !changes_both || value != after[service].value || self.has_had_fault(0) {
+        if !changes_both || value != after[service].value || self.has_had_fault(self.settled_at) {
             return;
         }
 
-        // A host begins newer keys at once in a turn that it already holds.
+        // Older releases begin newer keys at once in a turn that they already hold.
         let hook = self.hosts[host].hooks[service].as_ref();
-        if hook.is_some_and(|hook| hook.continues_turn) {
+        if hook.is_some_and(|hook| hook.continues_turn)
+            && self.hosts[host].release < Release::Current
+        {
             return;
         }
 
@@ -242,6 +250,47 @@ impl World {
         }
     }
 
+    /// Judges a hook that is about to replace its files.
+    pub(super) fn check_installation(&mut self, host: usize, service: usize) {
+        let is_first_try = self.hook(host, service).cancellations == 0;
+        if self.has_newer_files(host, service)
+            && is_first_try
+            && self.hosts[host].release.can_cancel()
+        {
+            self.fail(
+                Promise::InstallsLatest,
+                format!("{} gets outdated files on h{host}", SERVICES[service]),
+            );
+        }
+    }
+
+    /// Judges the end of an apply of the good `file`, during which only `host` had a fault.
+    pub(super) fn check_blame(&mut self, host: usize, file: SiteFile) {
+        if self.hosts[host].release == Release::V0_6 {
+            self.count("judged: crash loop on release 0.6.0");
+        }
+        if self.store.file() != file {
+            self.fail(
+                Promise::BlamesOnlyBadChanges,
+                format!("the crash loop on h{host} undoes a good change"),
+            );
+        }
+    }
+
+    /// Judges the hosts of a service that was down on all of them before it got the bad `value`.
+    pub(super) fn check_spread(&mut self, service: usize, value: u64) {
+        let hooks = self.hosts.iter().flat_map(|host| &host.hooks[service]);
+        let count = hooks.filter(|hook| hook.files == Some(value)).count();
+
+        self.count("judged: change during an outage");
+        if count > 1 {
+            self.fail(
+                Promise::TriesOnOneHost,
+                format!("{count} hosts have {value} of {}", SERVICES[service]),
+            );
+        }
+    }
+
     /// Judges a hook that has nothing to do at present.
     pub(super) fn check_wait(&mut self, host: usize, service: usize) {
         let is_waiting = self.hook(host, service).reported.order.wait.is_some();
@@ -262,7 +311,7 @@ impl World {
     pub(super) fn check_step(&mut self, host: usize, service: usize, step: &RolloutStep) {
         if let RolloutStep::Ask { is_overdue, .. } = *step
             && is_overdue
-            && !self.has_had_fault(0)
+            && !self.has_had_fault(self.settled_at)
         {
             self.fail(
                 Promise::NeverStalls,

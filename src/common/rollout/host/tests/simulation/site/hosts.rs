@@ -29,6 +29,8 @@ pub(super) struct Host {
     pub(super) off_until: Millis,
     /// The end of a fault in which a service works with no value.
     pub(super) broken_until: [Millis; SERVICES.len()],
+    /// The service that is up again and again during its fault, so that it stays announced.
+    pub(super) crashing: Option<usize>,
     /// The index of the assignments that it has loaded.
     pub(super) loaded: u64,
     pub(super) hooks: [Option<Hook>; SERVICES.len()],
@@ -59,11 +61,13 @@ pub(super) struct Hook {
     pub(super) has_open_turn: bool,
     /// Whether that was so when the latest turn was granted.
     pub(super) continues_turn: bool,
+    /// The number of changes that it has cancelled since it last replaced files.
+    pub(super) cancellations: u8,
     pub(super) wanted: ServiceFile,
     /// The index of `wanted`, or 0 until the process has read its keys.
     pub(super) index: u64,
     pub(super) evidence: HookEvidence,
-    deployer: Option<Deployer>,
+    pub(super) deployer: Option<Deployer>,
     saved: Progress,
     confirmed: u64,
 }
@@ -347,6 +351,7 @@ impl World {
 
     fn ask_order(&mut self, host: usize, service: usize, facts: &HostFacts) {
         let now = self.instant();
+        let release = self.hosts[host].release;
         let hook = self.hook(host, service);
         let mut query = OrderQuery {
             hook: SERVICES[service].to_owned(),
@@ -359,30 +364,57 @@ impl World {
         };
 
         let need = hook.deployer().complete_query(&mut query, facts, now);
+        query.can_return_turn &= release == Release::Current;
+
         let mut clearance = Clearance::default();
         if need != QueryNeed::Needless && self.defect != Some(Defect::IgnoresOrder) {
             clearance = self.read_clearance(host, &query);
         }
 
+        self.count_clearance(host, service, &clearance);
         let deployer = self.hook(host, service).deployer();
         deployer.cleared(&query, Ok(clearance), None, now);
-        if let Some(wait) = deployer.find_awaited_hook().cloned() {
-            self.trace(format_args!(
-                "h{host}/{} waits: {}",
-                query.hook, wait.reason
-            ));
-            self.count(if wait.is_for_survey {
-                "wait: survey"
-            } else if wait.has_yielded {
-                "wait: successor"
-            } else {
-                "wait: predecessor"
-            });
+    }
+
+    fn count_clearance(&mut self, host: usize, service: usize, clearance: &Clearance) {
+        let Some(wait) = &clearance.wait else {
+            return;
+        };
+        let name = SERVICES[service];
+        self.trace(format_args!("h{host}/{name} waits: {}", wait.reason));
+
+        let kind = if wait.is_for_survey {
+            "wait: survey"
+        } else if wait.has_yielded {
+            "wait: successor"
+        } else {
+            "wait: predecessor"
+        };
+        self.count(kind);
+
+        let hook = self.hook(host, service);
+        let kind = match (hook.is_command_pending, hook.good) {
+            (true, None) => "wait: unfinished first run",
+            (true, Some(_)) if clearance.must_return_turn => "wait: superseded turn",
+            (true, Some(_)) => "wait: broken host",
+            (false, _) if clearance.must_return_turn => "wait: unused turn",
+            (false, _) => return,
+        };
+        self.count(kind);
+    }
+
+    fn count_departure(&mut self, host: usize, service: usize) {
+        if service == DB && self.hosts[host].hooks[WEB].is_some() {
+            self.count("predecessor leaves its successor's host");
+        }
+        if self.hook(host, service).has_open_turn && self.hosts[host].was_off_since(self.now) {
+            self.count("service leaves during a power cut in its turn");
         }
     }
 
     fn retire(&mut self, host: usize, service: usize) {
         if !self.hook(host, service).reported.order.is_retiring {
+            self.count_departure(host, service);
             let leave = Request {
                 seen: self.member.state.revision,
                 at_once: 1,

@@ -17,7 +17,7 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_fleet::services::view::{ListedService, ServiceHost, ServiceView};
 
-use super::store::{SiteFile, to_placement};
+use super::store::{SiteFile, Write, to_placement};
 use super::{DB, HOSTS, SECOND, SERVICES, SITE, STEP, WEB, World, list_places};
 use crate::coordinator::{
     Coordinator, Departure, FleetHooks, HookReports, Observations, ObservedHost, ObservedService,
@@ -61,9 +61,28 @@ impl World {
         let id = self.store.write(file, change)?;
 
         self.trace(format_args!("** change {id}, undoes {undoes:?}: {file:?}"));
+        self.count_change(id);
         let sites = &mut self.member.hooks.sites;
         sites.insert(SITE.to_owned(), to_placement(file));
         Some(id)
+    }
+
+    fn count_change(&mut self, id: u64) {
+        let &Write { before, after, .. } = self.store.find(id).expect("a recorded change");
+        for (host, service) in list_places() {
+            let values = (before[service].value_on(host)).zip(after[service].value_on(host));
+            if values.is_none_or(|(old, new)| old == new) {
+                continue;
+            }
+
+            match &self.hosts[host].hooks[service] {
+                None => self.count("change of a service that has yet to start"),
+                Some(hook) if hook.reported.failure.is_some() => {
+                    self.count("change after a failure")
+                }
+                Some(_) => {}
+            }
+        }
     }
 
     pub(super) fn write_undo(&mut self, id: u64) -> Option<u64> {
@@ -229,13 +248,15 @@ impl World {
         open.iter().map(|change| change.id).collect()
     }
 
-    /// Returns a view of only those instances that their announcers report as down.
+    /// Returns a view of only those instances that their announcers report as down or crashing.
     pub(super) fn read_service_view(&self) -> ServiceView {
         let is_down = |&(host, service): &(usize, usize)| {
             let key = to_instance_key(host, service);
             let mut announcers = self.member.hosts[HOSTS[host]].services.iter();
-            announcers
-                .any(|announcer| announcer.key == key && announcer.state == AnnouncerState::Down)
+            announcers.any(|announcer| {
+                announcer.key == key
+                    && (announcer.state == AnnouncerState::Down || announcer.is_recovering)
+            })
         };
 
         let services = list_places()
@@ -280,11 +301,13 @@ impl World {
         let mut report = ObservedHost::default();
 
         for service in [DB, WEB] {
+            let is_recovering = self.hosts[host].crashing == Some(service);
             let state = match &self.hosts[host].hooks[service] {
                 _ if self.hosts[host].is_working(service, self.now) => AnnouncerState::Announced,
                 Some(hook) if hook.good.is_some() && hook.is_restarting(self.now) => {
                     AnnouncerState::Withdrawn
                 }
+                Some(_) if is_recovering => AnnouncerState::Announced,
                 Some(hook) if hook.good.is_some() => AnnouncerState::Down,
                 Some(_) | None => continue,
             };
@@ -293,6 +316,7 @@ impl World {
                 state,
                 check_period: Some(Duration::from_millis(STEP)),
                 declared_redundant: Some(true),
+                is_recovering,
                 ..ObservedService::default()
             });
         }

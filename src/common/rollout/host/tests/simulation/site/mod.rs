@@ -5,6 +5,7 @@
 
 mod cases;
 mod checks;
+mod finales;
 mod hosts;
 mod jobs;
 mod member;
@@ -59,6 +60,10 @@ struct World {
     is_traced: bool,
     start: Instant,
     now: Millis,
+    /// The time before which no fault can affect the order any more.
+    settled_at: Millis,
+    /// The time for which each service must stay healthy in its turn.
+    holds: [Millis; SERVICES.len()],
     store: Store,
     member: Member,
     hosts: [Host; HOSTS.len()],
@@ -82,6 +87,8 @@ impl World {
             is_traced: false,
             start: Instant::now(),
             now: 0,
+            settled_at: 0,
+            holds: [0; SERVICES.len()],
             store: Store::default(),
             member: Member::default(),
             jobs: Vec::new(),
@@ -117,6 +124,8 @@ impl World {
             self.advance();
         }
         self.apply_good_site();
+
+        self.run_finale();
     }
 
     /// Lets time pass until the next command, which may interrupt the running jobs.

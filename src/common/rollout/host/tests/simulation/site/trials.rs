@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use oxetcd_fleet::rollout::{Baseline, TurnStep};
+
+use super::super::health::to_failure;
+use super::super::release::Release;
 use super::{Millis, SECOND, SERVICES, World};
-use crate::host::deployer::{Fault, FaultKind, Step, Trial, TrialKind, end_attempt};
-use crate::host::turn::{Observation, TurnAction, TurnEnd, TurnMachine, TurnPlan};
+use crate::host::deployer::{Fault, FaultKind, Step, Trial, end_attempt};
+use crate::host::turn::{Observation, TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan};
 
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -78,15 +82,24 @@ impl World {
         let trial = &mut running.trial;
         if step == Step::Replace && self.is_cancelled(host, service, trial) {
             self.count("cancelled change");
+            self.hook(host, service).cancellations += 1;
             return Some(Err(Fault::new(FaultKind::Cancelled, "cancelled")));
         }
+        if step == Step::Replace {
+            self.check_installation(host, service);
+        }
 
+        let is_crashing = self.hosts[host].crashing == Some(service);
+        let counts_crashes = self.hosts[host].release >= Release::V0_7;
         let hook = self.hook(host, service);
         hook.evidence.baseline = hook.deployer().evidence().baseline;
         match step {
             Step::NoteServices if !hook.is_command_pending => {
-                hook.was_announced = is_working;
+                hook.was_announced = is_working || is_crashing;
                 hook.was_failing = None;
+                if is_crashing && counts_crashes {
+                    trial.findings.restarts = Baseline::CRASH_LOOP;
+                }
             }
             Step::ProbeBefore => {
                 trial.findings.passes = Some(is_working);
@@ -99,6 +112,7 @@ impl World {
             Step::Replace => {
                 hook.files = Some(hook.wanted.value);
                 hook.is_command_pending = true;
+                hook.cancellations = 0;
             }
             Step::Activate => return self.drive_turn(host, service, running),
             Step::Commit => {
@@ -132,7 +146,7 @@ impl World {
             && self.hook(host, service).deployer().can_cancel(trial)
     }
 
-    fn has_newer_files(&mut self, host: usize, service: usize) -> bool {
+    pub(super) fn has_newer_files(&mut self, host: usize, service: usize) -> bool {
         let latest = self.read_keys(host, service);
         let wanted = self.hook(host, service).wanted;
         latest.is_some_and(|latest| latest.value != wanted.value)
@@ -145,9 +159,16 @@ impl World {
         running: &mut RunningTrial,
     ) -> Option<Result<(), Fault>> {
         let now = self.instant();
+        let is_crashing = self.hosts[host].crashing == Some(service);
+        let hold = Duration::from_millis(self.holds[service]);
         let trial = &mut running.trial;
         let turn = running.turn.get_or_insert_with(|| {
             let plan = TurnPlan {
+                hold: if trial.kind.is_return() {
+                    Duration::ZERO
+                } else {
+                    hold
+                },
                 is_rollback: trial.kind.is_return(),
                 is_resumed: trial.terms.is_resumed,
                 has_verify: !trial.terms.skips_verify,
@@ -177,13 +198,19 @@ impl World {
                     trial.findings.is_after_command = true;
                     turn.finished(true);
                 }
+                TurnAction::Verify if is_crashing => {
+                    turn.finished(turn.phase() == TurnPhase::Verifying)
+                }
                 TurnAction::Verify => turn.finished(self.hosts[host].is_working(service, self.now)),
                 TurnAction::End(TurnEnd::Passed) => return Some(Ok(())),
                 TurnAction::End(TurnEnd::Superseded) => {
                     self.count("superseded change");
                     return Some(Err(Fault::new(FaultKind::Superseded, "superseded")));
                 }
-                TurnAction::End(_) => return Some(Err(Fault::new(FaultKind::Failure, "verify"))),
+                TurnAction::End(TurnEnd::Relapsed(_)) => {
+                    return Some(Err(to_failure(TurnStep::Hold, "hold")));
+                }
+                TurnAction::End(_) => return Some(Err(to_failure(TurnStep::Health, "verify"))),
                 action @ (TurnAction::Confirm | TurnAction::Report(_) | TurnAction::Terminate) => {
                     panic!("no simulated turn needs {action:?}")
                 }
@@ -198,8 +225,8 @@ impl World {
             trial.kind,
             result.as_ref().map_err(|fault| fault.kind)
         ));
-        if trial.kind == TrialKind::Rollback {
-            self.count("rollback");
+        if self.hosts[host].release < Release::Current {
+            self.count("turn of an older release");
         }
 
         let now = self.instant();

@@ -7,6 +7,7 @@ use tokio::sync::Semaphore;
 
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
+use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::rollout::Overview;
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
 use oxetcd_lifecycle::membership::reports::Reports;
@@ -30,7 +31,7 @@ impl Service {
         caller: &Principal,
         reports: &Arc<Reports>,
         host: String,
-        query: OrderQuery,
+        mut query: OrderQuery,
     ) -> Result<Clearance, RecordError> {
         // Most hooks need only this test.
         let may_wait = query.can_await_backends || is_ordered(reports, &query);
@@ -53,6 +54,9 @@ impl Service {
         if lacks_rights && !is_retiring_host {
             return Err(RecordError::Denied);
         }
+
+        // An older leader would take the return of a turn for a fault of the host.
+        query.can_return_turn &= store.version() >= ClusterVersion::V9;
 
         let permit = DECISIONS.acquire().await;
         let reports = Arc::clone(reports);

@@ -55,6 +55,8 @@ pub(super) struct OrderGate {
     is_for_turn: bool,
     has_expired: bool,
     has_predecessors: bool,
+    /// Whether the rollback of a superseded change has failed, as it may while a predecessor restarts.
+    pub(super) has_failed_rollback: bool,
     /// The time of the next query, should the hook be waiting. `None` while it sends no queries.
     poll_at: Option<Instant>,
     waiting_since: Option<Instant>,
@@ -151,7 +153,8 @@ impl Deployer {
                 decide_locally(query, self.machine.may_hold_turn(), &cause)
             }
         };
-        if clearance.wait.is_none() {
+        // The holder of a turn goes on, because the backend may need that turn.
+        if clearance.wait.is_none() && !self.machine.may_hold_turn() {
             clearance.wait = backend_wait.map(|reason| OrderWait::new(query.index, reason));
         }
 
@@ -218,6 +221,12 @@ impl Deployer {
             return None;
         }
 
+        // A hook without `rollout` finishes a half-applied change, as the holder of a turn would.
+        let is_half_applied = self.machine.is_interrupted() && !self.can_return_turn(facts);
+        if is_half_applied && !self.settings.has_rollout() {
+            return None;
+        }
+
         // A hook with `rollout` may restart its service only in a turn.
         let may_restart = clearance.must_return_turn || !self.settings.has_rollout();
         if may_restart && facts.is_command_pending && self.should_restore_files() {
@@ -232,8 +241,7 @@ impl Deployer {
     /// Returns whether newer keys may end the running change early. They may not if the host would then
     /// have to install them before its predecessors.
     pub(super) fn can_leave_change(&self, facts: &HostFacts) -> bool {
-        let may_need_to_wait = self.order.has_predecessors && self.settings.has_rollout();
-        !may_need_to_wait || self.should_restore_files() || self.had_no_service(facts)
+        !self.order.has_predecessors || self.should_restore_files() || self.has_no_service(facts)
     }
 
     /// Returns whether the host can end its turn without leaving a working service broken.
@@ -241,7 +249,7 @@ impl Deployer {
         if self.machine.is_broken() {
             return false;
         }
-        !facts.is_command_pending || self.should_restore_files() || self.had_no_service(facts)
+        !facts.is_command_pending || self.should_restore_files() || self.has_no_service(facts)
     }
 
     /// Returns whether a rollback of the unfinished change would bring back a working service.
@@ -252,8 +260,9 @@ impl Deployer {
         self.machine.can_restore_files() && !is_forbidden && !self.was_failing()
     }
 
-    fn had_no_service(&self, facts: &HostFacts) -> bool {
-        facts.has_never_passed || self.was_failing()
+    /// Returns whether no files are known with which the service would work now.
+    fn has_no_service(&self, facts: &HostFacts) -> bool {
+        facts.has_never_passed || self.was_failing() || self.order.has_failed_rollback
     }
 
     fn was_failing(&self) -> bool {

@@ -312,6 +312,7 @@ impl Deployer {
                 return Some(outcome);
             }
             TrialKind::Rollback => {
+                self.order.has_failed_rollback = self.machine.is_interrupted() && result.is_err();
                 self.machine
                     .rolled_back(result.map_err(|fault| fault.reason), now);
                 self.repair.is_unchecked = true;
@@ -350,6 +351,7 @@ impl Deployer {
             terms.prefers_proven = !self.history.has_tried_proven;
             terms.lost_contact = self.cutoff.as_ref().map(|cutoff| cutoff.path);
         } else {
+            self.order.has_failed_rollback = false;
             terms.confirmation = self.machine.to_confirmation();
             terms.restart = self.find_owed_restart();
             terms.update = self.find_update();

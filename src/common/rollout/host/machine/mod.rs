@@ -156,6 +156,8 @@ pub struct Machine {
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
     deferral: Option<Deferral>,
+    /// Whether the host has returned the turn of its unfinished change, and so needs a new one.
+    has_returned_turn: bool,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     /// Whether that reason is a fault of this host, and not a wait for others.
@@ -459,6 +461,7 @@ impl Machine {
         match self.deferral {
             Some(Deferral::RollBack) => return Some(Action::RollBack),
             Some(Deferral::ReturnTurn) => {
+                self.has_returned_turn = true;
                 let step = RolloutStep::Unable {
                     view: target.view,
                     reason: String::from("it waits for another hook"),
@@ -535,6 +538,7 @@ impl Machine {
 
         let changing = Progress::Changing(attempt);
         self.before = Some(std::mem::replace(&mut self.progress, changing));
+        self.has_returned_turn = false;
         self.obstacle = None;
         self.is_retry_ordered = false;
     }
@@ -635,7 +639,7 @@ impl Machine {
             target.is_current = false;
         }
 
-        // A superseded change has not failed. If it cannot be rolled back, the newer keys replace it.
+        // A superseded change has not failed. If its rollback fails, only the newer keys finish it.
         if self.is_interrupted() {
             self.forgo_rollback();
             self.progress.recover(result.is_err());

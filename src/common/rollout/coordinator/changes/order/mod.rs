@@ -279,15 +279,15 @@ impl<'a> Sequence<'a> {
     /// Removes from `awaited` the hooks whose turns may need the asking hook to act first. Returns
     /// a warning if there were any.
     fn break_deadlock(&self, awaited: &mut Vec<Peer<'a>>, turns: &Queue<'_>) -> Option<String> {
-        // The return of the turn may be all that those hooks need.
-        if self.request.has_returnable_turn() {
-            return None;
-        }
-
         let host = self.request.host;
         // A site's balancer confirms its backends while it waits.
         let holds_announcer =
             self.request.is_awaited_follower && !self.request.query.can_await_backends;
+        // The return of the turn may be all that those hooks need.
+        if self.request.has_returnable_turn() && !holds_announcer {
+            return None;
+        }
+
         let is_catching_up = self
             .find_participant()
             .is_some_and(|participant| participant.priority == Priority::CatchingUp);

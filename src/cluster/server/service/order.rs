@@ -7,12 +7,13 @@ use tokio::sync::Semaphore;
 
 use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::rollout::Overview;
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_replication::consensus::Refused;
-use oxetcd_rollout::coordinator::{Departure, FleetHooks, OrderRequest, Queue, Survey};
+use oxetcd_rollout::coordinator::{
+    Departure, FleetHooks, OrderRequest, Queue, Survey, restrict_query,
+};
 use oxetcd_store::Store;
 
 use super::observations::observe_hooks;
@@ -34,7 +35,9 @@ impl Service {
         mut query: OrderQuery,
     ) -> Result<Clearance, RecordError> {
         // Most hooks need only this test.
-        let may_wait = query.can_await_backends || is_ordered(reports, &query);
+        let may_yield_to_backend = query.can_return_turn && !query.order.backends.is_empty();
+        let may_wait =
+            query.can_await_backends || may_yield_to_backend || is_ordered(reports, &query);
         if !may_wait && !query.awaits_survey {
             return Ok(Clearance::default());
         }
@@ -55,8 +58,7 @@ impl Service {
             return Err(RecordError::Denied);
         }
 
-        // An older leader would take the return of a turn for a fault of the host.
-        query.can_return_turn &= store.version() >= ClusterVersion::V9;
+        restrict_query(&mut query, store.version());
 
         let permit = DECISIONS.acquire().await;
         let reports = Arc::clone(reports);

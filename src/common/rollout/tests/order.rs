@@ -1,12 +1,13 @@
 //! The order among hooks that `after` defines.
 
+use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::hook_source::HookSource;
 use oxetcd_fleet::rollout::history::{KeyChange, ValueChange};
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
 use oxetcd_fleet::rollout::progress::HookFailure;
 
 use super::site::*;
-use crate::coordinator::{FleetHooks, OrderRequest, Queue, ReportedHook};
+use crate::coordinator::{FleetHooks, OrderRequest, Queue, ReportedHook, restrict_query};
 
 const TLS_ON_A: &str = "it comes after the hook tls, which has not yet passed on a";
 const TLS_ON_B: &str = "it comes after the hook tls, which has not yet passed on b";
@@ -447,4 +448,27 @@ fn a_hook_does_not_wait_for_a_turn_that_waits_for_it() {
     fleet.pass("a/tls");
     assert_ne!(fleet.site.ask("b/tls", 2), "ok");
     assert_eq!(fleet.ask("a/web"), "go");
+}
+
+#[test]
+fn the_holder_of_a_turn_returns_it_only_at_cluster_version_9() {
+    for (version, returns_turn) in [(ClusterVersion::V8, false), (ClusterVersion::V9, true)] {
+        let mut fleet = Fleet::new("a/tls a/web<tls", true);
+        fleet.change_all(None);
+        assert_eq!(fleet.site.ask("a/web", 2), "ok");
+        let offer_turn = |query: &mut OrderQuery| {
+            query.can_return_turn = true;
+            restrict_query(query, version);
+        };
+
+        let clearance = fleet.ask_with("a/web", offer_turn);
+        assert_eq!(clearance.wait.is_some(), returns_turn);
+        assert_eq!(clearance.must_return_turn, returns_turn);
+
+        // The hook learns of its turn even if it need not wait, because it may await a backend.
+        fleet.progress("a/web").order.after.clear();
+        let clearance = fleet.ask_with("a/web", offer_turn);
+        assert_eq!(clearance.wait, None);
+        assert_eq!(clearance.must_return_turn, returns_turn);
+    }
 }

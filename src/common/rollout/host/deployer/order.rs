@@ -153,8 +153,10 @@ impl Deployer {
                 decide_locally(query, self.machine.may_hold_turn(), &cause)
             }
         };
-        // The holder of a turn goes on, because the backend may need that turn.
-        if clearance.wait.is_none() && !self.machine.may_hold_turn() {
+
+        // The backend may need this host's turn, so wait only if that turn is free or can be returned.
+        let can_wait = clearance.must_return_turn || !self.machine.may_hold_turn();
+        if clearance.wait.is_none() && can_wait {
             clearance.wait = backend_wait.map(|reason| OrderWait::new(query.index, reason));
         }
 

@@ -1,7 +1,7 @@
 //! The decisions that the simulation of rollouts does not reach, or cannot judge.
 
 use oxetcd_fleet::contact::{ContactSurvey, MemberPort, PortProbe, PortState};
-use oxetcd_fleet::rollout::order::{Clearance, OrderQuery};
+use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
 use oxetcd_fleet::rollout::{
     Baseline, CauseKind, Condition, EarlierHealth, FailureCause, HookProgress, Obstacle, Phase,
     TurnStep, TurnTerms, UntriedSteps, Verdict,
@@ -20,6 +20,11 @@ struct Host {
     /// The restart that the cluster requests in its responses.
     restart: Option<String>,
     terms: Option<TurnTerms>,
+    /// The member's response to each query about the order.
+    clearance: Clearance,
+    backend_wait: Option<String>,
+    /// The latest query about the order.
+    query: OrderQuery,
     now: Instant,
 }
 
@@ -58,6 +63,9 @@ impl Host {
             facts,
             restart: None,
             terms: None,
+            clearance: Clearance::default(),
+            backend_wait: None,
+            query: OrderQuery::default(),
             now: Instant::now(),
         }
     }
@@ -69,9 +77,10 @@ impl Host {
             if matches!(task, Task::Save(_)) {
                 self.deployer.saved(Ok::<(), &str>(()), self.now);
             } else if matches!(task, Task::AskOrder) {
-                let answer = Ok(Clearance::default());
-                self.deployer
-                    .cleared(&OrderQuery::default(), answer, None, self.now);
+                let deployer = &mut self.deployer;
+                deployer.complete_query(&mut self.query, &self.facts, self.now);
+                let answer = Ok(self.clearance.clone());
+                deployer.cleared(&self.query, answer, self.backend_wait.clone(), self.now);
             } else {
                 return task;
             }
@@ -582,4 +591,140 @@ fn keys_that_keep_changing_cannot_cancel_every_turn() {
         host.deployer
             .finish(&trial, Err(cancelled), &host.facts, host.now);
     }
+}
+
+impl Host {
+    /// Starts a hook with `after`, and lets newer keys supersede a change that has replaced its files.
+    fn supersede(at_once: Option<u32>, can_roll_back: bool) -> Self {
+        let mut host = Self::start("present", false);
+        let mut settings = host.deployer.settings.clone();
+        settings.options.at_once = at_once;
+        let evidence = host.deployer.evidence().clone();
+        host.deployer = Deployer::new(settings, Progress::Settled, evidence, &host.facts);
+        host.query.order.after.push(String::from("db"));
+        host.facts.has_intact_files = true;
+
+        host.show_keys(1, can_roll_back);
+        if at_once.is_some() {
+            host.answer(Verdict::Accepted, false);
+        }
+        host.end_change(FaultKind::Superseded);
+        host.show_keys(2, can_roll_back);
+        host
+    }
+
+    fn show_keys(&mut self, index: u64, can_roll_back: bool) {
+        let view = View {
+            index,
+            state: index.to_string(),
+            content: index.to_string(),
+            gap: None,
+        };
+        let comparison = Comparison {
+            can_roll_back,
+            ..Comparison::default()
+        };
+        self.deployer.observe(view, comparison);
+    }
+
+    /// Ends the next trial early, on a host whose files have not passed.
+    fn end_change(&mut self, kind: FaultKind) {
+        let Task::Run(trial) = self.next() else {
+            panic!("no trial");
+        };
+        self.facts.is_command_pending = true;
+        let fault = Fault::new(kind, "newer keys");
+        self.deployer
+            .finish(&trial, Err(fault), &self.facts, self.now);
+    }
+
+    /// Sets the member's response, and lets the time until the next poll pass.
+    fn set_clearance(&mut self, must_wait: bool, must_return_turn: bool) {
+        self.clearance = Clearance {
+            wait: must_wait.then(|| OrderWait::new(2, String::from("it comes after db"))),
+            must_return_turn,
+            ..Clearance::default()
+        };
+        self.now += Duration::from_secs(5);
+    }
+
+    /// Fails the rollback of a superseded change, and accepts the return of its turn.
+    fn return_turn_after_failed_rollback(&mut self) {
+        let (trial, _) = self.run_unasked(Findings::default(), Some(Step::Activate));
+        assert_eq!(trial.kind, TrialKind::Rollback);
+
+        self.now += Duration::from_secs(5);
+        let step = self.answer(Verdict::Accepted, false);
+        assert!(matches!(step, RolloutStep::Unable { .. }), "{step:?}");
+    }
+}
+
+#[test]
+fn newer_keys_await_their_predecessor_even_after_a_failed_rollback() {
+    let mut host = Host::supersede(Some(1), true);
+    host.set_clearance(true, true);
+    host.return_turn_after_failed_rollback();
+    assert!(host.query.can_return_turn);
+
+    host.set_clearance(true, false);
+    assert!(matches!(host.next(), Task::Wait(_)));
+
+    // A cancelled change leaves the files of the failed rollback in place.
+    host.set_clearance(false, false);
+    host.answer(Verdict::Accepted, false);
+    host.end_change(FaultKind::Cancelled);
+    host.show_keys(3, true);
+    host.set_clearance(true, true);
+
+    let step = host.answer(Verdict::Accepted, false);
+    assert!(matches!(step, RolloutStep::Unable { .. }), "{step:?}");
+}
+
+#[test]
+fn a_hook_without_rollout_never_waits_with_a_half_applied_change() {
+    for (can_roll_back, kind) in [(true, TrialKind::Rollback), (false, TrialKind::Change)] {
+        let mut host = Host::supersede(None, can_roll_back);
+        host.set_clearance(true, false);
+
+        let (trial, _) = host.run_unasked(Findings::default(), None);
+        assert_eq!(trial.kind, kind);
+        // Without a way back, this change must not be left half applied either.
+        assert!(!trial.terms.can_be_superseded);
+    }
+}
+
+#[test]
+fn a_failing_host_that_has_returned_its_turn_queues_like_any_other() {
+    for (has_returned, expected) in [(true, Condition::Working), (false, Condition::Unfinished)] {
+        let mut host = Host::supersede(Some(1), true);
+        if has_returned {
+            host.set_clearance(true, true);
+            host.return_turn_after_failed_rollback();
+        }
+
+        host.set_clearance(false, false);
+        let step = host.answer(Verdict::Accepted, false);
+        assert!(
+            matches!(step, RolloutStep::Ask { condition, .. } if condition == expected),
+            "{step:?}"
+        );
+    }
+}
+
+#[test]
+fn a_balancer_waits_for_a_new_backend_only_after_it_has_returned_its_turn() {
+    let backend_wait = Some(String::from("the service web has no healthy instance yet"));
+
+    let mut host = Host::supersede(Some(1), true);
+    host.backend_wait.clone_from(&backend_wait);
+    host.set_clearance(false, true);
+    host.return_turn_after_failed_rollback();
+    host.set_clearance(false, false);
+    assert!(matches!(host.next(), Task::Wait(_)));
+
+    // The member does not accept the return of the turn.
+    let mut host = Host::supersede(Some(1), true);
+    host.backend_wait = backend_wait;
+    let step = host.answer(Verdict::Accepted, false);
+    assert!(matches!(step, RolloutStep::Ask { .. }), "{step:?}");
 }

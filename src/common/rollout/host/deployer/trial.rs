@@ -351,7 +351,6 @@ impl Deployer {
             terms.prefers_proven = !self.history.has_tried_proven;
             terms.lost_contact = self.cutoff.as_ref().map(|cutoff| cutoff.path);
         } else {
-            self.order.has_failed_rollback = false;
             terms.confirmation = self.machine.to_confirmation();
             terms.restart = self.find_owed_restart();
             terms.update = self.find_update();
@@ -418,7 +417,10 @@ impl Deployer {
             Step::ProbeInterrupted => trial.terms.is_resumed = found.passes == Some(true),
             Step::ProbeRecovery => trial.terms.is_resumed = found.has_recovered,
             Step::ChooseFiles => self.history.has_tried_proven = trial.terms.prefers_proven,
-            Step::Replace => self.history.cancellations = 0,
+            Step::Replace => {
+                self.history.cancellations = 0;
+                self.order.has_failed_rollback = false;
+            }
             Step::CheckInPlace | Step::Activate => trial.has_acted = true,
             Step::Prepare
             | Step::KeepGoodFiles

@@ -88,7 +88,8 @@ impl OrderRequest<'_> {
             clearance.hosts = self.count_hosts();
         }
 
-        clearance.must_return_turn = clearance.wait.is_some() && self.has_returnable_turn();
+        // Set this even without a wait, because a balancer decides by itself to wait for a new backend.
+        clearance.must_return_turn = self.has_returnable_turn();
         clearance
     }
 

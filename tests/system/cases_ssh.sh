@@ -121,6 +121,44 @@ case_ssh() { # optional
   done
 }
 
+# ssh_call_v3 HOST PATH [OPTION]...: send a request from the laptop to a member's v3 address, as the client db.
+ssh_call_v3() {
+  shop_run "cd ~/db; curl --cacert etcd.ca --cert etcd.cert --key etcd.key ${*:3} https://$(host_address "$1"):2379$2"
+}
+
+# The site opens the v3 address, and admits a client that the cluster has forgotten.
+scenario_ssh_client() {
+  local before host put='-d {\"key\":\"L3NlcnZpY2UvYQ==\"}'
+  echo 'clients: {db: {write: [/service/*]}}' >>"$(shop_path site.yaml)"
+  shop_run 'etcdctl site login --accept-client db; etcdctl host add db --role production.client.db --dir ~/db
+    install -D -m 644 ~/db/etcd.cert clients/db.cert' >/dev/null
+  shop_edit site.yaml '/^clients:/s,]},]\, certificate: clients/db.cert},'
+  ssh_check_no_change
+
+  # Neither a taken port nor a refused client lets a member restart.
+  echo 'v3-port: 22' >>"$(shop_path site.yaml)"
+  shop_run 'etcdctl host forget db; etcdctl role grant production.client.db --path /other --read' >/dev/null
+  before=$(ssh_print_state h1 h2 h3)
+  says "$(ssh_join 4 --accept-client db)" 'no host was changed' '^h1: (sshd|systemd) listens at port 22' '^client db: the role .* already exists'
+  is "$before" ssh_print_state h1 h2 h3
+
+  shop_edit site.yaml '/^v3-port:/s/22/2379/'
+  shop_run 'etcdctl role remove production.client.db' >/dev/null
+  says "$(ssh_join 0 --accept-client db --dry-run)" '^h1 +would change' '^The client db would have .*: write /service/\*$'
+  says "$(ssh_join 0 --accept-client db)" '^h1 +changed' '^h3 +changed' '^h4 +unchanged' '^Enrolled the client db .*: write /service/\*$'
+  for host in h1 h2 h3; do
+    says "$(ssh_call_v3 "$host" /version)" '"etcdserver": ?"3'
+    says "$(ssh_call_v3 "$host" /v3/kv/put "$put")" revision
+  done
+  ssh_check_no_change
+  print_failure 0 shop_run 'etcdctl plan --strict' >/dev/null
+
+  # An omission closes nothing.
+  shop_edit site.yaml /^v3-port:/d
+  says "$(ssh_join 0)" '^h1 +unchanged' '^warning: h1: its cloud-config has v3-addr'
+  echo 'v3-port: 2379' >>"$(shop_path site.yaml)"
+}
+
 scenario_ssh_rebuilt_hosts() {
   ssh_install_host h1
   ssh_install_host h4

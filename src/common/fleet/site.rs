@@ -59,6 +59,21 @@ pub struct SiteStatus {
     pub has_held_services: bool,
     /// Members before release 0.6.0 leave this at 0.
     pub cluster_version: u32,
+    /// The clients that are enrolled with their role `SITE.client.NAME`, by name. Members before release 0.8.0 send `None`.
+    pub clients: Option<BTreeMap<String, SiteClient>>,
+}
+
+/// An enrolled client of a site, with the patterns of its role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SiteClient {
+    /// The ID of its key, as 64 hex digits.
+    pub key: String,
+    pub is_revoked: bool,
+    pub is_expired: bool,
+    pub has_role: bool,
+    pub read: BTreeSet<String>,
+    pub write: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -26,12 +26,16 @@ pub(crate) use compile::Place;
 pub use compile::{Compiled, compile};
 pub use diagnostic::Diagnostic;
 pub use failure::HostFailure;
-pub use inventory::Header;
 pub use inventory::addresses::parse_member_address;
+pub use inventory::clients::Client;
+pub use inventory::{Header, V3Port};
 #[cfg(test)]
 pub(crate) use load::sources::SourceFile;
 pub use load::sources::{SITE_FILE, Sources};
-pub use load::{find_site_file, is_for_other_program, load, read_header, read_name_and_members};
+pub use load::{
+    find_site_file, is_for_other_program, load, read_certificate, read_header,
+    read_name_and_members,
+};
 pub use settings::NAME_RULE;
 pub use settings::reference::{SettingGroup, list_settings};
 pub use settings::schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};

@@ -93,11 +93,11 @@ pub(super) fn read_public(path: &Path) -> io::Result<Option<P256Key>> {
     }
 }
 
-pub(super) fn is_key_of(host: &ListedHost, key: &P256Key) -> bool {
+pub(crate) fn is_key_of(host: &ListedHost, key: &P256Key) -> bool {
     host.key_digest == Some(KeyId::from(key).to_hex())
 }
 
-pub(super) fn is_revoked(list: &HostList, key: &P256Key) -> bool {
+pub(crate) fn is_revoked(list: &HostList, key: &P256Key) -> bool {
     let mut hosts = list.hosts.iter();
     hosts.any(|host| host.revoked && is_key_of(host, key))
         || list.revoked_keys.contains(&KeyId::from(key).to_hex())

@@ -5,8 +5,8 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use oxetcd_base::access::GUEST;
 use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_base::access::{self, GUEST};
 use oxetcd_client::clean_key_with_slash;
 use oxetcd_system::host::stderr;
 
@@ -140,6 +140,31 @@ pub(crate) async fn list_names(session: &Session) -> Result<Vec<String>, Exit> {
     let all: Roles = parse(&send(session, Method::GET, "roles", None).await?)?;
     let roles = all.roles.into_iter().flatten();
     Ok(roles.map(|role| role.role).collect())
+}
+
+/// Creates a role that does not exist yet.
+pub(crate) async fn create(
+    session: &Session,
+    name: &str,
+    permissions: &access::Permissions,
+) -> Result<(), Exit> {
+    let patterns = json!({ "read": permissions.read, "write": permissions.write });
+    let role = json!({ "role": name, "permissions": { "kv": patterns } });
+    send(session, Method::PUT, &path("roles", name), Some(role)).await?;
+    Ok(())
+}
+
+/// Fetches the patterns of a role.
+pub(crate) async fn fetch_permissions(
+    session: &Session,
+    name: &str,
+) -> Result<access::Permissions, Exit> {
+    let role: Role = parse(&send(session, Method::GET, &path("roles", name), None).await?)?;
+    let Patterns { read, write } = role.permissions.kv;
+    Ok(access::Permissions {
+        read: read.into_iter().flatten().collect(),
+        write: write.into_iter().flatten().collect(),
+    })
 }
 
 /// Names the enrolled hosts that have a role that was removed. Other servers have no list of hosts.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
+use oxetcd_base::access::Permissions;
 use oxetcd_base::access::ranges::KeyRange;
 use oxetcd_base::proto::{
     AuthRoleGetRequest, AuthRoleGrantPermissionRequest, AuthRoleRevokePermissionRequest,
@@ -67,6 +68,33 @@ pub(super) async fn list(session: &Session, role: &str) -> Result<Vec<Permission
         }) => Err(fail(message)),
         found => Ok(found.unwrap_or_default()),
     }
+}
+
+/// Describes each permission of a role that does not follow from its `patterns`, as in `write the v3 keys [a, b)`.
+pub(crate) async fn describe_beyond(
+    session: &Session,
+    role: &str,
+    patterns: &Permissions,
+) -> Result<Vec<String>, Exit> {
+    let permissions = get(session, role).await;
+    let mut descriptions = Vec::new();
+
+    for permission in permissions.map_err(|error| fail(error.to_string()))? {
+        let (key, end) = (permission.key.clone(), permission.range_end.clone());
+        let range = KeyRange { key, end };
+        let is_same = |pattern: &String| KeyRange::of_pattern(pattern) == range;
+
+        let [reads, writes] = to_rights(&permission);
+        let verb = if writes && !patterns.write.iter().any(is_same) {
+            "write"
+        } else if reads && !patterns.read.iter().any(is_same) {
+            "read"
+        } else {
+            continue;
+        };
+        descriptions.push(format!("{verb} the v3 keys {}", format_range(&permission)));
+    }
+    Ok(descriptions)
 }
 
 async fn get(session: &Session, role: &str) -> Result<Vec<Permission>, v3::Error> {

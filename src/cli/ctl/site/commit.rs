@@ -15,6 +15,7 @@ use oxetcd_site::git::{Difference, DifferenceKind, GitError, Relation, Repositor
 use oxetcd_site::plan::Action;
 use oxetcd_site::{Compiled, load};
 
+use super::clients::ClientCheck;
 use super::comparison::Comparison;
 use super::input::LoadedSite;
 use crate::Exit;
@@ -49,6 +50,7 @@ pub(super) fn read_checked(
 
     let mut site = LoadedSite::read(&sources, matches)?;
     site.compiled.warnings.extend(warnings);
+    site.clients = ClientCheck::read(site_file, &site.compiled.header)?;
     Ok(site)
 }
 

@@ -88,6 +88,8 @@ pub(super) async fn compare(
         if status.has_held_services {
             plan.notes.push(NO_UNDO.to_owned());
         }
+        plan.warnings
+            .extend(site.clients.list_warnings(&site.compiled, &status));
         mark_undone_prepares(session, site.name(), &mut plan).await?;
         add_cluster_waits(session, site.name(), queue, &difference.keys, &mut plan).await?;
         return Ok(Comparison {

@@ -9,11 +9,14 @@ use oxetcd_fleet::history::APPLY_BYTES_MAX;
 use oxetcd_site::{Compiled, Sources, SuppliedSecrets, compile};
 use oxetcd_template::sandbox::Batch;
 
+use super::clients::ClientCheck;
 use crate::{Exit, args, global};
 
 pub(super) struct LoadedSite {
     pub(super) compiled: Compiled,
     pub(super) secrets: SuppliedSecrets,
+    /// The certificates of the clients. Only a site that is compared with its cluster has them.
+    pub(super) clients: ClientCheck,
     /// The owner of the one sandbox process that compiling and planning share.
     _batch: Batch,
 }
@@ -29,6 +32,7 @@ impl LoadedSite {
         Ok(Self {
             compiled: compile(sources)?,
             secrets,
+            clients: ClientCheck::default(),
             _batch: batch,
         })
     }

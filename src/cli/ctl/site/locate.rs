@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use nix::unistd::geteuid;
 
+use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_site::{Diagnostic, find_site_file, is_for_other_program};
 
 use super::credentials::Credentials;
@@ -21,6 +22,16 @@ pub(super) fn find_enclosing_site() -> Option<PathBuf> {
         |name: &str| Credentials::locate(name).is_ok_and(|found| found.directory.is_dir());
     let mut files = list_enclosing_files().into_iter();
     files.find(|file| !is_for_other_program(file, has_login))
+}
+
+/// Returns the start of a command that reaches the site `file` from the current directory. `written` is a path to it.
+pub(super) fn format_program(file: &Path, written: &Path) -> String {
+    let enclosing = find_enclosing_site().and_then(|found| found.canonicalize().ok());
+    if enclosing == file.canonicalize().ok() {
+        "etcdctl".to_owned()
+    } else {
+        format!("etcdctl --site {}", quote(&written.to_string_lossy()))
+    }
 }
 
 fn list_enclosing_files() -> Vec<PathBuf> {

@@ -3,14 +3,13 @@
 use std::time::{Duration, Instant};
 
 use clap::{Arg, ArgMatches, Command};
-use hyper::Method;
 use nix::unistd::{User, gethostname, getuid};
-use serde_json::json;
 
 use oxetcd_base::access::hosts::check_name;
 use oxetcd_site::{Header, read_header};
 use oxetcd_system::host::stderr;
 
+use super::clients::{AcceptedClients, accept_option};
 use super::credentials::{Credentials, secret_file_option};
 use super::holder::{Holder, Standing, refuse_secret};
 use super::locate::require_site;
@@ -40,7 +39,7 @@ pub(crate) fn command() -> Command {
             "Example: etcdctl site login\n\n\
              It needs the fleet's secret. The certificate lasts 90 days, and is kept in ~/.config/etcdctl/sites/NAME/.",
         )
-        .args([name_option(), secret_file_option()])
+        .args([accept_option(), name_option(), secret_file_option()])
 }
 
 pub(super) fn name_option() -> Arg {
@@ -50,12 +49,19 @@ pub(super) fn name_option() -> Arg {
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let header = read_header(&require_site(matches)?)?;
+    let site_file = require_site(matches)?;
+    let header = read_header(&site_file)?;
+    let clients = AcceptedClients::read(&site_file, &header, matches)?;
     let login = Login::new(global, &header, matches)?;
 
     session::block_on(global.total_timeout, async {
         login.prepare_cluster().await?;
-        auth::print_done(&login.holder.session, &login.issue_certificate().await?)
+        let session = &login.holder.session;
+        clients.check(session).await?;
+
+        let mut lines = vec![login.issue_certificate().await?];
+        lines.extend(clients.enrol(session).await?);
+        auth::print_done(session, &lines.join("\n"))
     })
 }
 
@@ -144,10 +150,7 @@ async fn create_roles(session: &Session, header: &Header) -> Result<(), Exit> {
 
     for (name, permissions) in list_roles(header) {
         if !existing.contains(&name) {
-            let patterns = json!({ "read": permissions.read, "write": permissions.write });
-            let role = json!({ "role": name, "permissions": { "kv": patterns } });
-            let path = auth::path("roles", &name);
-            auth::send(session, Method::PUT, &path, Some(role)).await?;
+            role::create(session, &name, &permissions).await?;
         }
     }
     Ok(())

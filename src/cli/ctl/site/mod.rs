@@ -4,10 +4,12 @@
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
 //! - `join` brings `user_data` and the package to the hosts.
+//! - `clients` enrols the clients of the site file, and compares them with the cluster.
 //! - `holder` connects with the fleet's secret, and `trusted` lists the hosts that outlast its replacement.
 
 mod adoption;
 pub(super) mod apply;
+mod clients;
 mod commit;
 mod comparison;
 mod consent;

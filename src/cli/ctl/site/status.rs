@@ -10,12 +10,13 @@ use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::report::{Level, split_journals};
 use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
-use oxetcd_site::{Header, find_site_file, read_name_and_members};
+use oxetcd_site::{Header, find_site_file, read_header, read_name_and_members};
 use oxetcd_system::host::client_name::adapt_message;
 
+use super::clients::list_findings;
 use super::comparison::check_cluster;
 use super::credentials::connect_options;
-use super::locate::{choose_site, find_enclosing_site};
+use super::locate::{choose_site, format_program};
 use crate::rollout::explain::to_line;
 use crate::session::Session;
 use crate::terminal::repeats::fold_repeats;
@@ -39,7 +40,7 @@ pub(crate) struct SiteScreen {
 }
 
 impl SiteScreen {
-    /// Reads only the site's name and members, so that a mistake in a service does not hide the status.
+    /// Needs only the site's name and members, so that no other mistake hides the status.
     ///
     /// Returns `None` if the command has no argument, and so asks about the members.
     pub(crate) fn open(matches: &ArgMatches) -> Result<Option<Self>, Exit> {
@@ -56,15 +57,10 @@ impl SiteScreen {
         let file = choose_site(given, matches)?;
 
         let path = given.unwrap_or(&file);
-        let enclosing = find_enclosing_site().and_then(|found| found.canonicalize().ok());
-        let program = if enclosing == file.canonicalize().ok() {
-            "etcdctl".to_owned()
-        } else {
-            format!("etcdctl --site {}", quote(&path.to_string_lossy()))
-        };
+        let program = format_program(&file, path);
 
         Ok(Some(Self {
-            header: read_name_and_members(&file)?,
+            header: read_header(&file).or_else(|_| read_name_and_members(&file))?,
             service: is_service.then(|| word.into_owned()),
             program,
             apply_command: format!("etcdctl apply {}", quote(&path.to_string_lossy())),
@@ -78,8 +74,10 @@ impl SiteScreen {
     /// Returns the text to print, and the result of the command.
     pub(crate) async fn read(&self, session: &Session) -> Result<(String, Result<(), Exit>), Exit> {
         let site = self.header.name.as_str();
-        check_cluster(&self.header, &session.client.fetch_site_status(site).await?)?;
+        let status = session.client.fetch_site_status(site).await?;
+        check_cluster(&self.header, &status)?;
         let mut view = session.client.fetch_service_view(site).await?;
+        view.findings.extend(list_findings(&self.header, &status));
         if let Some(service) = &self.service {
             select_service(&mut view, site, service)?;
         }
@@ -183,7 +181,12 @@ fn format_hosts(service: &ListedService) -> String {
 }
 
 fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
-    let mut lines = vec![format!("{}: {}", finding.services.join(", "), finding.text)];
+    let subject = if finding.services.is_empty() {
+        String::from("warning")
+    } else {
+        finding.services.join(", ")
+    };
+    let mut lines = vec![format!("{subject}: {}", finding.text)];
 
     // Shorten the two parts separately, because the journals of several units would displace the step's own error.
     let (own, journals) = split_journals(output);

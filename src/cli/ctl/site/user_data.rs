@@ -13,7 +13,7 @@ use oxetcd_base::cluster::secret::Secret;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::read::read_first;
 use oxetcd_base::yaml::report::suggestion;
-use oxetcd_site::{Header, read_header};
+use oxetcd_site::{Header, V3Port, read_header};
 
 use super::credentials::{Credentials, list_members, secret_file_option};
 use super::holder::check_is_current;
@@ -32,7 +32,7 @@ write_files:
 "#;
 
 /// The starts of the lines that [`HostConfig::format`] writes, without their indentation. A role begins with a quote.
-const GENERATED_LINES: [&str; 18] = [
+const GENERATED_LINES: [&str; 19] = [
     "#cloud-config",
     "coreos:",
     "site:",
@@ -40,6 +40,7 @@ const GENERATED_LINES: [&str; 18] = [
     "name:",
     "addr:",
     "peer-addr:",
+    "v3-addr:",
     "tls:",
     "secret:",
     "peers:",
@@ -111,12 +112,45 @@ pub(super) fn format_for_host(
 }
 
 /// Returns whether the cloud-config that a host has kept has only a site's settings, and still has its credential.
-pub(super) fn is_generated(document: &str) -> bool {
+pub(super) fn is_generated(document: &str, header: &Header) -> bool {
+    if has_own_v3_address(document, header) {
+        return false;
+    }
+
     let is_known =
         |line: &str| line.is_empty() || GENERATED_LINES.iter().any(|start| line.starts_with(start));
     let has_credential =
         find_option(document, "secret").is_some() || find_token(document).is_some();
     has_credential && document.lines().map(str::trim).all(is_known)
+}
+
+/// Returns whether `document` has a v3 address that the site does not decide on. Clients may depend on that address.
+fn has_own_v3_address(document: &str, header: &Header) -> bool {
+    let is_member = find_name(document).is_some_and(|name| header.members.contains_key(&name));
+    let is_decided = is_member && header.v3.is_some();
+    find_option(document, "v3-addr").is_some() && !is_decided
+}
+
+/// Describes how the v3 address in the `document` that a member keeps differs from the site's `v3-port`.
+pub(super) fn describe_v3_difference(document: &str, header: &Header) -> Option<String> {
+    let written = find_option(document, "v3-addr");
+    let wanted = match header.v3 {
+        Some(V3Port::Open(port)) => format!(":{port}"),
+        Some(V3Port::Off) => String::from("off"),
+        None if written.is_some() => {
+            return Some(String::from(
+                "its cloud-config has v3-addr; to let the site decide on that, set `v3-port` to a port or to off",
+            ));
+        }
+        None => return None,
+    };
+
+    if written.is_some_and(|address| address.ends_with(&wanted)) {
+        return None;
+    }
+    Some(String::from(
+        "`v3-port` was not applied to it; set v3-addr in its cloud-config",
+    ))
 }
 
 /// Lists the sites whose roles a member's cloud-config creates.
@@ -221,6 +255,14 @@ fn configure_member(
         "secret": secret.to_hex(),
     });
 
+    match header.v3 {
+        Some(V3Port::Open(port)) => {
+            etcd["v3-addr"] = json!(members[index].with_port(port).to_string());
+        }
+        Some(V3Port::Off) => etcd["v3-addr"] = json!("off"),
+        None => {}
+    }
+
     // Give a single member no list, because etcd founds a cluster alone only without `peers`.
     if members.len() > 1 {
         etcd["peers"] = json!(peers);
@@ -323,6 +365,7 @@ mod tests {
             members: BTreeMap::from([(String::from("h1"), String::from("[fd00::1]:2379"))]),
             hosts: BTreeSet::from([String::from("no")]),
             roles: BTreeSet::from([String::from("web")]),
+            ..Header::default()
         };
 
         for (host, peers) in [("h1", None), ("no", Some("[fd00::1]:2379"))] {
@@ -335,8 +378,8 @@ mod tests {
             let (_, content) = text
                 .split_once("content: |\n")
                 .expect("the document is embedded");
-            assert!(is_generated(content));
-            assert!(!is_generated(&format!("{content}  hooks: []\n")));
+            assert!(is_generated(content, &header));
+            assert!(!is_generated(&format!("{content}  hooks: []\n"), &header));
             let sites: &[&str] = if host == "h1" { &["production"] } else { &[] };
             assert_eq!(list_sites(content), sites);
             assert_eq!(find_name(content).as_deref(), Some(host));
@@ -355,6 +398,34 @@ mod tests {
 
         assert!(configure_host(&header, &secret, "h9", None).is_err());
         assert!(configure_role(&header, &secret, "root").is_err());
+    }
+
+    #[test]
+    fn a_v3_address_is_replaced_only_by_a_site_that_sets_the_port() {
+        let secret = Secret::parse(&generate().expect("random numbers")).expect("a secret");
+        let to_header = |v3| Header {
+            name: String::from("production"),
+            members: BTreeMap::from([(String::from("h1"), String::from("fd00::1"))]),
+            v3,
+            ..Header::default()
+        };
+
+        for (v3, expected) in [(V3Port::Open(2379), "[fd00::1]:2379"), (V3Port::Off, "off")] {
+            let text =
+                format_for_host(&to_header(Some(v3)), &secret, "h1", None).expect("a member");
+            let (_, content) = text.split_once("content: |\n").expect("a document");
+
+            assert_eq!(find_option(content, "v3-addr").as_deref(), Some(expected));
+            assert!(is_generated(content, &to_header(Some(V3Port::Open(3379)))));
+            assert!(!is_generated(content, &to_header(None)));
+
+            let compare = |v3| describe_v3_difference(content, &to_header(v3));
+            assert_eq!(compare(Some(v3)), None);
+            assert!(
+                compare(Some(V3Port::Open(379))).is_some_and(|text| text.contains("not applied"))
+            );
+            assert!(compare(None).is_some_and(|text| text.contains("has v3-addr")));
+        }
     }
 
     #[test]

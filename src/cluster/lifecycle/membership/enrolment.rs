@@ -60,7 +60,7 @@ pub struct Issued {
 }
 
 /// The enrolled hosts, and the tokens.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HostList {
     pub hosts: Vec<ListedHost>,

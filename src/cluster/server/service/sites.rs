@@ -7,15 +7,15 @@ use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::cluster::peer_address;
 use oxetcd_fleet::report::Report;
 use oxetcd_fleet::rollout::Cause;
-use oxetcd_fleet::site::{SiteHooks, SiteHost, SiteStatus, StoredSite};
+use oxetcd_fleet::site::{SiteClient, SiteHooks, SiteHost, SiteStatus, StoredSite};
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_rollout::coordinator::FleetHooks;
 use oxetcd_store::Store;
 
-use super::Service;
 use super::history::HistoryFailure;
 use super::observations::observe_hooks;
 use super::rollout_rights::select_trusted;
+use super::{Service, unix_time};
 
 impl Service {
     /// Returns the hooks that `site` assigns to the caller's own `host`.
@@ -60,6 +60,7 @@ fn survey(store: &Store, reports: &Reports, site: &str) -> SiteStatus {
         hosts: list_known_hosts(store),
         has_held_services: false,
         cluster_version: store.version().0,
+        clients: Some(list_clients(store, site)),
     };
 
     for (heard, _) in select_trusted(store, &reports.list_heard()) {
@@ -111,6 +112,32 @@ fn list_known_hosts(store: &Store) -> BTreeMap<String, SiteHost> {
         hosts.insert(member.name.clone(), host);
     }
     hosts
+}
+
+fn list_clients(store: &Store, site: &str) -> BTreeMap<String, SiteClient> {
+    let now = unix_time();
+    let mut clients = BTreeMap::new();
+
+    for (name, host) in store.hosts().iter() {
+        let identity = &host.enrolment.identity;
+        let is_worker = host.enrolment.token.is_some();
+        if is_worker || identity.role != layout::client_role(site, name) {
+            continue;
+        }
+
+        let role = store.access().roles.get(&identity.role);
+        let permissions = role.cloned().unwrap_or_default();
+        let client = SiteClient {
+            key: identity.key.to_hex(),
+            is_revoked: host.is_revoked,
+            is_expired: host.is_expired(now),
+            has_role: role.is_some(),
+            read: permissions.read,
+            write: permissions.write,
+        };
+        clients.insert(name.clone(), client);
+    }
+    clients
 }
 
 /// Adds the facts of `report`, unless its host belongs to no site or to another one.

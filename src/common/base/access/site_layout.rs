@@ -82,6 +82,10 @@ pub fn apply_role(site: &str) -> String {
     format!("{site}.apply")
 }
 
+pub fn client_role(site: &str, client: &str) -> String {
+    format!("{site}.client.{client}")
+}
+
 /// Lists the prefixes that an apply of the site manages, sorted.
 pub fn list_prefixes(site: &str) -> Vec<String> {
     let parts = ["hooks", "inventory", "secrets", "services"];

@@ -11,8 +11,8 @@ use super::Check;
 use crate::compile::order::to_backend_graph;
 use crate::compile::resolve::Resolved;
 use crate::diagnostic::findings::Findings;
-use crate::inventory::Header;
 use crate::inventory::addresses::parse_member_address;
+use crate::inventory::{Header, V3Port};
 use crate::service::paths::Content;
 
 type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
@@ -84,7 +84,9 @@ fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings
                 .get(target)
                 .map(|text| parse_member_address(text))
                 && let Ok(number) = port.parse::<u16>()
-                && (number == PEER_PORT || number == member.port)
+                && (number == PEER_PORT
+                    || number == member.port
+                    || header.v3 == Some(V3Port::Open(number)))
             {
                 let message =
                     format!("etcd uses port {port} on the member {target}; choose another port");

@@ -232,6 +232,10 @@ checks! {
         "The first apply of a site would delete keys.";
     MissingHost "missing-host" Error V0_5 No
         "A host has not joined the site. `--allow-missing` continues without it.";
+    MissingClient "missing-client" Warning V0_8 Yes
+        "The cluster does not admit a client of the site file.";
+    DifferingClient "differing-client" Warning V0_8 Yes
+        "An enrolled client has other grants or another key than the site file declares, or that file names no certificate.";
     OldHost "old-host" Error V0_6 No
         "A host's release is too old for a setting of its service.";
     BlockedChange "blocked-change" Error V0_5 No

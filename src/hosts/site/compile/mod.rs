@@ -258,7 +258,12 @@ impl Compiled {
             "this branch does not contain the applied commit {applied:.12}, so the plan may take its changes back; \
              merge that commit, or apply with --allow-older if a rebase or a squashed merge has replaced it"
         );
-        let warning = Diagnostic::new(Check::DivergedBranch, &self.places.site_file, 1, message);
+        self.warn(Check::DivergedBranch, 1, message)
+    }
+
+    /// Returns a warning at a line of the site file, unless the site allows `check`.
+    pub fn warn(&self, check: Check, line: usize, message: String) -> Option<Diagnostic> {
+        let warning = Diagnostic::new(check, &self.places.site_file, line, message);
         if self.policy.allows(&warning) {
             return None;
         }

@@ -4,10 +4,12 @@
 
 pub(crate) mod addresses;
 mod ansible_config;
+pub(crate) mod clients;
 pub(crate) mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_base::cluster::address::PEER_PORT;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::suggestion;
 
@@ -17,6 +19,7 @@ use crate::load::sources::{Sources, is_yaml};
 use crate::settings::document::{Document, Names, read_exemptions, read_names, read_pairs};
 use crate::settings::{Kind, SITE, SITE_REQUIRED};
 use addresses::{Addresses, parse_member_address};
+use clients::{Client, read_clients};
 
 /// The group that contains every target.
 pub(super) const ALL: &str = "all";
@@ -34,6 +37,16 @@ pub struct Header {
     pub hosts: BTreeSet<String>,
     /// The roles that a group names.
     pub roles: BTreeSet<String>,
+    /// The members' v3 address, or `None` if the site leaves that to each member.
+    pub v3: Option<V3Port>,
+    pub clients: BTreeMap<String, Client>,
+}
+
+/// The value of `v3-port`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum V3Port {
+    Open(u16),
+    Off,
 }
 
 #[derive(Default)]
@@ -96,6 +109,8 @@ impl Inventory {
             inventory.add_group(key, section, findings);
         }
         inventory.read_members(&document, findings);
+        inventory.read_v3_port(root, findings);
+        inventory.header.clients = read_clients(&document, &inventory.header, findings);
         inventory.addresses = Addresses::read(&document, findings);
         inventory.link_groups(findings);
         inventory
@@ -218,6 +233,28 @@ impl Inventory {
             }
             self.header.members.insert(name.to_owned(), text.to_owned());
             self.lines.entry(name.to_owned()).or_insert(line);
+        }
+    }
+
+    fn read_v3_port(&mut self, root: &Node, findings: &mut Findings) {
+        let Some(node) = root.get("v3-port") else {
+            return;
+        };
+
+        // The table of settings has refused every other value.
+        let Some(port) = node.scalar().and_then(|text| text.parse().ok()) else {
+            self.header.v3 = Some(V3Port::Off);
+            return;
+        };
+        self.header.v3 = Some(V3Port::Open(port));
+
+        let is_client_port =
+            |text: &String| parse_member_address(text).is_ok_and(|member| member.port == port);
+        if port == PEER_PORT || self.header.members.values().any(is_client_port) {
+            let message = format!(
+                "`v3-port`: {port} is already the client port or the peer port of a member; choose another"
+            );
+            findings.error(&self.file, node.position.line, message);
         }
     }
 

@@ -86,6 +86,11 @@ impl Sources {
 
 /// Returns whether a file or a directory, which need not exist, can affect the site of `inventory`.
 fn is_used(sources: &Sources, inventory: &Inventory, path: &str) -> bool {
+    let mut certificates = inventory.header.list_certificates();
+    if certificates.any(|certificate| certificate == path) {
+        return true;
+    }
+
     match Vec::from_iter(path.split('/'))[..] {
         [ANSIBLE_CONFIG] => {
             // A site takes only the banner from this file.

@@ -128,8 +128,25 @@ pub fn load(site_file: &Path) -> Result<Sources, Vec<Diagnostic>> {
         );
     }
 
+    // Leave the mistakes of the site file to the compiler.
+    let inventory = Inventory::read(&loader.sources, &name, &mut Findings::default());
+    for path in inventory.header.list_certificates() {
+        loader.add_file(path);
+    }
+
     loader.findings.check()?;
     Ok(loader.sources)
+}
+
+/// Reads the certificate of a client, whose `path` is relative to the site's directory.
+pub fn read_certificate(site_file: &Path, path: &str) -> Result<Vec<u8>, Vec<Diagnostic>> {
+    let (root, name) = split(site_file)?;
+    let mut loader = Loader::new(&root, &name);
+    loader.add_file(path);
+    loader.findings.check()?;
+
+    let file = loader.sources.files.remove(path);
+    Ok(file.unwrap_or_default().bytes)
 }
 
 /// Reads only the site file, so that a mistake in a service does not prevent a login.

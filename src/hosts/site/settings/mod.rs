@@ -29,6 +29,8 @@ const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 const SECONDS_MAX: u64 = 300;
 
+const PATTERN_BYTES_MAX: usize = 1024;
+
 pub(super) struct Setting {
     pub(super) name: &'static str,
     pub(super) shape: Shape,
@@ -66,6 +68,9 @@ pub(super) enum Kind {
     Package,
     Unit,
     Port,
+    PortOrOff,
+    Pattern,
+    SourcePath,
     Health,
     HttpPath,
     HeaderName,
@@ -96,7 +101,17 @@ pub(super) const SITE: &[Setting] = &[
         Shape::Addresses,
         "The name and the address of each member.",
     ),
+    scalar(
+        "v3-port",
+        Kind::PortOrOff,
+        "The port of the members' v3 address, usually 2379, or off. site join applies it.",
+    ),
     setting("groups", Shape::Sections(GROUP), "The groups, by name."),
+    setting(
+        "clients",
+        Shape::Sections(CLIENT),
+        "The programs that keep their own keys in the cluster, by name.",
+    ),
     scalar(
         "checks",
         Kind::Release,
@@ -131,6 +146,24 @@ pub(super) const GROUP: &[Setting] = &[
         "A list of the services that the group's hosts run.",
     ),
     setting("vars", Shape::Variables, "A mapping of variables."),
+];
+
+pub(super) const CLIENT: &[Setting] = &[
+    setting(
+        "read",
+        Shape::List(Kind::Pattern),
+        "A list of the keys that the client may read. A final `*` makes one a prefix.",
+    ),
+    setting(
+        "write",
+        Shape::List(Kind::Pattern),
+        "A list of the keys that the client may read and write.",
+    ),
+    scalar(
+        "certificate",
+        Kind::SourcePath,
+        "The file with the client's public certificate, relative to the site's directory.",
+    ),
 ];
 
 pub(super) const SERVICE: &[Setting] = &[
@@ -321,6 +354,11 @@ impl Kind {
             }
             Self::Unit => "the name of one systemd unit, such as nginx, or a list such as [a, b]",
             Self::Port => "a port from 1 to 65535",
+            Self::PortOrOff => "a port from 1 to 65535, or off",
+            Self::Pattern => {
+                "a key such as /db/leader or a prefix such as /db/*, without a variable, // or .., and with * only at its end"
+            }
+            Self::SourcePath => "a path inside the site's directory, such as clients/db.cert",
             Self::Health => {
                 "an HTTP path such as /health, or a command such as `exec /opt/check --quick`"
             }
@@ -390,6 +428,10 @@ impl Kind {
                 .ok()
                 .filter(|port| *port > 0)
                 .map(|port| port.to_string()),
+            Self::PortOrOff if parse_bool(text) == Some(false) => Some(String::from("off")),
+            Self::PortOrOff => Self::Port.normalize(text, is_string),
+            Self::Pattern => keep_if(is_pattern(text)),
+            Self::SourcePath => keep_if(is_path(&format!("/{text}"))),
             Self::Health => keep_if(is_health(text)),
             Self::HttpPath => keep_if(text.starts_with('/') && is_health(text)),
             Self::HeaderName => keep_if(is_header_name(text)),
@@ -433,6 +475,15 @@ impl Kind {
 pub(super) fn is_path(text: &str) -> bool {
     let is_clean = |rest: &str| rest.split('/').all(|name| !matches!(name, "" | "." | ".."));
     is_literal_path(text) && text.strip_prefix('/').is_some_and(is_clean)
+}
+
+/// Returns whether `text` is a canonical key, or a prefix of such keys with a final `*`.
+fn is_pattern(text: &str) -> bool {
+    let key = match text.strip_suffix('*') {
+        Some(prefix) => format!("{prefix}a"),
+        None => text.to_owned(),
+    };
+    text.len() <= PATTERN_BYTES_MAX && is_path(&key) && !key.contains('*')
 }
 
 /// Returns whether `text` has neither a tag of Jinja nor a placeholder such as `${host}`.
@@ -515,7 +566,7 @@ mod tests {
             })
             .collect();
 
-        let parsed = [SITE, GROUP, SERVICE, HEALTH, PATH]
+        let parsed = [SITE, GROUP, CLIENT, SERVICE, HEALTH, PATH]
             .map(|table| Vec::from_iter(table.iter().map(|setting| setting.name)));
         assert_eq!(documented, parsed);
     }

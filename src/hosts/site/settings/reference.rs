@@ -1,15 +1,16 @@
 //! The settings of a site, as the man page and the manual list them.
 
-use super::{GROUP, HEALTH, PATH, SERVICE, SITE};
+use super::{CLIENT, GROUP, HEALTH, PATH, SERVICE, SITE};
 
 /// A heading, and the name and the description of each setting below it.
 pub type SettingGroup = (&'static str, Vec<(&'static str, String)>);
 
 /// Returns the settings of `site.yaml` and `service.yaml`.
-pub fn list_settings() -> [SettingGroup; 5] {
+pub fn list_settings() -> [SettingGroup; 6] {
     let tables = [
         ("Settings of a site", SITE),
         ("Settings of a group", GROUP),
+        ("Settings of a client", CLIENT),
         ("Settings of a service", SERVICE),
         ("Settings of a health check", HEALTH),
         ("Settings of a path", PATH),

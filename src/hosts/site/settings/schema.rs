@@ -13,6 +13,7 @@ pub fn list_schemas() -> Vec<(&'static str, String)> {
     let mut site = describe_table(SITE);
     site["properties"]["members"]["minProperties"] = json!(1);
     site["properties"]["groups"]["propertyNames"] = describe_scalar(Kind::Group);
+    site["properties"]["clients"]["propertyNames"] = describe_scalar(Kind::Name);
     site["required"] = json!(SITE_REQUIRED);
 
     let mut service = describe_table(SERVICE);
@@ -84,6 +85,9 @@ fn describe_scalar(kind: Kind) -> Value {
         }
         Kind::Variable => literal("^[A-Za-z_][A-Za-z0-9_]*$"),
         Kind::Path => literal("^(/[^/]+)+$"),
+        Kind::Pattern => literal(r"^/[^*]*\*?$"),
+        Kind::SourcePath => literal("^[^/]"),
+        Kind::PortOrOff => json!({"type": ["integer", "string", "boolean"]}),
         Kind::Command | Kind::Health => literal(r"\S"),
         Kind::HttpPath => or_template(&["string"], "^/"),
         Kind::HeaderValue => json!({"type": ["string", "number", "boolean"]}),

@@ -197,6 +197,12 @@ check_installation() {
     fi
 }
 
+# A member whose v3 port is taken would not start again.
+check_v3_port() {
+    holder=$(ss -Hltnp "sport = :$v3_port" 2>/dev/null | sed -n 's/.*users:(("\([^"]*\)".*/\1/p' | grep -vx etcd | head -n 1)
+    [ -z "$holder" ] || obstacle "$holder listens at port $v3_port; stop that program, or choose another v3-port"
+}
+
 # printf is built into the shell, so the document's secret is in no command line.
 apply_document() {
     [ "$changes_site" = false ] || set -- "$@" --change-site
@@ -259,13 +265,14 @@ step_inspect() {
     if [ "$is_member" = true ] && has_quorum; then fact quorum; fi
 }
 
-# Needs `format`, `size`, `allows_older`, `document`, `keeps_document` and `changes_site`. An empty `format` or `document`
-# leaves that part of the host alone.
+# Needs `format`, `size`, `allows_older`, `document`, `keeps_document`, `changes_site` and `v3_port`. An empty `format`,
+# `document` or `v3_port` leaves that part of the host alone.
 step_check() {
     begin
     root=
     [ -z "$format" ] || check_package
     check_other_etcd
+    [ -z "$v3_port" ] || check_v3_port
 
     if [ -n "$root" ]; then
         check_installation

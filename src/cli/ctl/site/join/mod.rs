@@ -32,11 +32,13 @@ use oxetcd_fleet::report::view::Role;
 use oxetcd_site::{Header, read_header};
 use oxetcd_system::limits::raise_open_files;
 
+use super::clients::{AcceptedClients, Rights, accept_option};
 use super::credentials::{connect_options, secret_file_option};
 use super::holder::{Standing, check_is_current, refuse_secret};
 use super::input::hosts_option;
 use super::locate::require_site;
 use super::login::{Login, name_option};
+use super::user_data::describe_v3_difference;
 use crate::rollout::print_progress;
 use crate::session::{self, Session};
 use crate::terminal::diff::to_safe_line;
@@ -68,6 +70,7 @@ struct Join<'a> {
     global: &'a GlobalOptions,
     matches: &'a ArgMatches,
     login: Login<'a>,
+    clients: AcceptedClients<'a>,
     packages: Vec<Package>,
     patience: Duration,
 }
@@ -99,13 +102,16 @@ pub(crate) fn command() -> Command {
             args::switch("change-site", "Rename the host, or take it from its site, although it runs that site's services.")
                 .requires("host"),
             args::switch("dry-run", "Check the hosts, and print what would change."),
+            accept_option(),
             name_option(),
             secret_file_option(),
         ])
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let header = read_header(&require_site(matches)?)?;
+    let site_file = require_site(matches)?;
+    let header = read_header(&site_file)?;
+    let clients = AcceptedClients::read(&site_file, &header, matches)?;
     let names = select_hosts(&header, matches)?;
     let paths = matches.get_many::<String>("packages").unwrap_or_default();
     let packages = paths
@@ -124,6 +130,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         global,
         matches,
         login,
+        clients,
         packages,
         patience,
     };
@@ -279,6 +286,13 @@ impl Join<'_> {
 
         let ports = PortCheck::new(self.session(), self.login.header, &cluster, &own_hosts);
         problems.extend(ports.list_obstacles().await);
+
+        let rights = if matches!(standing, Standing::Accepted) {
+            self.clients.fetch_rights(self.session()).await?
+        } else {
+            Rights::default()
+        };
+        problems.extend(self.clients.list_obstacles(&rights));
         if !problems.is_empty() {
             // Sort by the host alone, so that its problems keep their order.
             problems.sort_by_cached_key(|problem| problem.split(':').next().map(str::to_owned));
@@ -289,7 +303,8 @@ impl Join<'_> {
         }
 
         if is_dry_run {
-            return self.report(left_out, &plans, &cluster, "would change", None);
+            let clients = self.clients.preview(&rights);
+            return self.report(left_out, &plans, &cluster, "would change", None, &clients);
         }
         let sequence = Sequence {
             session: self.session(),
@@ -304,8 +319,14 @@ impl Join<'_> {
         })?;
         sequence.change_others(&plans).await?;
 
+        // Enrol the clients last, because only hosts that have joined report their prefixes of hooks.
+        let clients = self.clients.enrol(self.session()).await.map_err(|exit| {
+            let reason = exit.reason();
+            Exit::incomplete(format!("the hosts have joined, but {reason}"))
+        })?;
+
         let joined = self.fetch_with_services().await?;
-        self.report(left_out, &plans, &joined, "changed", login)
+        self.report(left_out, &plans, &joined, "changed", login, &clients)
     }
 
     async fn fetch_with_services(&self) -> Result<Cluster, Exit> {
@@ -337,12 +358,13 @@ impl Join<'_> {
         cluster: &Cluster,
         verb: &str,
         login: Option<String>,
+        clients: &[String],
     ) -> Result<(), Exit> {
         let planned = plans.iter().map(|plan| HostResult {
             name: &plan.host.name,
             result: if plan.is_empty() { "unchanged" } else { verb },
             steps: plan.describe(),
-            warnings: list_warnings(plan, cluster),
+            warnings: list_warnings(plan, self.login.header, cluster),
         });
         let mut rows = left_out;
         rows.extend(planned);
@@ -374,19 +396,25 @@ impl Join<'_> {
             );
         }
 
-        if let Some(message) = &login {
+        for message in login.iter().chain(clients) {
             text += &format!("{message}\n");
         }
-        self.global
-            .output
-            .print_report(&text, &json!({ "hosts": hosts, "login": login }))
+        self.global.output.print_report(
+            &text,
+            &json!({ "hosts": hosts, "login": login, "clients": clients }),
+        )
     }
 }
 
-fn list_warnings(plan: &HostPlan<'_>, cluster: &Cluster) -> Vec<String> {
+fn list_warnings(plan: &HostPlan<'_>, header: &Header, cluster: &Cluster) -> Vec<String> {
     let mut warnings = Vec::new();
     if plan.document.is_none() {
         warnings.push(String::from("its cloud-config was edited, and stays as it is; etcdctl site user-data prints the site's version"));
+
+        let kept = plan.host.document.as_deref().unwrap_or_default();
+        if plan.host.is_member {
+            warnings.extend(describe_v3_difference(kept, header));
+        }
     }
 
     if let Some(host) = cluster.find_reporting(&plan.host.name) {

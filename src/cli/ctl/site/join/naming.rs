@@ -20,7 +20,7 @@ pub(super) fn find_refusal(
     let is_edited = host
         .document
         .as_deref()
-        .is_some_and(|text| !is_generated(text));
+        .is_some_and(|text| !is_generated(text, header));
 
     let remedy = if header.members.contains_key(earlier) {
         String::from("To rename a member, replace it")

@@ -1,7 +1,7 @@
 //! Decides what a host needs, and checks on the host that this can work. Nothing changes there.
 
 use oxetcd_base::cluster::secret::Secret;
-use oxetcd_site::{Header, parse_member_address};
+use oxetcd_site::{Header, V3Port, parse_member_address};
 
 use super::cluster::Cluster;
 use super::inspection::{DOCUMENT_PATH, InspectedHost};
@@ -67,7 +67,12 @@ impl<'a> Planner<'a> {
             document.clone()
         };
 
+        let v3_port = match self.header.v3 {
+            Some(V3Port::Open(port)) if host.is_member && !keeps_document => port.to_string(),
+            Some(_) | None => String::new(),
+        };
         let variables = [
+            ("v3_port", v3_port),
             ("document", checked.unwrap_or_default()),
             ("keeps_document", keeps_document.to_string()),
             ("allows_older", self.allows_older.to_string()),
@@ -126,7 +131,7 @@ impl<'a> Planner<'a> {
     fn choose_document(&self, host: &InspectedHost) -> Result<Option<String>, String> {
         let is_known = self.cluster.role(&host.name).is_some();
         let kept = host.document.as_deref();
-        if kept.is_some_and(|text| !is_generated(text)) {
+        if kept.is_some_and(|text| !is_generated(text, self.header)) {
             if is_known {
                 return Ok(None);
             }

@@ -1,0 +1,164 @@
+//! Compares the clients of a site file with those of its cluster, for `plan`, `apply` and `status`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use oxetcd_base::access::{Permissions, site_layout as layout};
+use oxetcd_fleet::report::Level;
+use oxetcd_fleet::services::view::{Advice, Finding};
+use oxetcd_fleet::site::{SiteClient, SiteStatus};
+use oxetcd_site::{Check, Client, Compiled, Diagnostic, Header};
+
+use super::certificate::Certificate;
+use super::format_grants;
+use crate::Exit;
+use crate::site::locate::format_program;
+
+/// The facts about a site's clients that its compiler does not have.
+#[derive(Default)]
+pub(in crate::site) struct ClientCheck {
+    /// The ID of the key in each client's certificate.
+    keys: BTreeMap<String, String>,
+    /// The start of a command that reaches the site from the current directory.
+    program: String,
+}
+
+/// The reason why the cluster does not admit a declared client.
+struct Absence {
+    text: String,
+    /// The purpose of the command that corrects it, and the arguments of etcdctl.
+    remedy: Option<(&'static str, String)>,
+}
+
+/// Returns the findings of `status`, which are about the clients that the cluster does not admit.
+pub(in crate::site) fn list_findings(header: &Header, status: &SiteStatus) -> Vec<Finding> {
+    let names = header.clients.keys();
+    let absences = names.filter_map(|name| find_admitted(name, status).err());
+
+    let to_finding = |Absence { text, remedy }| Finding {
+        services: Vec::new(),
+        level: Level::Warning,
+        text,
+        output: None,
+        advice: Vec::from_iter(remedy.map(|(purpose, arguments)| Advice {
+            purpose: purpose.to_owned(),
+            command: format!("etcdctl {arguments}"),
+        })),
+        is_caveat: false,
+    };
+    absences.map(to_finding).collect()
+}
+
+impl ClientCheck {
+    /// Reads the certificates of the clients, and fails if one is invalid.
+    pub(in crate::site) fn read(site_file: &Path, header: &Header) -> Result<Self, Exit> {
+        if header.clients.is_empty() {
+            return Ok(Self::default());
+        }
+
+        let mut keys = BTreeMap::new();
+        for (name, client) in &header.clients {
+            if let Some(certificate) = Certificate::read(site_file, client)? {
+                keys.insert(name.clone(), certificate.key_id());
+            }
+        }
+        let program = format_program(site_file, site_file);
+        Ok(Self { keys, program })
+    }
+
+    /// Returns the warnings of a plan that `site` does not allow.
+    pub(in crate::site) fn list_warnings(
+        &self,
+        site: &Compiled,
+        status: &SiteStatus,
+    ) -> Vec<Diagnostic> {
+        let mut warnings = Vec::new();
+        for (name, declared) in &site.header.clients {
+            match find_admitted(name, status) {
+                Ok(enrolled) => {
+                    let role = layout::client_role(&site.header.name, name);
+                    let differences = [
+                        self.compare_key(name, enrolled),
+                        compare_grants(&role, declared, enrolled),
+                    ];
+                    for message in differences.into_iter().flatten() {
+                        warnings.extend(site.warn(Check::DifferingClient, declared.line, message));
+                    }
+                }
+                Err(Absence { mut text, remedy }) => {
+                    if let Some((purpose, arguments)) = remedy {
+                        text += &format!("; {purpose}, run {} {arguments}", self.program);
+                    }
+                    warnings.extend(site.warn(Check::MissingClient, declared.line, text));
+                }
+            }
+        }
+        warnings
+    }
+
+    fn compare_key(&self, name: &str, enrolled: &SiteClient) -> Option<String> {
+        let program = &self.program;
+        match self.keys.get(name) {
+            Some(key) if *key == enrolled.key => None,
+            Some(key) => Some(format!(
+                "the client {name} is enrolled with the key {:.16}, but its certificate has the key {key:.16}; \
+                 if you mean to replace it, run {program} host forget {name}, and then {program} site login --accept-client {name}",
+                enrolled.key
+            )),
+            None => Some(format!(
+                "the client {name} has no `certificate`, so a rebuild of the cluster would lock it out; \
+                 copy its etcd.cert into the site, and name that copy"
+            )),
+        }
+    }
+}
+
+fn compare_grants(role: &str, declared: &Client, enrolled: &SiteClient) -> Option<String> {
+    let present = Permissions {
+        read: enrolled.read.clone(),
+        write: enrolled.write.clone(),
+    };
+    if present == declared.permissions {
+        return None;
+    }
+
+    Some(format!(
+        "the role {role} has other grants ({}) than this entry ({}), and neither an apply nor a login changes them; \
+         correct the entry, or use etcdctl role grant and role revoke",
+        format_grants(&present),
+        format_grants(&declared.permissions)
+    ))
+}
+
+/// Returns the enrolment of the client `name`, if the cluster admits it.
+fn find_admitted<'s>(name: &str, status: &'s SiteStatus) -> Result<&'s SiteClient, Absence> {
+    let Some(clients) = &status.clients else {
+        return Err(Absence {
+            text: format!(
+                "a member before release 0.8.0 cannot tell whether the client {name} is enrolled; upgrade the members"
+            ),
+            remedy: None,
+        });
+    };
+
+    match clients.get(name) {
+        Some(client) if client.is_revoked => Err(Absence {
+            text: format!(
+                "the client {name} is revoked; remove its entry from `clients`, because a rebuilt cluster would accept it again"
+            ),
+            remedy: None,
+        }),
+        Some(client) if client.is_expired => Err(Absence {
+            text: format!("the certificate of the client {name} has expired"),
+            remedy: Some(("to renew it", format!("host add {name} --ttl DURATION"))),
+        }),
+        Some(client) if client.has_role => Ok(client),
+        Some(_) | None => Err(Absence {
+            text: format!("the cluster lacks the client {name}, or its role"),
+            remedy: Some((
+                "to accept it once you have reviewed its entry",
+                format!("site login --accept-client {name}"),
+            )),
+        }),
+    }
+}

@@ -245,3 +245,27 @@ def test_the_v3_port_reaches_the_options_of_a_member(site):
         units = "".join(path.read_text() for path in root.glob("**/etcd.service.d/*.conf"))
         assert re.findall(r'ETCD_V3_ADDR=([^"\s]+)', units) == [expected]
         assert "v3-addr" not in site.ctl("site", "user-data", "w1", wrapper=peers)
+
+
+def test_a_hidden_hook_is_refused_unless_hosts_already_have_it(site):
+    site.apply()
+    hook = "key: /sites/production/inventory/assignments\ncommand: 'true'\n"
+    file = site.write("services/web/files/etc/etcd/hooks.d/web.yaml", hook)
+    for verb in "plan", "apply":
+        assert "never runs on w1" in site.ctl(verb, ".", status=MISTAKE)
+    assert site.hosts["w1"].read("/etc/etcd/hooks.d/web.yaml") is None
+
+    # The exemption stores the site as an earlier release did.
+    site.declare({"allow": ["hidden-hook"]})
+    site.apply()
+    site.declare()
+    assert "[applied-hidden-hook]" in site.ctl("plan", ".", "--strict")
+
+    # A service also hides the file of another service, but only on its own hosts.
+    file.rename(file.with_name("other.yaml.j2"))
+    site.write_service("other", {"/srv/other": "one\n"})
+    web = {"hosts": ["w1"], "services": ["web"]}
+    site.write_groups({"web": web, "spare": {"hosts": [], "services": ["other"]}})
+    assert site.list_checks() == []
+    site.write_groups({"web": {**web, "services": ["web", "other"]}})
+    assert "other.yaml.j2:1: error" in site.ctl("plan", ".", status=MISTAKE)

@@ -6,6 +6,7 @@
 
 pub(crate) mod conflicts;
 pub(crate) mod folding;
+pub(crate) mod hidden_hooks;
 pub(crate) mod loops;
 pub(crate) mod mounts;
 mod policy;

@@ -214,6 +214,10 @@ checks! {
     // The site and its cluster.
     PathConflict "path-conflict" Error V0_5 No
         "A host would get a path from two services, or below something other than a directory.";
+    HiddenHook "hidden-hook" Error V0_8 Yes
+        "A host would get a hook file with the name of one of its services, which replaces that hook.";
+    AppliedHiddenHook "applied-hidden-hook" Warning V0_8 Yes
+        "Hosts already have a hook file that fails `hidden-hook`.";
     PortConflict "port-conflict" Error V0_5 No
         "Two units on a host have the same port, or etcd uses the port.";
     InvalidBackends "invalid-backends" Error V0_5 No

@@ -16,6 +16,7 @@ use oxetcd_fleet::site::{Assignment, Assignments};
 use oxetcd_template::engine::IN_VARIABLE;
 use oxetcd_template::sandbox::Batch;
 
+use crate::checks::hidden_hooks::{self, HiddenHook};
 use crate::checks::{Check, Policy, Release, conflicts, folding, mounts, siblings, slips, unread};
 use crate::diagnostic::Diagnostic;
 use crate::diagnostic::findings::Findings;
@@ -45,6 +46,7 @@ pub struct Compiled {
     pub warnings: Vec<Diagnostic>,
     pub(crate) policy: Policy,
     pub(crate) addresses: Addresses,
+    pub(crate) hidden_hooks: Vec<HiddenHook>,
     /// The variables of each service as release 0.5.0 has stored them, if the addresses alter them.
     pub(crate) vars_without_addresses: BTreeMap<String, ByteString>,
     /// The release whose warnings `--strict` refuses.
@@ -135,6 +137,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     for service in resolved.values() {
         compiled.add_service(service, &order::list_predecessors(service, &resolved));
     }
+    compiled.hidden_hooks = hidden_hooks::find(&resolved);
     order::check(&resolved, &mut findings);
     mounts::check(&resolved, &mut findings);
     conflicts::check(&compiled.header, &resolved, &mut findings);
@@ -312,6 +315,7 @@ impl Compiled {
             warnings: Vec::new(),
             policy: Policy::default(),
             addresses: inventory.addresses,
+            hidden_hooks: Vec::new(),
             vars_without_addresses: BTreeMap::new(),
             checks: inventory.checks,
             places: Places {

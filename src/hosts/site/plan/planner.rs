@@ -85,6 +85,7 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     let mut findings = compiled.warnings.clone();
     findings.extend(secrets::check(compiled, input.stored, input.secrets));
     findings.extend(find_foreign_keys(input, &keys));
+    findings.extend(check_hidden_hooks(input, &stored));
     findings.extend(new.faults.iter().map(|fault| fault.locate(compiled)));
     findings = compiled.policy.judge(findings)?;
 
@@ -121,6 +122,20 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     plan.notes.extend(describe_hosts(input, &stored, &bound));
     plan.hosts = old.hosts.keys().chain(new.hosts.keys()).cloned().collect();
     Ok((plan, to_wanted(input, wanted)))
+}
+
+/// Refuses a new hook file that would never run. One that hosts already have is only a warning, because a refusal
+/// would block every other change, and a rebuild.
+fn check_hidden_hooks(input: &PlanInput<'_>, stored: &Assignments) -> Vec<Diagnostic> {
+    let site = &input.compiled.header.name;
+    let hooks = input.compiled.hidden_hooks.iter();
+    hooks
+        .map(|hook| {
+            let is_applied =
+                input.status.has_held_services || hook.is_stored(site, &input.stored.keys, stored);
+            hook.to_diagnostic(is_applied)
+        })
+        .collect()
 }
 
 /// Returns an error if the first apply would delete keys, which may belong to another program.

@@ -230,6 +230,25 @@ def test_an_unusable_certificate_is_a_mistake_that_blocks_no_login(site):
     site.ctl(*LOGIN)
 
 
+def test_doctor_names_a_refused_certificate_of_our_ca(site):
+    files = site.fleet.add_client("grafana", "worker")
+    site.member.ctl("host", "forget", "grafana")
+    assert site.put(site.fleet.make_stranger("stranger"), "/services/a") == 403
+    assert "refuses the certificate" not in site.member.diagnose()
+
+    assert site.put(files, "/services/a") == 403
+    wait_for(lambda: "refuses the certificate" in site.member.diagnose(), "doctor names the client", interval=0.2)
+    [found] = [found for found in json.loads(site.member.diagnose()) if "refuses the certificate" in found["finding"]]
+    assert found["level"] == "warning"
+    assert "n1: refuses the certificate of grafana from 127.0.0.1: its key is not enrolled" in found["finding"]
+
+    site.copy_certificate(files, "grafana")
+    site.declare(grafana={"write": ["/grafana/*"], "certificate": "clients/grafana.cert"})
+    site.accept("grafana")
+    assert site.put(files, "/grafana/a") == 200
+    wait_for(lambda: "refuses the certificate" not in site.member.diagnose(), "the warning ends", interval=0.2)
+
+
 def test_the_v3_port_reaches_the_options_of_a_member(site):
     root = site.fleet.folder / "root"
     (root / "usr/lib/systemd/system").mkdir(parents=True)

@@ -149,6 +149,9 @@ fn to_finding(host: &Host, problem: &Problem) -> Finding {
         Check::Rollout => "see etcdctl rollout status".to_owned(),
         Check::Name => "give each host its own -name; a worker then needs a join token".to_owned(),
         Check::Enrolment => "correct that host, or stop its etcd".to_owned(),
+        Check::Client => String::from(
+            "stop that client, or enrol it: etcdctl host add, or for a site's client etcdctl site login --accept-client NAME",
+        ),
         Check::Report if host.state == Presence::Unknown => format!("upgrade {name}"),
         Check::Lock | Check::Report => format!("see {}", format_host_command("show", name)),
     };

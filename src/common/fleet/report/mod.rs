@@ -301,22 +301,29 @@ pub struct Report {
     /// is older than `SILENCE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
-    /// The workers and standbys that this member has recently refused to admit. Refusals older than
-    /// `SILENCE` are omitted.
+    /// The workers, standbys and clients that this member has refused to admit. Refusals older than
+    /// `SILENCE` are omitted, but that of a client stays for a minute.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<RefusedHost>,
     #[serde(flatten)]
     pub items: Items,
 }
 
-/// A host that a member has refused: either a worker that tried to enrol, or a standby whose name
-/// was not accepted.
+/// A host that a member has refused: a worker that tried to enrol, a standby whose name was not
+/// accepted, or a client with a certificate from the cluster's CA.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RefusedHost {
     pub name: String,
     pub role: Role,
     pub address: Option<String>,
     pub reason: String,
+    /// Whether this is a client. Its `role` is that of a worker, because releases before 0.8.0 know no other.
+    #[serde(
+        default,
+        rename = "isClient",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub is_client: bool,
 }
 
 /// A worker's liveness message, with the digest of its current report.

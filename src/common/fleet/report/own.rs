@@ -18,6 +18,9 @@ use crate::rollout::progress::HookProgress;
 /// be incomplete. Statuses from `etcd-report.timer` can take 35 s to arrive.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
+/// How long a report lists a refused client. Unlike a worker, a client may retry only rarely.
+const CLIENT_REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(60);
+
 /// The version of the on-disk format of [`Summary`].
 const FORMAT: u32 = 1;
 
@@ -174,9 +177,14 @@ impl Reporter {
         if is_refusal_stale {
             state.refusal = None;
         }
-        state
-            .refused
-            .retain(|_, (time, _)| time.elapsed() < SILENCE);
+        state.refused.retain(|_, (time, host)| {
+            let shown_for = if host.is_client {
+                CLIENT_REFUSAL_SHOWN_FOR
+            } else {
+                SILENCE
+            };
+            time.elapsed() < shown_for
+        });
 
         let mut report = Report {
             refused: state

@@ -148,6 +148,8 @@ pub enum Check {
     /// Several hosts use the same name.
     Name,
     Enrolment,
+    /// A member refuses a client's certificate.
+    Client,
     /// A problem with the host's report itself. Unknown categories from a newer release are also
     /// decoded as this variant.
     #[serde(other)]
@@ -204,8 +206,8 @@ impl Presence {
 }
 
 impl Check {
-    /// The checks for which the number of failing hosts is exported as a metric. `Enrolment` is
-    /// omitted, because it only produces warnings.
+    /// The checks for which the number of failing hosts is exported as a metric. `Enrolment` and
+    /// `Client` are omitted, because they only produce warnings.
     pub const ALL: [Self; 9] = [
         Self::Silent,
         Self::Hook,
@@ -229,6 +231,7 @@ impl Check {
             Self::Rollout => "rollout",
             Self::Name => "name",
             Self::Enrolment => "enrolment",
+            Self::Client => "client",
             Self::Report => "report",
         }
     }
@@ -286,6 +289,9 @@ impl Host {
     fn add_refused(&mut self, host: &RefusedHost) {
         let (level, check, what) = if host.role == super::Role::Standby {
             (Level::Problem, Check::Name, "the standby")
+        } else if host.is_client {
+            // Only warn, because the client may have been revoked on purpose.
+            (Level::Warning, Check::Client, "the certificate of")
         } else {
             // Only warn, because a refused enrolment can be harmless. Anyone who can reach the port
             // can cause a refusal, and a reinstalled worker is routinely refused for a minute.

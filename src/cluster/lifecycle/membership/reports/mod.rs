@@ -192,6 +192,7 @@ impl Reports {
                 role: report.role,
                 address: report.address.clone(),
                 reason: "an enrolled host has its name, so it cannot become a member".to_owned(),
+                is_client: false,
             };
             self.set_refused(report::digest(report.name.as_bytes()), Some(standby));
         }

@@ -11,7 +11,9 @@ use hyper::{Method, Request, Version};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use oxetcd_base::access::hosts::{HostRefusal, KeyId};
+use oxetcd_fleet::report::{self, RefusedHost, Role};
 use oxetcd_lifecycle::membership::enrolment::ENROLMENT_PATH;
+use oxetcd_system::net::common_name;
 use oxetcd_system::net::managed::{MemberTls, identify_key};
 
 use super::denied::Denied;
@@ -32,6 +34,7 @@ const STRANGER_BODY_BYTES_MAX: usize = 4096;
 pub(in crate::http) async fn admit(
     tls: &Arc<MemberTls>,
     certificate: Option<&CertificateDer<'_>>,
+    source: &Source,
     is_peer_port: bool,
     (endpoint, options): (&mut Endpoint, &mut ListenerOptions),
 ) -> Option<BoxFuture<'static, ()>> {
@@ -57,7 +60,17 @@ pub(in crate::http) async fn admit(
         // After a failure, the next connection tries again.
         let recorded = Box::pin(api.service.record_certificate(key, own));
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, recorded).await;
-        if let Ok((_, enrolment)) = api.service.find_host(key) {
+        let found = api.service.find_host(key);
+
+        // Report only a certificate that our CA has issued, because a stranger could choose any name.
+        if !tls.find_endorsers(own, key).is_empty() {
+            let refused = found.as_ref().err();
+            let client = refused.map(|error| describe_client(own, source, error));
+            let reports = &api.administration.reports;
+            reports.set_refused(report::digest(&key.0), client);
+        }
+
+        if let Ok((_, enrolment)) = found {
             let identity = Arc::new(enrolment.identity);
             options.host = Some(EnrolledHost {
                 identity: identity.clone(),
@@ -86,6 +99,26 @@ pub(in crate::http) async fn admit(
     let is_retired = certificate.is_some_and(|own| tls.is_retired(own));
     *endpoint = restrict(endpoint.clone(), key, is_retired);
     None
+}
+
+fn describe_client(
+    certificate: &CertificateDer<'_>,
+    source: &Source,
+    error: &HostError,
+) -> RefusedHost {
+    let reason = if matches!(error, HostError::Refused(HostRefusal::UnknownKey)) {
+        String::from("its key is not enrolled, as after a rebuild of the cluster")
+    } else {
+        error.to_string()
+    };
+
+    RefusedHost {
+        name: common_name(certificate).unwrap_or_default(),
+        role: Role::Worker,
+        address: v2::fleet::to_address(source),
+        reason,
+        is_client: true,
+    }
 }
 
 fn wait_for_withdrawal(

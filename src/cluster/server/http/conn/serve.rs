@@ -172,7 +172,8 @@ async fn open_stream(
             if let Some(tls) = protocols.tls.as_ref().and_then(|tls| tls.managed.as_ref()) {
                 let is_peer_port = protocols.links.is_some();
                 let restricted = (&mut endpoint, &mut options);
-                withdrawal = gate::admit(tls, stream.certificate(), is_peer_port, restricted).await;
+                let certificate = stream.certificate();
+                withdrawal = gate::admit(tls, certificate, &source, is_peer_port, restricted).await;
             }
             let serving = serve_http(stream, source, endpoint, client, options);
             if ticket.is_none() && withdrawal.is_none() {

@@ -207,11 +207,12 @@ pub(super) fn note_check_in(
         role: Role::Worker,
         address: to_address(source),
         reason: error.to_string(),
+        is_client: false,
     });
     (api.administration.reports).set_refused(report::digest(&application.key.0), refused);
 }
 
-pub(super) fn to_address(source: &Source) -> Option<String> {
+pub(in crate::http) fn to_address(source: &Source) -> Option<String> {
     match source {
         Source::Tcp { client, .. } => Some(client.ip().to_canonical().to_string()),
         Source::Unix { .. } | Source::Internal => None,

@@ -1,11 +1,12 @@
 //! Provides the template variable `host`, which holds the name and address that the local daemon
 //! reports.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use minijinja::value::Value;
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::util::mutex::lock;
 use oxetcd_client::{Client, Fault, RecordError};
 
 use super::source::{Tag, list_tags};
@@ -49,18 +50,12 @@ impl HostFacts {
     }
 }
 
-impl From<HostFacts> for HostVariable {
-    fn from(facts: HostFacts) -> Self {
-        Self(Arc::new(Mutex::new(facts)))
-    }
-}
-
 impl HostVariable {
     /// Fetches the host's name and address from the local daemon. If the request fails, keeps the
     /// old values. Returns an error only if the daemon is unavailable and has never responded.
     pub async fn refresh(&self, client: &Client) -> Result<(), RecordError> {
         let response = client.fetch_own_address().await;
-        let mut facts = self.lock();
+        let mut facts = lock(&self.0);
         match response {
             Ok(reported) => {
                 facts.name = Some(reported.host);
@@ -80,11 +75,7 @@ impl HostVariable {
 
     /// Returns the host's name and address, as last fetched from the local daemon.
     pub fn facts(&self) -> HostFacts {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HostFacts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).clone()
     }
 }
 

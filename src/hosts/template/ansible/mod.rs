@@ -48,7 +48,7 @@ pub(crate) use mappings::sort_keys;
 pub(crate) use mutable::{copy_deeply, defer, has_written_order, is_mutating, to_mutable};
 pub(crate) use operators::translate;
 pub(crate) use output::{Ending, is_macro, keep_result_type, to_result};
-pub(crate) use python::{Date, is_omitted, is_plain_data, to_literal};
+pub(crate) use python::{Date, is_list, is_mapping, is_omitted, is_plain_data, to_literal};
 pub(crate) use source::Source;
 pub(crate) use unsupported::{explain_unsupported, is_fact, to_site_advice};
 

@@ -53,11 +53,11 @@ pub(crate) fn is_omitted(value: &Value) -> bool {
     value.downcast_object_ref::<Omit>().is_some()
 }
 
-pub(super) fn is_list(value: &Value) -> bool {
+pub(crate) fn is_list(value: &Value) -> bool {
     matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
 }
 
-pub(super) fn is_mapping(value: &Value) -> bool {
+pub(crate) fn is_mapping(value: &Value) -> bool {
     value.kind() == ValueKind::Map
 }
 

@@ -9,7 +9,8 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use super::super::trace::{self, Origin};
 use super::findings::MappingSource;
 use super::order;
-use super::rules::{is_list, list_items};
+use super::rules::list_items;
+use crate::ansible::is_list;
 
 /// A converter from a parsed document to template values. It needs no recursion limit, because the
 /// parsers already limit the nesting depth.

@@ -13,7 +13,8 @@ use minijinja::value::{Value, ValueKind};
 
 use super::super::text::{find_control, is_printable};
 use super::order::list_pairs;
-use super::rules::{is_list, list_items};
+use super::rules::list_items;
+use crate::ansible::is_list;
 
 /// Maximum nesting depth to which `is_allowed` searches a value for line breaks that could inject
 /// lines into the output. A more deeply nested value counts as unsafe.

@@ -6,14 +6,14 @@ use std::fmt::Debug;
 use minijinja::value::{Object, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State};
 
-use super::super::ansible::is_plain_data;
+use super::super::ansible::{is_list, is_plain_data};
 use super::super::filters::CHECKED;
 use super::super::text::invalid;
 use super::super::trace;
 use super::code::TruthTest;
 use super::document::DocumentBuilder;
 use super::findings::{self, MappingSource, Mistake};
-use super::rules::{Rules, is_list, is_number, list_items, require_number};
+use super::rules::{Rules, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
 
 /// The name of the internal Jinja test and filter that are inserted into templates to check types:

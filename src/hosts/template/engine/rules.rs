@@ -10,6 +10,7 @@ use serde::de::IgnoredAny;
 use super::super::trace;
 use super::findings::{self, Mistake};
 use super::{Options, order};
+use crate::ansible::is_list;
 
 /// The number of items sampled to determine the item type of a collection.
 const SAMPLE_ITEMS: usize = 64;
@@ -460,10 +461,6 @@ fn find_keyword(arguments: &[Value], name: &str) -> Value {
 
 fn is_from_key(value: &Value) -> bool {
     trace::find_origin(value).key.is_some()
-}
-
-pub(super) fn is_list(value: &Value) -> bool {
-    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
 }
 
 fn parse_number(text: &str) -> Option<f64> {

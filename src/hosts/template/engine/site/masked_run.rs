@@ -4,11 +4,11 @@
 //! computes a value from the mask, the result is another mask. Anything else, such as a branch, fails the rendering.
 
 use minijinja::machinery::Instruction;
-use minijinja::value::{Object, Value, ValueKind};
+use minijinja::value::{Object, Value};
 use minijinja::{Environment, Error, State};
 
 use super::masks::{self, has_mask, is_masked, refuse_transformation};
-use crate::ansible;
+use crate::ansible::{self, is_mapping};
 use crate::engine::code::Code;
 use crate::engine::findings::explained;
 use crate::engine::probe::to_short_name;
@@ -219,10 +219,6 @@ fn is_moving_call(name: &str, arguments: &[Value]) -> bool {
         (_, []) => STRUCTURAL.contains(&name),
         _ => false,
     }
-}
-
-fn is_mapping(value: &Value) -> bool {
-    value.kind() == ValueKind::Map
 }
 
 /// Adds the parentheses that a chain of filters needs before a subscript or an attribute.

@@ -20,9 +20,9 @@ use minijinja::value::{Value, ValueKind};
 use self::language::Failure;
 use self::scope::{Purpose, Session};
 use super::order::{OrderVerdicts, list_pairs};
-use super::rules::{is_list, list_items};
+use super::rules::list_items;
 use super::{Output, RenderError, findings};
-use crate::ansible;
+use crate::ansible::{self, is_list};
 use crate::site::{EvaluateError, VarValue};
 
 pub(crate) use inputs::Site;

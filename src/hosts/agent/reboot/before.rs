@@ -566,13 +566,9 @@ fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<
 
 /// Describes why a reboot waits in the queue, and how to end the wait. `blocker` is `None` below cluster version 6.
 pub fn describe_wait(obstacle: &Obstacle, blocker: Option<&ListedBlocker>) -> String {
-    let Some(blocker) = blocker else {
-        return advise(obstacle.to_string(), obstacle.advice());
-    };
-
-    match blocker.advice() {
-        Some(advice) => format!("{}; {advice}", blocker.reason),
-        None => blocker.reason.clone(),
+    match blocker {
+        Some(blocker) => blocker.describe(),
+        None => advise(obstacle.to_string(), obstacle.advice()),
     }
 }
 

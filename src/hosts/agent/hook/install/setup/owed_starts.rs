@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use oxetcd_system::host::atomic_file::remove_if_exists;
+use oxetcd_system::host::atomic_file::{remove_if_exists, sync_directory_of};
 
 use super::directory::locate_directory;
 use super::inventory::{find_unit_package, list_with_dependencies};
@@ -55,7 +55,7 @@ impl OwedStarts {
     pub(crate) fn settle(self) -> Result<(), WriteError> {
         for file in &self.files {
             let removed = remove_if_exists(file);
-            let synced = removed.and_then(|()| File::open(file.with_file_name("."))?.sync_all());
+            let synced = removed.and_then(|()| sync_directory_of(file));
             synced.map_err(|error| WriteError::new(file, error))?;
         }
         Ok(())

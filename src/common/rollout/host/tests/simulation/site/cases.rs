@@ -23,6 +23,7 @@ const SITUATIONS: &[&str] = &[
     "judged: order",
     "judged: order of an undo",
     "judged: retirement",
+    "judged: rollback",
     "new leader",
     "power cut",
     "question: adopted change",
@@ -66,20 +67,17 @@ const PINNED: &[PinnedSeed] = &[
     PinnedSeed {
         seed: 39,
         case: "keys arrive during the turn of an older release",
-        situations: &["finale: change during a hold", "turn of an older release"],
+        situations: &["older release begins newer keys in its turn"],
     },
     PinnedSeed {
         seed: 37,
         case: "a host retires the predecessor",
-        situations: &[
-            "predecessor leaves its successor's host",
-            "wait: retirement",
-        ],
+        situations: &["wait: predecessor that leaves this host"],
     },
     PinnedSeed {
         seed: 2,
         case: "an undo waits for a successor that is still in its turn",
-        situations: &["finale: undo during a hold", "wait: successor"],
+        situations: &["wait: successor that still tries the undone value"],
     },
     PinnedSeed {
         seed: 58,
@@ -92,9 +90,12 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["change of a service that has yet to start"],
     },
     PinnedSeed {
-        seed: 34,
+        seed: 3,
         case: "a change awaits its effects while a report shows an earlier failure",
-        situations: &["change after a failure", "question: effects"],
+        situations: &[
+            "pass of a turn before the report drops an earlier failure",
+            "question: effects",
+        ],
     },
     PinnedSeed {
         seed: 10,

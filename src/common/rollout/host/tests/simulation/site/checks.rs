@@ -32,6 +32,8 @@ pub(super) enum Promise {
     BlamesOnlyBadChanges,
     /// While a service is down on all hosts, only one of them at a time has an untried value.
     TriesOnOneHost,
+    /// A host that was working does not stay with a value that has never worked.
+    RollsBack,
     /// A working instance of a service that stays in the site retires only while one of its remaining hosts works.
     RetiresLast,
     /// Without a fault, no host waits out its time limit for another host that should go first.
@@ -215,7 +217,7 @@ impl World {
         if hook.is_some_and(|hook| hook.continues_turn)
             && self.hosts[host].release < Release::Current
         {
-            return;
+            return self.count("older release begins newer keys in its turn");
         }
 
         let undone = last.change.undoes.and_then(|id| self.store.find(id));
@@ -288,6 +290,20 @@ impl World {
                 Promise::TriesOnOneHost,
                 format!("{count} hosts have {value} of {}", SERVICES[service]),
             );
+        }
+    }
+
+    /// Judges hosts that have no fault, once they have had the time to roll back.
+    pub(super) fn check_rollbacks(&mut self) {
+        self.count("judged: rollback");
+        for (host, service) in list_places() {
+            let hook = self.hosts[host].hooks[service].as_ref();
+            if hook.is_some_and(|hook| hook.files.is_some_and(is_bad)) {
+                self.fail(
+                    Promise::RollsBack,
+                    format!("{} keeps a bad value on h{host}", SERVICES[service]),
+                );
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use oxetcd_fleet::rollout::Obstacle;
 
 use super::super::release::Release;
-use super::{DB, HOSTS, Millis, SECOND, SERVICES, WEB, World};
+use super::{DB, HOSTS, Millis, SECOND, SERVICES, STEP, WEB, World};
 use crate::host::Status;
 
 /// The duration of a fault that outlasts the run.
@@ -11,6 +11,9 @@ const LASTING_FAULT: Millis = 1000 * SECOND;
 
 /// A hold with which the turns of all hosts outlast the time limit of a wait for precedence.
 const LONG_HOLD: Millis = 12 * SECOND;
+
+/// The time within which a failed change is rolled back.
+const ROLLBACK_TIME: Millis = 10 * SECOND;
 
 impl World {
     pub(super) fn run_finale(&mut self) {
@@ -29,6 +32,7 @@ impl World {
             3 | 4 => self.undo_during_hold(),
             5 | 6 => self.apply_during_precedence(),
             7 => self.remove_host_during_power_cut(),
+            8 => self.undo_automatic_undo(),
             _ => {}
         }
         self.await_jobs();
@@ -94,6 +98,24 @@ impl World {
             self.count("finale: undo during a hold");
             self.undo_last_change();
         }
+    }
+
+    /// Brings a failed change back to a service behind a balancer, by undoing its undo.
+    fn undo_automatic_undo(&mut self) {
+        self.has_balancer = true;
+        self.spread_site();
+
+        let mut file = self.store.file();
+        file[WEB].value = self.draw_value(1000);
+        self.apply(file, true);
+        self.await_jobs();
+
+        self.undo_last_change();
+        self.await_jobs();
+        for _ in 0..ROLLBACK_TIME / STEP {
+            self.advance();
+        }
+        self.check_rollbacks();
     }
 
     /// Makes a host wait long for the order, just when it is waiting for another host to go first.

@@ -392,6 +392,21 @@ impl World {
         };
         self.count(kind);
 
+        let is_leaving = |hook: &Hook| hook.reported.order.is_retiring;
+        if kind == "wait: predecessor"
+            && self.hosts[host].hooks[DB].as_ref().is_some_and(is_leaving)
+        {
+            self.count("wait: predecessor that leaves this host");
+        }
+        let latest = Some(self.store.file()[WEB].value);
+        let mut successors = self.hosts.iter().flat_map(|host| &host.hooks[WEB]);
+        let tries_undone_value = |hook: &Hook| {
+            hook.is_command_pending && hook.files != hook.good && hook.files != latest
+        };
+        if kind == "wait: successor" && successors.any(tries_undone_value) {
+            self.count("wait: successor that still tries the undone value");
+        }
+
         let hook = self.hook(host, service);
         let kind = match (hook.is_command_pending, hook.good) {
             (true, None) => "wait: unfinished first run",
@@ -404,9 +419,6 @@ impl World {
     }
 
     fn count_departure(&mut self, host: usize, service: usize) {
-        if service == DB && self.hosts[host].hooks[WEB].is_some() {
-            self.count("predecessor leaves its successor's host");
-        }
         if self.hook(host, service).has_open_turn && self.hosts[host].was_off_since(self.now) {
             self.count("service leaves during a power cut in its turn");
         }

@@ -10,18 +10,19 @@ use oxetcd_fleet::report::Level;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
 use oxetcd_fleet::rollout::order::{Clearance, OrderQuery, OrderWait};
 use oxetcd_fleet::rollout::presence::{Announcement, AnnouncerState, SILENCE};
-use oxetcd_fleet::rollout::state::FleetState;
+use oxetcd_fleet::rollout::state::{FleetState, FollowerRecord};
 use oxetcd_fleet::rollout::{
-    Change, ChangeProgress, ChangeQueueQuery, FleetRequest, Group, OpenState, ProgressQuery,
-    QueueStatus, Request, Response, RolloutStep, StepOrigin, StepTrust, Verdict,
+    Change, ChangeProgress, ChangeQueueQuery, FleetRequest, Group, KeyScope, OpenState,
+    ProgressQuery, QueueStatus, Request, Response, RolloutStep, StepOrigin, StepTrust, Verdict,
 };
 use oxetcd_fleet::services::view::{ListedService, ServiceHost, ServiceView};
 
 use super::store::{SiteFile, Write, to_placement};
 use super::{DB, HOSTS, SECOND, SERVICES, SITE, STEP, WEB, World, list_places};
 use crate::coordinator::{
-    Coordinator, Departure, FleetHooks, HookReports, Observations, ObservedHost, ObservedService,
-    OrderRequest, ProgressRequest, Queue, ReportedHook, ReportedHooks, ReportedSite,
+    Coordinator, Departure, FleetHooks, HookReports, Observations, ObservedFollower, ObservedHost,
+    ObservedService, OrderRequest, ProgressRequest, Queue, ReportedHook, ReportedHooks,
+    ReportedSite,
 };
 
 #[derive(Default)]
@@ -75,12 +76,8 @@ impl World {
                 continue;
             }
 
-            match &self.hosts[host].hooks[service] {
-                None => self.count("change of a service that has yet to start"),
-                Some(hook) if hook.reported.failure.is_some() => {
-                    self.count("change after a failure")
-                }
-                Some(_) => {}
+            if self.hosts[host].hooks[service].is_none() {
+                self.count("change of a service that has yet to start");
             }
         }
     }
@@ -136,6 +133,9 @@ impl World {
     pub(super) fn send_step(&mut self, host: usize, service: usize, request: Request) -> Response {
         let step = request.step.clone();
         self.check_step(host, service, &step);
+        if matches!(step, RolloutStep::Applied { .. }) && self.has_stale_failure(host, service) {
+            self.count("pass of a turn before the report drops an earlier failure");
+        }
 
         let mut response = self.decide(Some(Change::Step {
             group: to_group(service),
@@ -167,6 +167,14 @@ impl World {
 
         response.queue_status = Some(self.read_queue_status(host, service));
         response
+    }
+
+    /// Returns whether a hook is in a turn, while the member's report still has an earlier failure.
+    fn has_stale_failure(&mut self, host: usize, service: usize) -> bool {
+        let report = self.member.hooks.hosts.get(HOSTS[host]);
+        let reported = report.and_then(|report| report.hooks.get(&to_group(service)));
+        reported.is_some_and(|hook| hook.progress.failure.is_some())
+            && self.hook(host, service).has_open_turn
     }
 
     pub(super) fn read_queue_status(&mut self, host: usize, service: usize) -> QueueStatus {
@@ -319,6 +327,19 @@ impl World {
                 is_recovering,
                 ..ObservedService::default()
             });
+        }
+
+        if self.has_balancer && host == 0 {
+            let follower = FollowerRecord {
+                scope: KeyScope {
+                    api: Api::V2,
+                    keys: vec![String::from("/services")],
+                    recursive: true,
+                },
+                ..FollowerRecord::default()
+            };
+            let running = ObservedFollower::Running(follower);
+            report.followers.insert(String::from("proxy"), running);
         }
         self.member.hosts.insert(HOSTS[host].to_owned(), report);
     }

@@ -64,6 +64,8 @@ struct World {
     settled_at: Millis,
     /// The time for which each service must stay healthy in its turn.
     holds: [Millis; SERVICES.len()],
+    /// Whether the first host has a balancer, which follows all instances.
+    has_balancer: bool,
     store: Store,
     member: Member,
     hosts: [Host; HOSTS.len()],
@@ -89,6 +91,7 @@ impl World {
             now: 0,
             settled_at: 0,
             holds: [0; SERVICES.len()],
+            has_balancer: false,
             store: Store::default(),
             member: Member::default(),
             jobs: Vec::new(),

@@ -25,6 +25,7 @@ struct Host {
     backend_wait: Option<String>,
     /// The latest query about the order.
     query: OrderQuery,
+    saved: Progress,
     now: Instant,
 }
 
@@ -66,6 +67,7 @@ impl Host {
             clearance: Clearance::default(),
             backend_wait: None,
             query: OrderQuery::default(),
+            saved: Progress::Settled,
             now: Instant::now(),
         }
     }
@@ -74,7 +76,8 @@ impl Host {
     fn next(&mut self) -> Task {
         loop {
             let task = self.deployer.next(&self.facts, self.now);
-            if matches!(task, Task::Save(_)) {
+            if let Task::Save(progress) = task {
+                self.saved = progress;
                 self.deployer.saved(Ok::<(), &str>(()), self.now);
             } else if matches!(task, Task::AskOrder) {
                 let deployer = &mut self.deployer;
@@ -638,6 +641,18 @@ impl Host {
             .finish(&trial, Err(fault), &self.facts, self.now);
     }
 
+    /// Returns the turn of a change that began while the service was failing, and keeps its files.
+    fn return_turn_of_repair(&mut self) {
+        self.deployer.evidence.baseline = Some(Baseline {
+            health: EarlierHealth::Failing,
+            restarts: 0,
+        });
+        self.set_clearance(true, true);
+
+        let step = self.answer(Verdict::Accepted, false);
+        assert!(matches!(step, RolloutStep::Unable { .. }), "{step:?}");
+    }
+
     /// Sets the member's response, and lets the time until the next poll pass.
     fn set_clearance(&mut self, must_wait: bool, must_return_turn: bool) {
         self.clearance = Clearance {
@@ -708,6 +723,49 @@ fn a_failing_host_that_has_returned_its_turn_queues_like_any_other() {
             matches!(step, RolloutStep::Ask { condition, .. } if condition == expected),
             "{step:?}"
         );
+    }
+}
+
+#[test]
+fn a_restarted_hook_remembers_that_it_has_returned_its_turn() {
+    let mut host = Host::supersede(Some(1), true);
+    host.return_turn_of_repair();
+
+    let state_file = serde_json::to_string(&host.saved).expect("JSON");
+    let saved = serde_json::from_str(&state_file).expect("a progress");
+    let settings = host.deployer.settings.clone();
+    let evidence = host.deployer.evidence().clone();
+    host.deployer = Deployer::new(settings, saved, evidence, &host.facts);
+    host.show_keys(2, true);
+    host.set_clearance(false, false);
+
+    let RolloutStep::Ask { condition, .. } = host.answer(Verdict::Accepted, false) else {
+        panic!("no request for a turn");
+    };
+    assert_eq!(condition, Condition::Working);
+}
+
+#[test]
+fn a_halt_rolls_back_an_interrupted_change_only_within_its_turn() {
+    for has_returned in [true, false] {
+        let mut host = Host::supersede(Some(1), true);
+        if has_returned {
+            host.return_turn_of_repair();
+        }
+
+        host.set_clearance(false, false);
+        let halt = Obstacle::Halted {
+            host: String::from("other"),
+            reason: String::from("exit 1"),
+        };
+        host.answer(Verdict::Wait(halt), false);
+
+        if has_returned {
+            assert!(matches!(host.next(), Task::Wait(_)));
+        } else {
+            let (trial, _) = host.run(Findings::default(), None);
+            assert_eq!(trial.kind, TrialKind::Rollback);
+        }
     }
 }
 

@@ -60,6 +60,9 @@ pub struct Attempt {
     view: View,
     is_new: bool,
     can_roll_back: bool,
+    /// Whether the host has returned the turn of this attempt, and so needs a new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_returned_turn: bool,
 }
 
 /// The part of the rollout state machine that is saved to disk, so that it survives a crash.
@@ -156,8 +159,6 @@ pub struct Machine {
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
     deferral: Option<Deferral>,
-    /// Whether the host has returned the turn of its unfinished change, and so needs a new one.
-    has_returned_turn: bool,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     /// Whether that reason is a fault of this host, and not a wait for others.
@@ -201,6 +202,7 @@ impl Attempt {
             view,
             is_new: false,
             can_roll_back: true,
+            has_returned_turn: false,
         }
     }
 }
@@ -461,7 +463,15 @@ impl Machine {
         match self.deferral {
             Some(Deferral::RollBack) => return Some(Action::RollBack),
             Some(Deferral::ReturnTurn) => {
-                self.has_returned_turn = true;
+                // A later rollback would restart the service without a turn. Save that first.
+                if let Progress::Changing(attempt) = &mut self.progress
+                    && !attempt.has_returned_turn
+                {
+                    attempt.has_returned_turn = true;
+                    attempt.can_roll_back = false;
+                    return self.decide(now, wake);
+                }
+
                 let step = RolloutStep::Unable {
                     view: target.view,
                     reason: String::from("it waits for another hook"),
@@ -534,11 +544,11 @@ impl Machine {
                 .unfinished()
                 .map_or(target.is_new, |earlier| earlier.is_new),
             can_roll_back: target.can_roll_back || was_live,
+            has_returned_turn: false,
         };
 
         let changing = Progress::Changing(attempt);
         self.before = Some(std::mem::replace(&mut self.progress, changing));
-        self.has_returned_turn = false;
         self.obstacle = None;
         self.is_retry_ordered = false;
     }

@@ -187,7 +187,8 @@ impl Machine {
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
         let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
             Condition::New
-        } else if unfinished.is_some() && !is_between_tries && !self.has_returned_turn {
+        } else if unfinished.is_some_and(|attempt| !attempt.has_returned_turn) && !is_between_tries
+        {
             Condition::Unfinished
         } else {
             Condition::Working

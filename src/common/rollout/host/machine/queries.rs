@@ -56,7 +56,7 @@ impl Machine {
             Progress::Settled => self.passed.is_none(),
             Progress::Undone { is_reported, .. } => *is_reported,
             Progress::Failed { .. } => self.may_retry_first_apply() && self.reported.is_some(),
-            Progress::Changing(attempt) => attempt.is_new || self.has_returned_turn,
+            Progress::Changing(attempt) => attempt.is_new || attempt.has_returned_turn,
         };
         self.options.at_once.is_some() && !has_no_turn
     }

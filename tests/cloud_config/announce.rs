@@ -21,6 +21,7 @@ coreos:
       check_timeout: "5"
       check-failures: 3
       check-successes: 2
+      primary: test -e /run/primary
       redundant: no
       ephemeral: true
 "##;
@@ -58,6 +59,7 @@ fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
         ("CHECK_TIMEOUT", "5"),
         ("CHECK_FAILURES", "3"),
         ("CHECK_SUCCESSES", "2"),
+        ("PRIMARY", "test -e /run/primary"),
         ("REDUNDANT", "false"),
         ("EPHEMERAL", "true"),
     ];

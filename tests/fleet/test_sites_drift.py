@@ -85,7 +85,7 @@ def test_a_reload_does_not_fall_back_to_a_restart(site):
 def test_an_instance_restarts_only_while_another_is_healthy(site):
     w1, w2 = deploy(site, ["w1", "w2"], restart="db")
     edit_until_restored(w1, "first\n")
-    wait_for_screen(site, r"w1, w2 healthy\n$")
+    wait_for_screen(site, rf"w1, w2 healthy\n\ndb: {FILE} on w1 .* restored with a restart of the service; the edit is saved")
     assert w1.take_steps() == ["db restart"]
 
     site.ctl("host", "drain", "w2")

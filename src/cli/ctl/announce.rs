@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 
 use oxetcd_agent::announce::health::{CheckIntervals, Thresholds};
 use oxetcd_agent::announce::settings::{self, CHECKS, DELAYS};
-use oxetcd_agent::announce::{Check, Entry, SECOND, Service};
+use oxetcd_agent::announce::{Check, Entry, PrimaryCheck, SECOND, Service};
 use oxetcd_agent::lock::Signals;
 use oxetcd_base::api::Api;
 use oxetcd_client::report::Publisher;
@@ -59,6 +59,12 @@ pub(super) fn command() -> Command {
         threshold(
             "check-successes",
             "Consecutive passed checks before the key is written.",
+        ),
+        args::option(
+            "primary",
+            "COMMAND",
+            "Shell command that exits with 0 while this instance is the service's primary, which rollouts then change last \
+             and alone. It has the interval and the timeout of the check, and never removes the key. Needs cluster version 9.",
         ),
         args::option(
             "stop-delay",
@@ -135,6 +141,10 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let command = args::text(matches, "check").filter(|command| !command.is_empty());
     let timeout = seconds("check-timeout").unwrap_or(interval);
     let check = command.map(|command| Check::new(command, timeout));
+    let primary = match args::text(matches, "primary") {
+        Some("") | None => PrimaryCheck::from_site_unit(),
+        Some(command) => Some(PrimaryCheck::from_command(command, interval, timeout)),
+    };
     let thresholds = Thresholds {
         failures: number("check-failures").unwrap_or(1),
         successes: number("check-successes").unwrap_or(1),
@@ -160,6 +170,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let service = Service {
             entry,
             check,
+            primary,
             intervals: CheckIntervals {
                 regular: interval,
                 withdrawn: seconds("check-interval").unwrap_or(SECOND),
@@ -190,7 +201,7 @@ fn warn_of_keyspace(mode: Mode, matches: &ArgMatches) {
 
 /// Warns of the texts that may have taken a comment along from a file of variables.
 fn warn_of_comments(matches: &ArgMatches) {
-    for name in ["key", "value", "check"] {
+    for name in ["key", "value", "check", "primary"] {
         if matches.value_source(name) == Some(ValueSource::EnvVariable)
             && let Some(value) = args::text(matches, name)
             && let Some(warning) = settings::warn_of_comment(&settings::variable(name), value)

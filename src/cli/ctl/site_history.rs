@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::terminal::diff::{DiffValues, format_key_diff, indent_safely};
 
 /// The settings of `service.yaml` that have a value of their own in the hook, with its JSON pointer.
-const SETTINGS: [(&str, &str); 16] = [
+const SETTINGS: [(&str, &str); 20] = [
     ("packages", "/site/packages"),
     ("prepare", "/prepare"),
     ("check", "/check"),
@@ -24,6 +24,10 @@ const SETTINGS: [(&str, &str); 16] = [
     ("port", "/site/port"),
     ("health.timeout", "/site/health/timeout"),
     ("health.interval", "/site/health/interval"),
+    ("primary", "/site/primary/path"),
+    ("primary", "/site/primary/command"),
+    ("primary.timeout", "/site/primary/options/timeout"),
+    ("primary.interval", "/site/primary/options/interval"),
     ("health-timeout", "/verify-timeout"),
     ("healthy-for", "/healthy-for"),
     ("canary-healthy-for", "/site/canary-healthy-for"),
@@ -234,9 +238,14 @@ fn describe_settings(hook: &Value) -> Vec<String> {
     }
 
     // Omit the headers' values, which may be credentials.
-    let headers = hook["site"]["health"]["headers"].as_object();
-    for (name, _) in headers.into_iter().flatten() {
-        settings.push(format!("health.headers: {name}"));
+    let site = &hook["site"];
+    for (check, options) in [
+        ("health", &site["health"]),
+        ("primary", &site["primary"]["options"]),
+    ] {
+        for (name, _) in options["headers"].as_object().into_iter().flatten() {
+            settings.push(format!("{check}.headers: {name}"));
+        }
     }
 
     // Only the generated announcer is inline.

@@ -90,6 +90,9 @@ pub struct SiteHost {
     pub is_drained: bool,
     /// The services whose stored keys the host has applied.
     pub in_force: BTreeSet<String>,
+    /// The services whose primary is on this host.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub primary_of: BTreeSet<String>,
     /// The names of the host's hooks that do not come from the site.
     pub other_hooks: BTreeSet<String>,
     /// The unit that each service left running when the host last retired it.

@@ -89,7 +89,9 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
     if get("check").is_none() {
         let setting_names = settings::SETTINGS.iter().map(|(name, _)| *name);
         for name in setting_names.filter(|name| name.starts_with("check-")) {
-            if let Some(setting) = get(name) {
+            let times_primary =
+                get("primary").is_some() && matches!(name, "check-interval" | "check-timeout");
+            if let (Some(setting), false) = (get(name), times_primary) {
                 let message = format!("{name} has no effect without check");
                 report.warning(setting.position, message);
             }

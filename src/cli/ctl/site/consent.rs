@@ -32,6 +32,9 @@ pub(super) fn check_first(comparison: &Comparison, name: &str) -> Result<(), Exi
     let changes = comparison.plan.list_changes_on(name);
     let host = comparison.status.hosts.get(name);
 
+    let mut services = changes.iter().map(|change| &change.service);
+    let led = services.find(|service| host.is_some_and(|host| host.primary_of.contains(*service)));
+
     let obstacle = if changes
         .iter()
         .all(|change| change.effect.action == Action::Remove)
@@ -41,6 +44,8 @@ pub(super) fn check_first(comparison: &Comparison, name: &str) -> Result<(), Exi
         "is silent"
     } else if host.is_some_and(|host| host.is_drained) {
         "is drained"
+    } else if let Some(service) = led {
+        &format!("is the primary of {service}, which goes last")
     } else {
         return Ok(());
     };

@@ -6,10 +6,13 @@ use std::path::PathBuf;
 use clap::ArgMatches;
 
 use oxetcd_base::access::site_layout::is_valid_name;
+use oxetcd_base::util::plural::counted;
 use oxetcd_base::yaml::report::suggestion;
 use oxetcd_fleet::report::{Level, split_journals};
 use oxetcd_fleet::rollout::advice::quote;
-use oxetcd_fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
+use oxetcd_fleet::services::view::{
+    Advice, Finding, ListedService, ServiceHost, ServiceView, Version,
+};
 use oxetcd_site::{Header, find_site_file, read_header, read_name_and_members};
 use oxetcd_system::host::client_name::adapt_message;
 
@@ -163,21 +166,34 @@ fn to_row(service: &ListedService) -> [String; 5] {
     cells.map(|cell| to_line(&cell))
 }
 
-/// Groups the hosts by state, as in `h2 down; h3, h4 healthy`.
+/// Groups the hosts by state, as in `h2 down; h3 (primary), h4 healthy`.
 fn format_hosts(service: &ListedService) -> String {
-    let mut by_state = BTreeMap::<&str, Vec<&str>>::new();
+    let mut by_state = BTreeMap::<&str, Vec<&ServiceHost>>::new();
     for host in &service.hosts {
-        by_state.entry(&host.state).or_default().push(&host.name);
+        by_state.entry(&host.state).or_default().push(host);
     }
 
-    let groups = by_state.iter().map(|(state, names)| {
-        if names.len() > NAMED_HOSTS_MAX {
-            format!("{} hosts {state}", names.len())
-        } else {
-            format!("{} {state}", names.join(", "))
-        }
-    });
+    let groups = by_state
+        .iter()
+        .map(|(state, hosts)| format!("{} {state}", name_hosts(hosts)));
     Vec::from_iter(groups).join("; ")
+}
+
+/// Names the primary and a few other hosts, or counts the others if there are many.
+fn name_hosts(hosts: &[&ServiceHost]) -> String {
+    let mut names = Vec::new();
+    for host in hosts {
+        if host.is_primary {
+            names.push(format!("{} (primary)", host.name));
+        } else if hosts.len() <= NAMED_HOSTS_MAX {
+            names.push(host.name.clone());
+        }
+    }
+
+    if names.len() < hosts.len() {
+        names.push(counted(hosts.len() - names.len(), "host", "hosts"));
+    }
+    names.join(", ")
 }
 
 fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
@@ -231,6 +247,20 @@ mod tests {
         );
         assert_eq!(lines[..3], ["shop: failed", "  | status 500", "  | ..."]);
         assert_eq!(lines.last().expect("a line"), "  | z");
+    }
+
+    #[test]
+    fn the_primary_is_named_even_among_many_hosts() {
+        let hosts = [1, 2, 3, 4, 5].map(|number| ServiceHost {
+            name: format!("h{number}"),
+            state: "healthy".to_owned(),
+            level: Level::Ok,
+            is_primary: number == 2,
+        });
+        let hosts = hosts.each_ref();
+
+        assert_eq!(name_hosts(&hosts[..3]), "h1, h2 (primary), h3");
+        assert_eq!(name_hosts(&hosts), "h2 (primary), 4 hosts");
     }
 
     #[test]

@@ -9,8 +9,8 @@ use oxetcd_base::access::{Principal, site_layout as layout};
 use oxetcd_base::api::Api;
 use oxetcd_fleet::report::table::HeardReport;
 use oxetcd_fleet::report::{
-    ANNOUNCED, CUT_OFF, DEAD, DRAINED, HookSource, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN,
-    WITHDRAWN,
+    ANNOUNCED, CUT_OFF, DEAD, DRAINED, HookSource, Item, NOT_RUNNING, PrimaryFacts, STOPPING,
+    StopCause, UNKNOWN, WITHDRAWN,
 };
 use oxetcd_fleet::rollout::presence::AnnouncerState;
 use oxetcd_fleet::rollout::state::{FleetState, FollowerName};
@@ -256,8 +256,17 @@ fn to_service(item: &Item) -> Option<ObservedService> {
         check_period: facts.map(|facts| Duration::from_millis(facts.check_period_ms)),
         declared_redundant: facts.and_then(|facts| facts.redundant),
         is_ephemeral: facts.is_some_and(|facts| facts.is_ephemeral),
+        primary: to_primary(item),
         is_recovering: facts.is_some_and(|facts| facts.is_recovering),
     })
+}
+
+/// Returns the state of an announcer's check `primary`. The last result of an ended announcer is void.
+pub(super) fn to_primary(item: &Item) -> Option<PrimaryFacts> {
+    let facts = item.announcer.as_ref()?;
+    let mut check = facts.primary?;
+    check.is_primary &= facts.stop.is_none() && item.state != NOT_RUNNING;
+    Some(check)
 }
 
 pub(super) fn to_state(item: &Item) -> AnnouncerState {

@@ -27,7 +27,7 @@ use oxetcd_rollout::coordinator::{FleetHooks, HookReports};
 use oxetcd_store::Store;
 
 use super::history::HistoryFailure;
-use super::observations::{list_spellings, observe_hooks, rank, to_state};
+use super::observations::{list_spellings, observe_hooks, rank, to_primary, to_state};
 use super::outcomes::find_exceptions;
 use super::output::to_text;
 use super::output_rights::{OutputReader, OutputSource, to_group};
@@ -596,6 +596,7 @@ impl Survey<'_> {
                 .hooks_of(host)
                 .any(|(_, participant)| is_affected_by(participant)),
             is_spare: !is_expected,
+            is_primary: item.and_then(to_primary).map(|check| check.is_primary),
             unit: announcer
                 .and_then(|announcer| announcer.unit.clone())
                 .or_else(|| record?.unit.clone()),

@@ -13,7 +13,7 @@ use oxetcd_rollout::coordinator::FleetHooks;
 use oxetcd_store::Store;
 
 use super::history::HistoryFailure;
-use super::observations::observe_hooks;
+use super::observations::{observe_hooks, to_primary};
 use super::rollout_rights::select_trusted;
 use super::{Service, unix_time};
 
@@ -169,5 +169,14 @@ fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
     let services = report.items.services.iter();
     for announcer in services.filter_map(|service| service.announcer.as_ref()) {
         host.cannot_reload.extend(announcer.cannot_reload.clone());
+    }
+
+    for item in &report.items.services {
+        if let Some((name, service, _)) = layout::parse_instance_key(item.key_or_name())
+            && name == site
+            && to_primary(item).is_some_and(|check| check.is_primary)
+        {
+            host.primary_of.insert(service.to_owned());
+        }
     }
 }

@@ -33,6 +33,9 @@ pub struct AnnouncerFacts {
     pub redundant: Option<bool>,
     #[serde(skip_serializing_if = "Not::not")]
     pub is_ephemeral: bool,
+    /// The state of the check `primary`, if the announcer has one. Releases before 0.8.0 omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary: Option<PrimaryFacts>,
     /// Whether the last health check failed, even if the key is still announced.
     #[serde(skip_serializing_if = "Not::not")]
     pub has_failed_check: bool,
@@ -58,6 +61,16 @@ pub struct AnnouncerFacts {
     /// the key's last write or removal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<PendingFollower>,
+}
+
+/// The check by which an announcer learns whether its instance is the service's primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PrimaryFacts {
+    /// Whether the last check has passed.
+    pub is_primary: bool,
+    /// The maximum interval between two results.
+    pub period_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

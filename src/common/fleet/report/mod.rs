@@ -36,7 +36,7 @@ pub use self::activity::{
 };
 pub use self::facts::{
     AnnouncerFacts, Audience, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower,
-    StopCause,
+    PrimaryFacts, StopCause,
 };
 pub use self::failure::{
     JOURNAL_BYTES_MAX, JOURNAL_HEADING, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure,

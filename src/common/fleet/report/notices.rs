@@ -88,6 +88,9 @@ pub struct Drift {
     /// Whether the service has since restarted outside a turn, perhaps in order to load the lost edit.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub has_foreign_restart: bool,
+    /// Whether the turn that repaired the drift has restarted the service. Releases before 0.8.0 omit it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub has_caused_restart: bool,
     /// The saved copy of the edited file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<String>,
@@ -176,9 +179,13 @@ impl Drift {
             "not restored"
         };
         let time = format_time(self.time);
-        format!(
+        let mut line = format!(
             "{} was changed by another program at {time} ({result})",
             self.path
-        )
+        );
+        if self.has_caused_restart {
+            line += ", so the service was restarted";
+        }
+        line
     }
 }

@@ -223,6 +223,9 @@ pub struct TurnTerms {
     /// The turn's `is_repair`: its service was down while another host's was up.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repair: bool,
+    /// Whether the host has the primary, which drift alone must not restart.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_primary: bool,
     /// Whether the host must ask for [`TurnStage::Starting`] before it runs `before-start`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_lock: bool,

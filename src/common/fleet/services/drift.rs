@@ -22,7 +22,7 @@ pub(super) fn explain_drift(service: &ServiceFacts) -> Vec<Finding> {
             let is_settled = drift.is_restored && !lacks_turn && !host.instances.is_empty();
             if drift.is_from_turn {
                 left_by_turns.entry(&drift.path).or_default().push(name);
-            } else if !is_settled {
+            } else if !is_settled || drift.has_caused_restart {
                 findings.push(explain_edit(service, name, drift));
             }
         }
@@ -39,6 +39,8 @@ fn explain_edit(service: &ServiceFacts, host: &str, drift: &Drift) -> Finding {
         "restored without a restart"
     } else if drift.has_foreign_restart {
         "restored before the service restarted"
+    } else if drift.has_caused_restart {
+        "restored with a restart of the service"
     } else if drift.is_restored {
         "restored"
     } else {

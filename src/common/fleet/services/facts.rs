@@ -98,6 +98,8 @@ pub struct InstanceFacts {
     pub is_in_turn: bool,
     /// Whether the cluster does not count on the instance, as on the standby of a primary.
     pub is_spare: bool,
+    /// The result of its check `primary`, if it has one.
+    pub is_primary: Option<bool>,
     pub unit: Option<String>,
     /// The unit because of which the health check fails.
     pub failed_unit: Option<String>,
@@ -202,6 +204,13 @@ impl HostFacts {
                 Condition::Unconfirmed
             }
         })
+    }
+
+    /// Returns whether the host reports that an instance is the primary.
+    pub(super) fn is_primary(&self) -> bool {
+        let mut instances = self.instances.iter();
+        self.contact == Contact::Reporting
+            && instances.any(|instance| instance.is_primary == Some(true))
     }
 
     /// Returns why the whole host is out of service, if it is.

@@ -7,6 +7,7 @@ use oxetcd_base::util::plural::{counted, join_names};
 
 use super::drift::explain_drift;
 use super::facts::{Condition, Contact, HookState, HostFacts, InstanceFacts, ServiceFacts};
+use super::primary::explain_missing_primary;
 use super::view::{Advice, Finding};
 use crate::report::Level;
 use crate::report::legacy::tells_of_foreign_file;
@@ -69,6 +70,7 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
     }
 
     findings.extend(explain_redirects(service).map(|finding| (Topic::Setting, finding)));
+    findings.extend(explain_missing_primary(service).map(|finding| (Topic::Setting, finding)));
 
     // A halt already names its change.
     if !service.is_halted() {

@@ -8,6 +8,7 @@
 mod drift;
 pub mod facts;
 mod findings;
+mod primary;
 mod summary;
 #[cfg(test)]
 mod tests;

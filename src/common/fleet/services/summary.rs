@@ -66,6 +66,7 @@ fn list_service(service: &ServiceFacts, level: Level) -> ListedService {
             name: name.clone(),
             state: state.to_owned(),
             level,
+            is_primary: host.is_primary(),
         }
     });
 

@@ -34,6 +34,9 @@ pub struct ServiceHost {
     pub name: String,
     pub state: String,
     pub level: Level,
+    /// Whether the check `primary` passes on this host.
+    #[serde(default, rename = "isPrimary", skip_serializing_if = "Not::not")]
+    pub is_primary: bool,
 }
 
 /// A change in the history, with its abbreviated commit if it is the apply of a site.

@@ -341,6 +341,7 @@ fn describe(instance: &mut ServiceInstance, announcer: &ObservedService) {
         .check_period
         .is_some_and(|period| !period.is_zero());
     instance.is_ephemeral = announcer.is_ephemeral;
+    instance.is_primary = announcer.primary.map(|check| check.is_primary);
     instance.is_reported = true;
     instance.is_unproven = false;
 }

@@ -8,8 +8,8 @@
 //!    and their load balancers (`followers`), and note new key changes (`history`).
 //! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`), a
 //!    drain (`drains`) or an operator's command (`operator`, `pauses`, `restarts`).
-//! 3. Record which rollouts have finished and which hosts are back in service (`completion`), and
-//!    decide the outcome of each change (`changes`).
+//! 3. Record whether each service's primary is known (`primary`), which rollouts have finished and
+//!    which hosts are back in service (`completion`), and decide the outcome of each change (`changes`).
 //!
 //! The `queue` of waiting hosts is computed only from replicated state, so any member can explain
 //! why a host is waiting.
@@ -32,6 +32,7 @@ use oxetcd_fleet::rollout::state::{
     FleetState, FollowerPresence, Health, Redundancy, RolloutState,
 };
 use oxetcd_fleet::rollout::{Cause, Change, FleetRequest, Refusal, Response, StepOrigin};
+mod primary;
 mod queue;
 mod redundancy;
 mod repetition;
@@ -127,6 +128,7 @@ impl Coordinator {
             None => Answer::accepted(),
         };
 
+        primary::observe(&mut state, before, &evidence, &mut self.timers);
         if self.has_fresh_reports {
             restarts::observe(&mut state);
             completion::observe(&mut state, &evidence, &mut self.timers);

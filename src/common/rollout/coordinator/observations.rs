@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use oxetcd_fleet::report::PrimaryFacts;
 use oxetcd_fleet::rollout::history::ChangeHistory;
 use oxetcd_fleet::rollout::presence::{Announcement, AnnouncerState, SILENCE};
 use oxetcd_fleet::rollout::state::{FollowerName, FollowerRecord};
@@ -68,6 +69,8 @@ pub struct ObservedService {
     /// `None`, the cluster detects redundancy itself.
     pub declared_redundant: Option<bool>,
     pub is_ephemeral: bool,
+    /// The state of the check `primary`, if the announcer has one.
+    pub primary: Option<PrimaryFacts>,
     /// Whether systemd has just restarted a site's unit after a crash.
     pub is_recovering: bool,
 }

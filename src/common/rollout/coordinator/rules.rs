@@ -34,6 +34,10 @@ pub(crate) enum Rule {
     /// Rule 9: one faulty host cannot keep the other hosts from returning to values that worked
     /// before.
     Recovery,
+    /// Rule 10: a service's primary takes its turn last, and alone.
+    PrimaryLast,
+    /// Rule 10: the results of the check `primary` must be newer than the previous turn.
+    CurrentPrimary,
     /// The rule for outcomes: a host's older result never overrides its newer one.
     NewerResult,
 }

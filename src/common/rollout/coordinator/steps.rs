@@ -15,6 +15,7 @@ use oxetcd_fleet::rollout::{
 use super::compat::{lacks_baseline, read_facts};
 use super::failures::{FailureReport, had_own_crash_loop, record_failure};
 use super::observations::Evidence;
+use super::primary;
 use super::queue::{Answer, admit, is_repair, is_stalled};
 use super::redundancy::note_peers;
 use super::rules::Rule;
@@ -279,6 +280,7 @@ fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
                 });
             }
 
+            primary::note_request(state, host, group, view);
             let request = TurnRequest {
                 ticket: Ticket::new(state.next_revision()),
                 wanted: Some(view.clone()),
@@ -417,6 +419,7 @@ fn grant(state: &mut FleetState, step: &HostRequest<'_>, view: &View, facts: &Ho
                 .collect(),
             stage: TurnStage::default(),
             is_repair,
+            is_primary: state.has_primary(host, &participant.hook),
         })
     };
 

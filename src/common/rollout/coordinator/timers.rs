@@ -54,6 +54,8 @@ pub(super) enum Timer {
     /// No host in this rollout is applying a change or waiting for a turn. After `QUIET_LIMIT`, the
     /// rollout ends even if some hosts have not applied the change.
     Quiet(Group),
+    /// The rollout waits for new results of the check `primary`, since this revision of the records.
+    PrimaryDoubted(Group, u64),
     /// A host's drain has ended, but its services have not been announced again.
     Returning(String),
     /// All hooks are done with the key change that has this ID, including any monitoring or

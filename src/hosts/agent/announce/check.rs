@@ -25,6 +25,8 @@ pub struct Check<'a> {
     probe: Option<Probe>,
     address: Option<String>,
     pub(super) timeout: Duration,
+    /// Whether the command's stderr is kept out of the announcer's, because failures are normal.
+    is_quiet: bool,
 }
 
 impl<'a> Check<'a> {
@@ -39,6 +41,16 @@ impl<'a> Check<'a> {
             probe: probe.or_else(|| parse_probe(command)),
             address: env::var("ETCD_HOST_ADDRESS").ok(),
             timeout,
+            is_quiet: false,
+        }
+    }
+
+    /// Returns a check that logs nothing, and runs `probe` if there is one, or else `command`.
+    pub(super) fn quiet(command: &'a str, probe: Option<Probe>, timeout: Duration) -> Self {
+        Self {
+            probe,
+            is_quiet: true,
+            ..Self::new(command, timeout)
         }
     }
 
@@ -99,8 +111,10 @@ impl<'a> Check<'a> {
         let on_stdout = |bytes: &[u8]| stdout.push(bytes);
         let on_stderr = |bytes: &[u8]| {
             stderr.push(bytes);
-            // Ignore write errors, so that a closed stderr does not fail the check.
-            let _ = io::stderr().write_all(bytes);
+            if !self.is_quiet {
+                // Ignore write errors, so that a closed stderr does not fail the check.
+                let _ = io::stderr().write_all(bytes);
+            }
         };
 
         let limit = deadline.saturating_duration_since(Instant::now());

@@ -2,6 +2,7 @@
 //! service's health check passes.
 //!
 //! - `check` runs the health check.
+//! - `primary` runs the check that finds the service's primary.
 //! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
 //! - `assignment` refuses the key of a service that a site has taken from this host.
 //! - `sharing` renews the key in one batch with the host's other keys.
@@ -29,6 +30,7 @@ pub mod health;
 mod keyspace;
 mod lease_watch;
 mod output;
+mod primary;
 mod queued_daemon;
 pub mod settings;
 mod settling;
@@ -62,6 +64,7 @@ use self::delays::AnnouncerKind;
 use self::health::{CheckIntervals, CheckedHealth, Hysteresis, Thresholds};
 pub use self::keyspace::Entry;
 use self::lease_watch::LeaseWatch;
+pub use self::primary::PrimaryCheck;
 pub use self::settling::select_awaited;
 use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
 use self::status::AnnouncerStatus;
@@ -85,6 +88,7 @@ const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Service<'a> {
     pub entry: Entry<'a>,
     pub check: Option<Check<'a>>,
+    pub primary: Option<PrimaryCheck<'a>>,
     pub intervals: CheckIntervals,
     pub thresholds: Thresholds,
     /// The service's systemd unit. The announcer checks the unit's state to distinguish a requested
@@ -143,9 +147,17 @@ impl<'a> Service<'a> {
             ));
         };
 
+        let checking_primary = async {
+            match &self.primary {
+                Some(check) => Box::pin(check.monitor(status)).await,
+                None => pending().await,
+            }
+        };
+
         let result = tokio::select! {
             result = self.run(parts, connect, signals, &stop_job) => result,
             () = deadlock => Ok(()),
+            never = checking_primary => match never {},
             never = settling.run() => never,
             never = drain.follow() => never,
         };
@@ -313,6 +325,7 @@ impl<'a> Service<'a> {
             check_period_ms: check_period.as_millis().try_into().unwrap_or(u64::MAX),
             redundant: self.redundant,
             is_ephemeral: self.is_ephemeral,
+            primary: self.primary.as_ref().map(|check| check.to_facts(false)),
             ..AnnouncerFacts::default()
         }
     }

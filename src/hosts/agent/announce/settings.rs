@@ -29,7 +29,7 @@ pub enum Kind {
 }
 
 /// The argument name and type of each setting. `unit` is omitted, because `etcd-announce@.service` sets it.
-pub const SETTINGS: [(&str, Kind); 12] = [
+pub const SETTINGS: [(&str, Kind); 13] = [
     ("key", Kind::Text),
     ("value", Kind::Text),
     ("api", Kind::Api),
@@ -39,6 +39,7 @@ pub const SETTINGS: [(&str, Kind); 12] = [
     ("check-timeout", Kind::Seconds),
     ("check-failures", Kind::Checks),
     ("check-successes", Kind::Checks),
+    ("primary", Kind::Text),
     ("stop-delay", Kind::Delay),
     ("redundant", Kind::Boolean),
     ("ephemeral", Kind::Boolean),
@@ -55,8 +56,9 @@ pub fn variable(name: &str) -> String {
 /// `A=b # c` as `b # c`, and `A="b" # c` as `b# c`.
 pub fn warn_of_comment(name: &str, value: &str) -> Option<String> {
     let content = strip_comment(value);
-    // Allow ` # comment` in the check command, because the shell that runs the command ignores it.
-    let has_spaced_comment = content != value && name != variable("check");
+    // Allow ` # comment` in a command, because the shell that runs the command ignores it.
+    let is_command = name == variable("check") || name == variable("primary");
+    let has_spaced_comment = content != value && !is_command;
     let has_comment = (has_spaced_comment || content.contains("# ")) && !value.contains('\n');
     has_comment.then(|| comment_warning(name))
 }

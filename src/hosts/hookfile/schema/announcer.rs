@@ -9,7 +9,7 @@ use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, announcer_unit, instances
 use oxetcd_base::util::digest::digest;
 
 use super::health::HealthSetting;
-use super::probe::{PROBE_VARIABLE, Probe};
+use super::probe::{PRIMARY_PROBE_VARIABLE, PROBE_VARIABLE, PrimaryProbe, Probe};
 
 pub(crate) const SANDBOX: &str = "\
 NoNewPrivileges=yes
@@ -38,6 +38,7 @@ pub struct Announcer {
     /// The service's main unit.
     pub(crate) unit: String,
     pub(crate) probe: Probe,
+    pub(crate) primary: Option<PrimaryProbe>,
     check_timeout: Option<Duration>,
     check_interval: Option<Duration>,
 }
@@ -73,6 +74,7 @@ impl Announcer {
             prefix: instances_prefix(site, service),
             unit: unit.to_owned(),
             probe,
+            primary: None,
             check_timeout: health.and_then(HealthSetting::to_process_limit),
             check_interval: health.and_then(|health| health.options.as_ref()?.interval),
         }
@@ -87,6 +89,7 @@ impl Announcer {
     pub fn to_digest(&self) -> String {
         let mut parts = self.probe.to_words();
         parts.extend([self.name.clone(), self.format_timing()]);
+        parts.extend(self.format_primary());
         digest(parts.iter().map(String::as_bytes))
     }
 
@@ -102,6 +105,10 @@ impl Announcer {
         // Comment out the setting that an older systemd would warn about at each reload.
         let mark = if can_propagate_stop { "" } else { "#" };
 
+        let primary = self.primary.as_ref();
+        let has_command = self.probe.command.is_some()
+            || primary.is_some_and(|primary| primary.probe.command.is_some());
+
         self.assemble(&UnitParts {
             host: name,
             address,
@@ -110,13 +117,11 @@ impl Announcer {
             // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
             // added StopPropagatedFrom=, the announcer watches for the crash itself.
             dependencies: format!("PartOf={0}\n{mark}StopPropagatedFrom={0}", self.unit),
-            check: self.format_check() + &format_variable(PROBE_VARIABLE, &probe),
-            // Let a `health` command do what root can do by hand, such as `podman exec`.
-            sandbox: if self.probe.command.is_some() {
-                ""
-            } else {
-                SANDBOX
-            },
+            check: self.format_check()
+                + &format_variable(PROBE_VARIABLE, &probe)
+                + &self.format_primary().unwrap_or_default(),
+            // Let a check's command do what root can do by hand, such as `podman exec`.
+            sandbox: if has_command { "" } else { SANDBOX },
         })
     }
 
@@ -170,6 +175,11 @@ WantedBy={unit}
 
     pub(crate) fn format_check(&self) -> String {
         format_variable("ETCD_ANNOUNCE_CHECK", &self.probe.to_command_line())
+    }
+
+    fn format_primary(&self) -> Option<String> {
+        let json = serde_json::json!(self.primary.as_ref()?).to_string();
+        Some(format_variable(PRIMARY_PROBE_VARIABLE, &json))
     }
 
     fn format_timing(&self) -> String {

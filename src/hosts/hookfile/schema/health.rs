@@ -1,7 +1,7 @@
-//! Reads the `health` of a site's service from its stored hook.
+//! Reads the checks `health` and `primary` of a site's service from its stored hook.
 //!
-//! The path or the command is the last word of `verify`, as in every release. A `health` that is
-//! written as a mapping has its other settings in `site.health`.
+//! The path or the command of `health` is the last word of `verify`, as in every release. A `health` that is
+//! written as a mapping has its other settings in `site.health`. All of `primary` is in `site.primary`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,15 +53,16 @@ impl HealthSetting {
 
     /// Returns the time after which the process of one check is ended, if `health` is a mapping.
     pub fn to_process_limit(&self) -> Option<Duration> {
-        let timeout = self
-            .options
-            .as_ref()?
-            .timeout
-            .unwrap_or(DEFAULT_CHECK_TIMEOUT);
+        let timeout = self.options.as_ref().map(|_| self.to_timeout())?;
         Some(match self.test {
             HealthTest::Path(_) => timeout + HTTP_MARGIN,
             HealthTest::Command(_) => timeout,
         })
+    }
+
+    pub(super) fn to_timeout(&self) -> Duration {
+        let timeout = self.options.as_ref().and_then(|options| options.timeout);
+        timeout.unwrap_or(DEFAULT_CHECK_TIMEOUT)
     }
 
     /// Formats the setting for a plan. It omits the headers' values, which may be credentials.
@@ -97,6 +98,19 @@ pub(super) fn read(hook: &Node, site: &Node) -> Result<Option<HealthSetting>, Ex
 
     let options = optional(site, "health", read_options)?;
     Ok(Some(HealthSetting { test, options }))
+}
+
+pub(super) fn read_primary(node: &Node) -> Result<HealthSetting, Expected> {
+    check_names(node, &["path", "command", "options"], KNOWN_SETTINGS)?;
+
+    let text = |name| node.get(name).and_then(Node::scalar).map(String::from);
+    let test = text("path")
+        .map(HealthTest::Path)
+        .or_else(|| text("command").map(HealthTest::Command));
+    Ok(HealthSetting {
+        test: require(test, "a `path` or a `command`", node)?,
+        options: optional(node, "options", read_options)?,
+    })
 }
 
 fn read_options(node: &Node) -> Result<HealthOptions, Expected> {

@@ -1,4 +1,4 @@
-//! The health check of a site's service, as the value that turns and announcers pass to the health tracker.
+//! The checks of a site's service, as the values that turns and announcers pass to the health tracker.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,13 @@ use super::health::{HealthSetting, HealthTest};
 
 /// The variable in which an announcer's unit has its [`Probe`] as JSON.
 pub const PROBE_VARIABLE: &str = "ETCD_ANNOUNCE_PROBE";
+
+/// The variable in which an announcer's unit has its [`PrimaryProbe`] as JSON.
+pub const PRIMARY_PROBE_VARIABLE: &str = "ETCD_ANNOUNCE_PRIMARY_PROBE";
+
+/// The default intervals of `primary`, in seconds. Turns wait for its results, but a command costs CPU time.
+const PRIMARY_PATH_INTERVAL: u64 = 1;
+const PRIMARY_COMMAND_INTERVAL: u64 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,6 +31,14 @@ pub struct Probe {
     pub timeout_seconds: Option<u64>,
     /// The user's shell command that must succeed.
     pub command: Option<String>,
+}
+
+/// The check that passes only on the service's primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimaryProbe {
+    pub probe: Probe,
+    pub interval_seconds: u64,
+    pub timeout_seconds: u64,
 }
 
 /// The responses that count as healthy.
@@ -48,8 +63,42 @@ pub enum HeaderSource {
     File(String),
 }
 
+impl PrimaryProbe {
+    pub fn new(names: (&str, &str), port: Option<u16>, primary: &HealthSetting) -> Self {
+        let (port, default_interval) = if primary.is_command() {
+            (None, PRIMARY_COMMAND_INTERVAL)
+        } else {
+            (port, PRIMARY_PATH_INTERVAL)
+        };
+        let interval = primary
+            .options
+            .as_ref()
+            .and_then(|options| options.interval);
+
+        Self {
+            probe: Probe {
+                // A replica may redirect to the primary, so no redirect may pass.
+                rule: StatusRule::FinalSuccess,
+                ..Probe::for_setting("primary", names, Vec::new(), port, Some(primary))
+            },
+            interval_seconds: interval.map_or(default_interval, |interval| interval.as_secs()),
+            timeout_seconds: primary.to_timeout().as_secs(),
+        }
+    }
+}
+
 impl Probe {
     pub fn new(
+        names: (&str, &str),
+        units: Vec<String>,
+        port: Option<u16>,
+        health: Option<&HealthSetting>,
+    ) -> Self {
+        Self::for_setting("health", names, units, port, health)
+    }
+
+    fn for_setting(
+        setting: &str,
         (site, service): (&str, &str),
         units: Vec<String>,
         port: Option<u16>,
@@ -74,7 +123,7 @@ impl Probe {
         }
         probe.timeout_seconds = options.timeout.map(|timeout| timeout.as_secs());
         for (name, value) in &options.headers {
-            let file = HeaderSource::File(to_header_path(site, service, name));
+            let file = HeaderSource::File(to_header_path(setting, site, service, name));
             let source = value.clone().map_or(file, HeaderSource::Text);
             probe.headers.insert(name.clone(), source);
         }
@@ -122,9 +171,9 @@ impl Probe {
     }
 }
 
-/// Returns the path of the private file with the value of a header.
-pub fn to_header_path(site: &str, service: &str, header: &str) -> String {
-    format!("/etc/etcd/health.{site}.{service}.{header}")
+/// Returns the path of the private file with the value of a header of `health` or `primary`.
+pub fn to_header_path(setting: &str, site: &str, service: &str, header: &str) -> String {
+    format!("/etc/etcd/{setting}.{site}.{service}.{header}")
 }
 
 pub fn quote_for_shell(word: &str) -> String {

@@ -13,7 +13,7 @@ use oxetcd_template::quote::is_name;
 use super::announcer::Announcer;
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::health::{self, HealthSetting, KNOWN_SETTINGS};
-use super::probe::Probe;
+use super::probe::{PrimaryProbe, Probe};
 use super::template::{self, optional};
 
 /// The `verify-timeout` of a service that does not set `health-timeout`.
@@ -35,6 +35,7 @@ pub struct SiteSettings {
     pub after_start: Option<String>,
     pub port: Option<u16>,
     pub health: Option<HealthSetting>,
+    pub primary: Option<HealthSetting>,
     /// The check that follows from the units, the port and `health`.
     pub probe: Probe,
     /// Whether the service sets `health-timeout`, which then applies to reloads too.
@@ -146,7 +147,11 @@ pub(super) fn extract(
     );
     settings.announcer = settings.unit().map(|unit| {
         let probe = settings.probe.clone();
-        Announcer::new((name, service), unit, probe, settings.health.as_ref())
+        let mut announcer = Announcer::new((name, service), unit, probe, settings.health.as_ref());
+        let primary = settings.primary.as_ref();
+        announcer.primary =
+            primary.map(|primary| PrimaryProbe::new((name, service), settings.port, primary));
+        announcer
     });
 
     let timeout = hook.get("verify-timeout");
@@ -192,6 +197,7 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         "after-start",
         "port",
         "health",
+        "primary",
         "at-once",
         "canary-healthy-for",
         "backends",
@@ -216,6 +222,7 @@ fn read_settings(node: &Node, name: &str) -> Result<SiteSettings, Expected> {
         before_start: optional(node, "before-start", script)?,
         after_start: optional(node, "after-start", script)?,
         port: optional(node, "port", port)?,
+        primary: optional(node, "primary", health::read_primary)?,
         at_once: optional(node, "at-once", at_once)?,
         canary_healthy_for: optional(node, "canary-healthy-for", field::duration)?,
         backends: optional(node, "backends", backends)?.unwrap_or_default(),

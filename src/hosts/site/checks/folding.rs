@@ -36,7 +36,8 @@ pub(crate) fn check(service: &Service<'_>, findings: &mut Findings) {
         if matches!(field.kind, Kind::Command | Kind::Health)
             && let Some(line) = find_fold(field, &service.text)
         {
-            let is_in_mapping = field.name == "health" && field.kind == Kind::Command;
+            let is_in_mapping =
+                matches!(field.name, "health" | "primary") && field.kind == Kind::Command;
             let name = if is_in_mapping { "command" } else { field.name };
             let message = format!(
                 "YAML joins this line to the previous one, so both are one command; write `{name}: |`, \

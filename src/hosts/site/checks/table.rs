@@ -123,7 +123,7 @@ checks! {
     MistypedUnit "mistyped-unit" Error V0_5 Yes
         "A unit is one typing error from the service's unit file, its directory in `/etc` or the program of `check`. The suffix `.service` also exempts it.";
     AmbiguousHealth "ambiguous-health" Error V0_5 Yes
-        "`health` is one word without a `/` at its start, and the service has a `port`.";
+        "`health` or `primary` is one word without a `/` at its start, and the service has a `port`.";
     ClosedDirectory "closed-directory" Error V0_5 Yes
         "The `mode` of a directory lets nobody enter it.";
     UnlistedService "unlisted-service" Error V0_5 Yes

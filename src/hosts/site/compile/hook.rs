@@ -17,6 +17,7 @@ use super::health::{self, HeaderFile, build_probe};
 use super::resolve::Resolved;
 use super::values::Values;
 use crate::service::paths::Content;
+use crate::service::{HEALTH_FIELDS, PRIMARY_FIELDS};
 
 /// Returns the text of a service's hook, or `None` if no host runs the service.
 ///
@@ -111,9 +112,12 @@ fn build_settings(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> V
         };
         hook["on-failure"] = json!("rollback");
     }
-    let health = health::to_setting(resolved.service, values);
+    let health = health::to_setting(resolved.service, HEALTH_FIELDS, values);
     if let Some(options) = health.and_then(|health| health.options) {
         hook["site"]["health"] = health::to_stored(&options);
+    }
+    if let Some(primary) = health::to_setting(resolved.service, PRIMARY_FIELDS, values) {
+        hook["site"]["primary"] = health::to_stored_primary(&primary);
     }
     if let Some(seconds) = values.get("healthy-for") {
         hook["healthy-for"] = to_number(seconds);
@@ -207,14 +211,14 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
         items.push(item);
     }
 
-    for header in resolved.usage.secret_headers.keys() {
+    for &header in resolved.usage.secret_headers.keys() {
         let HeaderFile { dest, key } = HeaderFile::new(site, service.name, header);
         items.push(json!({"dest": dest, "source-key": key, "syntax": "ansible", "mode": "0600"}));
     }
 
     if let Some(unit) = values.unit() {
         let probe = build_probe(site, service, values);
-        let health = health::to_setting(service, values);
+        let health = health::to_setting(service, HEALTH_FIELDS, values);
         let announcer = Announcer::new((site, service.name), unit, probe, health.as_ref());
         items.push(to_announcer_item(&announcer));
     }

@@ -363,7 +363,7 @@ impl Compiled {
             }
         }
 
-        for (header, template) in &resolved.usage.secret_headers {
+        for (&header, template) in &resolved.usage.secret_headers {
             let file = HeaderFile::new(&site, service.name, header);
             self.add_key(file.key, String::from(*template).into(), &service.file);
         }

@@ -15,7 +15,7 @@ use crate::diagnostic::syntax::explain_template;
 use crate::inventory::variables::Variables;
 use crate::inventory::{Inventory, addresses};
 use crate::service::paths::Content;
-use crate::service::{Field, Service};
+use crate::service::{CHECKS, CheckFields, Field, Service};
 
 /// The parts of a site that all its services share.
 pub(crate) struct Scope<'a> {
@@ -43,8 +43,8 @@ pub(crate) struct Usage<'a> {
     pub(crate) words: BTreeSet<String>,
     /// The paths whose content depends on a secret.
     pub(crate) private_paths: BTreeSet<&'a str>,
-    /// The template of each header of `health` that depends on a secret, by the header's name.
-    pub(crate) secret_headers: BTreeMap<&'a str, &'a str>,
+    /// The template of each header that depends on a secret, by the names of its check and of the header.
+    pub(crate) secret_headers: BTreeMap<(&'a str, &'a str), &'a str>,
     /// The arguments of `backends()`, each with the file and the line of a call.
     pub(crate) backends: BTreeMap<String, (&'a str, usize)>,
 }
@@ -68,7 +68,14 @@ impl Scope<'_> {
 
         // The hosts render the headers that depend on a secret.
         let mut fields = Vec::from_iter(&service.fields);
-        fields.retain(|field| !usage.secret_headers.contains_key(field.path.as_str()));
+        fields.retain(|field| {
+            let check = field.name.strip_suffix(".headers");
+            check.is_none_or(|check| {
+                !usage
+                    .secret_headers
+                    .contains_key(&(check, field.path.as_str()))
+            })
+        });
 
         let setting_words = scan_settings(service, &fields, &vars, findings);
         let addresses = &self.inventory.addresses;
@@ -175,18 +182,24 @@ fn scan_templates<'a>(
         usage.words.extend(uses.words);
     }
 
-    scan_headers(service, vars, &mut usage, findings);
+    for check in CHECKS {
+        scan_headers(service, check, vars, &mut usage, findings);
+    }
     usage
 }
 
 /// Adds the headers that depend on a secret to `usage`. [`scan_settings`] checks all others.
 fn scan_headers<'a>(
     service: &'a Service<'a>,
+    check: CheckFields,
     vars: &SiteVars,
     usage: &mut Usage<'a>,
     findings: &mut Findings,
 ) {
-    for field in service.list_headers().filter(|field| field.is_template) {
+    for field in service
+        .list_headers(check)
+        .filter(|field| field.is_template)
+    {
         let Ok(uses) = scan(field.name, &field.text, vars) else {
             continue;
         };
@@ -205,7 +218,9 @@ fn scan_headers<'a>(
                 );
             }
         }
-        usage.secret_headers.insert(&field.path, &field.text);
+        usage
+            .secret_headers
+            .insert((check.name, &field.path), &field.text);
         usage.words.extend(uses.words);
     }
 }

@@ -1,4 +1,4 @@
-//! Describes the services whose hosts change side by side.
+//! Describes the order of a service's hosts: which change side by side, and which goes last.
 
 use oxetcd_base::util::plural::join_names;
 use oxetcd_fleet::rollout::AtOnce;
@@ -6,7 +6,7 @@ use oxetcd_hookfile::schema::file::Hook;
 
 use super::model::{Action, CommandKind, ServiceChange};
 use super::order::Transition;
-use super::releases::has_pace;
+use super::releases::{has_pace, has_primary};
 use super::version::ServiceVersion;
 
 impl Transition<'_> {
@@ -42,6 +42,35 @@ impl Transition<'_> {
             text += "; one at a time runs before-start and starts its units";
         }
         Some(text)
+    }
+
+    /// Names the primary that goes last, or says that the change cannot know it.
+    pub(super) fn describe_primary(&self, service: &ServiceVersion) -> Option<String> {
+        let name = &service.name;
+        let changes = self.changes.iter().filter(|change| {
+            change.service == *name
+                && change.effect.action == Action::Change
+                && is_more_than_check(change)
+        });
+        let hosts = Vec::from_iter(changes.flat_map(|change| &change.hosts));
+        if hosts.len() < 2 || !service.hooks.iter().any(has_primary) {
+            return None;
+        }
+
+        // The announcers get the check only in their turns.
+        if !self.old.services.get(name)?.hooks.iter().any(has_primary) {
+            return Some(format!(
+                "{name} learns its primary only with this change, which may take the hosts in any order; apply `primary` alone first"
+            ));
+        }
+
+        let primary = hosts.into_iter().find(|host| {
+            let status = self.input.status.hosts.get(*host);
+            status.is_some_and(|status| status.primary_of.contains(name))
+        })?;
+        Some(format!(
+            "{name} changes its primary last and alone, which is now {primary}"
+        ))
     }
 
     /// Describes the hosts that get a service without `at-once`, if several may do so together.

@@ -31,9 +31,10 @@ pub(super) fn hide(plan: &mut Plan, secrets: &Keys, input: &PlanInput<'_>) {
         for file in effect.files.iter_mut().chain(&mut effect.announcers) {
             let place = format!("{} of {service}", file.path.display());
 
-            // The health check is the only detail that may have a password.
+            // The checks are the only details that may have a password.
             let details = file.details.iter_mut();
-            let checks = details.filter(|detail| detail.starts_with("health "));
+            let checks = details
+                .filter(|detail| detail.starts_with("health ") || detail.starts_with("primary "));
             for text in checks.chain(&mut file.diff) {
                 copies.mask(text, &place);
             }

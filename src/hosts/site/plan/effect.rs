@@ -236,7 +236,7 @@ fn describe_announcer(path: &Path, action: Action) -> FileChange {
     change
 }
 
-/// Describes the edits of the settings that make up the health check.
+/// Describes the edits of the settings that make up the announcer's checks.
 fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
     let (Some(old), Some(new)) = (&old.site, &new.site) else {
         return Vec::new();
@@ -249,22 +249,28 @@ fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
         }
     }
 
-    let [old_headers, new_headers] =
-        [old, new].map(|site| Some(&site.health.as_ref()?.options.as_ref()?.headers));
-    for (name, after) in new_headers.into_iter().flatten() {
-        let before = old_headers.and_then(|headers| headers.get(name));
-        if before.is_some_and(|before| before != after) {
-            edits.push(format!("another value of the header {name}"));
+    for checks in [[&old.health, &new.health], [&old.primary, &new.primary]] {
+        let [old_headers, new_headers] =
+            checks.map(|check| Some(&check.as_ref()?.options.as_ref()?.headers));
+        for (name, after) in new_headers.into_iter().flatten() {
+            let before = old_headers.and_then(|headers| headers.get(name));
+            if before.is_some_and(|before| before != after) {
+                edits.push(format!("another value of the header {name}"));
+            }
         }
     }
     edits
 }
 
-fn describe_probe(site: &SiteSettings) -> [(&'static str, String); 3] {
+fn describe_probe(site: &SiteSettings) -> [(&'static str, String); 4] {
     let settings = [
         ("unit", Some(site.units.join(", "))),
         ("port", site.port.map(|port| port.to_string())),
         ("health", site.health.as_ref().map(HealthSetting::describe)),
+        (
+            "primary",
+            site.primary.as_ref().map(HealthSetting::describe),
+        ),
     ];
     settings.map(|(name, value)| (name, value.unwrap_or_else(|| String::from("none"))))
 }

@@ -118,11 +118,12 @@ pub(super) fn add_values(known: &mut Secrets, secrets: &Keys, input: &PlanInput<
 }
 
 fn rewrite_removed_lines(file: &mut FileChange, rewrite: impl Fn(&str) -> String) {
-    // The former health check is the only detail that may have a password.
+    // The former checks are the only details that may have a password.
     for detail in &mut file.details {
-        let edit = detail.strip_prefix("health ");
-        if let Some((old, new)) = edit.and_then(|edit| edit.rsplit_once(" -> ")) {
-            *detail = format!("health {} -> {new}", rewrite(old));
+        if let Some((name @ ("health" | "primary"), edit)) = detail.split_once(' ')
+            && let Some((old, new)) = edit.rsplit_once(" -> ")
+        {
+            *detail = format!("{name} {} -> {new}", rewrite(old));
         }
     }
 

@@ -103,6 +103,7 @@ impl<'a> Transition<'a> {
 
         for service in self.new.services.values() {
             self.add_waits_of(service, &mut waits);
+            waits.extend(self.describe_primary(service));
         }
         for PortWait {
             host,

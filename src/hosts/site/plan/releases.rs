@@ -23,6 +23,11 @@ const RELEASE_0_7: HostRelease = HostRelease {
     schema: 3,
 };
 
+const RELEASE_0_8: HostRelease = HostRelease {
+    name: "0.8.0",
+    schema: 4,
+};
+
 /// Each setting that is newer than sites, with its release and a test of whether a hook uses it.
 const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
     ("`packages`", RELEASE_0_6, |hook| {
@@ -49,6 +54,7 @@ const REQUIREMENTS: &[(&str, HostRelease, UsesSetting)] = &[
     ("`drift: report`", RELEASE_0_7, |hook| {
         hook.files.drift == OnDrift::Report
     }),
+    ("`primary`", RELEASE_0_8, has_primary),
 ];
 
 /// Each setting that the leader enforces. Below this cluster version, a member that would ignore it may lead.
@@ -57,6 +63,7 @@ const CLUSTER_REQUIREMENTS: &[(&str, ClusterVersion, UsesSetting)] = &[
     ("`before-start`", ClusterVersion::V8, has_before_start),
     ("`at-once`", ClusterVersion::V8, has_at_once),
     ("`canary-healthy-for`", ClusterVersion::V8, has_canary_hold),
+    ("`primary`", ClusterVersion::V9, has_primary),
 ];
 
 type UsesSetting = fn(&Hook) -> bool;
@@ -156,6 +163,11 @@ fn has_health_mapping(hook: &Hook) -> bool {
     health.is_some_and(|health| health.options.is_some())
 }
 
+pub(super) fn has_primary(hook: &Hook) -> bool {
+    let site = hook.site.as_ref();
+    site.is_some_and(|site| site.primary.is_some())
+}
+
 fn has_at_once(hook: &Hook) -> bool {
     let site = hook.site.as_ref();
     site.is_some_and(|site| site.at_once.is_some())
@@ -238,6 +250,19 @@ mod tests {
         let expected = "shop needs release 0.7.0 on h2 because of a mapping in `health`;";
         assert!(errors.contains(expected), "{errors}");
         assert!(!errors.contains("edge needs"), "{errors}");
+    }
+
+    #[test]
+    fn a_primary_needs_release_0_8_and_cluster_version_9() {
+        let settings = "restart: shop\nport: 8000\nprimary: /primary";
+        let errors = plan_in(&[("services/shop/service.yaml", settings)], 8, 4);
+
+        for expected in [
+            "shop needs release 0.8.0 on h2 because of `primary`;",
+            "shop needs cluster version 9 because of `primary`, and the cluster has 8;",
+        ] {
+            assert!(errors.contains(expected), "{errors}");
+        }
     }
 
     #[test]

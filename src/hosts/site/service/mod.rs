@@ -26,10 +26,31 @@ use paths::{Content, Paths, read_paths};
 
 const ENTRIES: [&str; 4] = ["service.yaml", "files", "defaults.yml", "vars.yml"];
 
-/// The names of the fields of a mapping in `health`. Its path or command is the field `health`, as in the short form.
-pub(super) const HEALTH_HEADERS_FIELD: &str = "health.headers";
-pub(super) const HEALTH_TIMEOUT_FIELD: &str = "health.timeout";
-pub(super) const HEALTH_INTERVAL_FIELD: &str = "health.interval";
+/// The names of the fields of a setting with the syntax of `health`.
+#[derive(Clone, Copy)]
+pub(super) struct CheckFields {
+    /// The setting's own name, which is also the field with the path or the command of a mapping.
+    pub(super) name: &'static str,
+    pub(super) headers: &'static str,
+    pub(super) timeout: &'static str,
+    pub(super) interval: &'static str,
+}
+
+pub(super) const HEALTH_FIELDS: CheckFields = CheckFields {
+    name: "health",
+    headers: "health.headers",
+    timeout: "health.timeout",
+    interval: "health.interval",
+};
+
+pub(super) const PRIMARY_FIELDS: CheckFields = CheckFields {
+    name: "primary",
+    headers: "primary.headers",
+    timeout: "primary.timeout",
+    interval: "primary.interval",
+};
+
+pub(super) const CHECKS: [CheckFields; 2] = [HEALTH_FIELDS, PRIMARY_FIELDS];
 
 pub(super) struct Service<'s> {
     pub(super) name: &'s str,
@@ -126,7 +147,9 @@ impl<'s> Service<'s> {
         );
 
         let mut fields = list_fields(&document, "", &document.root, SERVICE);
-        fields.extend(read_health_mapping(&document, findings));
+        for check in CHECKS {
+            fields.extend(read_check_mapping(&document, check, findings));
+        }
         for (key, section) in read_pairs(&document.root, "files") {
             fields.extend(list_fields(
                 &document,
@@ -192,10 +215,10 @@ impl<'s> Service<'s> {
         self.fields.iter().filter(|field| field.kind == Kind::Unit)
     }
 
-    pub(super) fn list_headers(&self) -> impl Iterator<Item = &Field> {
+    pub(super) fn list_headers(&self, check: CheckFields) -> impl Iterator<Item = &Field> {
         self.fields
             .iter()
-            .filter(|field| field.kind == Kind::HeaderValue)
+            .filter(move |field| field.name == check.headers)
     }
 
     fn check_combinations(&self, findings: &mut Findings) {
@@ -223,6 +246,11 @@ impl<'s> Service<'s> {
         self.refuse(
             "min-healthy",
             "`min-healthy` counts the instances of a unit; add `restart` or `reload`",
+            findings,
+        );
+        self.refuse(
+            "primary",
+            "`primary` finds one of the instances of a unit; add `restart` or `reload`",
             findings,
         );
         for name in ["health-timeout", "healthy-for", "canary-healthy-for"] {
@@ -336,9 +364,14 @@ impl<'s> Service<'s> {
     }
 }
 
-/// Returns the fields of a `health` that is a mapping, and refuses settings that do not fit together.
-fn read_health_mapping(document: &Document, findings: &mut Findings) -> Vec<Field> {
-    let Some(health) = document.root.get("health").filter(|node| is_table(node)) else {
+/// Returns the fields of a check that is a mapping, and refuses settings that do not fit together.
+fn read_check_mapping(
+    document: &Document,
+    check: CheckFields,
+    findings: &mut Findings,
+) -> Vec<Field> {
+    let name = check.name;
+    let Some(health) = document.root.get(name).filter(|node| is_table(node)) else {
         return Vec::new();
     };
     let mut refuse = |node: &Node, message: &str| {
@@ -351,7 +384,10 @@ fn read_health_mapping(document: &Document, findings: &mut Findings) -> Vec<Fiel
         .or(document.root.get("reload"))
         .is_some();
     if health.get("path").is_some() == health.get("command").is_some() {
-        refuse(health, "`health` needs either `path` or `command`");
+        refuse(
+            health,
+            &format!("`{name}` needs either `path` or `command`"),
+        );
     }
     if let (Some(headers), Some(_)) = (health.get("headers"), health.get("command")) {
         refuse(
@@ -359,7 +395,9 @@ fn read_health_mapping(document: &Document, findings: &mut Findings) -> Vec<Fiel
             "a `command` sends no `headers`; remove them, or use `path`",
         );
     }
-    if let (Some(interval), false) = (health.get("interval"), has_unit) {
+    if let (Some(interval), false) = (health.get("interval"), has_unit)
+        && name == HEALTH_FIELDS.name
+    {
         refuse(
             interval,
             "without a unit, `health` runs only during a change; remove `interval`, or add `restart` or `reload`",
@@ -368,10 +406,10 @@ fn read_health_mapping(document: &Document, findings: &mut Findings) -> Vec<Fiel
 
     let mut fields = Vec::new();
     for (key, name, kind) in [
-        ("path", "health", Kind::HttpPath),
-        ("command", "health", Kind::Command),
-        ("timeout", HEALTH_TIMEOUT_FIELD, Kind::Seconds),
-        ("interval", HEALTH_INTERVAL_FIELD, Kind::Seconds),
+        ("path", name, Kind::HttpPath),
+        ("command", name, Kind::Command),
+        ("timeout", check.timeout, Kind::Seconds),
+        ("interval", check.interval, Kind::Seconds),
     ] {
         fields.extend(
             health
@@ -392,7 +430,7 @@ fn read_health_mapping(document: &Document, findings: &mut Findings) -> Vec<Fiel
         fields.push(Field::new(
             document,
             header,
-            HEALTH_HEADERS_FIELD,
+            check.headers,
             Kind::HeaderValue,
             value,
         ));

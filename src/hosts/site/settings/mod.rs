@@ -212,6 +212,11 @@ pub(super) const SERVICE: &[Setting] = &[
         Shape::ScalarOrTable(Kind::Health, HEALTH),
         "An HTTP path at the port, a command, or a mapping with the settings of a health check.",
     ),
+    setting(
+        "primary",
+        Shape::ScalarOrTable(Kind::Health, HEALTH),
+        "A check in the syntax of health that passes only on the primary, which then changes last and alone.",
+    ),
     scalar(
         "health-timeout",
         Kind::Timeout,
@@ -303,7 +308,7 @@ pub(super) const HEALTH: &[Setting] = &[
     scalar(
         "interval",
         Kind::Seconds,
-        "The time between the checks of a healthy instance (default: about 3 s).",
+        "The time between the checks of a healthy instance (default: about 3 s; 1 s for a path in primary).",
     ),
 ];
 

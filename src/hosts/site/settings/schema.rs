@@ -19,8 +19,10 @@ pub fn list_schemas() -> Vec<(&'static str, String)> {
     let mut service = describe_table(SERVICE);
     service["type"] = json!(["object", "null"]);
     service["properties"]["files"]["propertyNames"] = describe_scalar(Kind::Path);
-    service["properties"]["health"]["anyOf"][1]["oneOf"] =
-        json!([{"required": ["path"]}, {"required": ["command"]}]);
+    for check in ["health", "primary"] {
+        service["properties"][check]["anyOf"][1]["oneOf"] =
+            json!([{"required": ["path"]}, {"required": ["command"]}]);
+    }
     service["not"] = json!({"type": "object", "required": ["restart", "reload"]});
 
     let schemas = [(SITE_SCHEMA, site), (SERVICE_SCHEMA, service)].map(|(path, mut schema)| {

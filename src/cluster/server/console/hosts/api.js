@@ -80,7 +80,7 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {number} healthy
  * @property {number} expected
  * @property {{change: number, commit: string | null} | null} applied
- * @property {{name: string, state: string, level: Level}[]} hosts
+ * @property {{name: string, state: string, level: Level, isPrimary?: boolean}[]} hosts
  * @typedef {{services: string[], level: Level, text: string, output: string | null, advice: {purpose: string, command: string}[]}} Finding
  * @typedef {{services: Service[], findings: Finding[]}} ServiceView
  */

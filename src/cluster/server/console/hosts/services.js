@@ -84,9 +84,10 @@ function createApplied({ change, commit }) {
 
 /** @type {(hosts: Service['hosts']) => HTMLElement} */
 function createHosts(hosts) {
-  const marks = sortByLevel(hosts).slice(0, HOSTS_MAX).map((host) => {
+  const shown = sortByLevel(hosts).filter((host, position) => position < HOSTS_MAX || host.isPrimary);
+  const marks = shown.map((host) => {
     const link = element('a', { href: toHash({ list: 'services', host: host.name }) }, labelHost(host.name));
-    return createMark(toMarkLevel(host), link, ` ${host.state}`);
+    return createMark(toMarkLevel(host), link, `${host.isPrimary ? ' (primary)' : ''} ${host.state}`);
   });
   const omitted = hosts.length - marks.length;
   return element('div', { class: 'instances' }, ...marks, omitted > 0 ? `and ${formatCount(omitted)} more` : null);

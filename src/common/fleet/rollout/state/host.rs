@@ -89,6 +89,9 @@ pub struct ServiceInstance {
     pub declared_redundant: Option<bool>,
     pub has_check: bool,
     pub is_ephemeral: bool,
+    /// The last result of the announcer's check `primary`, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_primary: Option<bool>,
     /// Whether the instance's announcer appears in the host's reports. If not, health is inferred from the key alone.
     pub is_reported: bool,
     /// Whether the instance is known only from an unauthenticated request, which could be forged.

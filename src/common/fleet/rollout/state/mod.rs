@@ -230,6 +230,13 @@ impl FleetState {
         })
     }
 
+    /// Returns whether `hook` affects a working primary on `host`.
+    pub fn has_primary(&self, host: &str, hook: &HookSettings) -> bool {
+        self.affected_instances(host, hook).any(|(_, instance)| {
+            instance.is_primary == Some(true) && instance.health.may_be_working()
+        })
+    }
+
     /// Returns whether none, some or all of the service instances that `hook` affects on `host` have failed.
     pub fn availability(&self, host: &str, hook: &HookSettings) -> Availability {
         let mut failures = self

@@ -179,6 +179,9 @@ pub struct Turn {
     /// beside the others, and has no rollback.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repair: bool,
+    /// Whether the host had the primary when the turn was granted. Such a turn runs alone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_primary: bool,
 }
 
 /// The combined health of the instances that a hook affects on one host.
@@ -281,12 +284,17 @@ impl HookSettings {
     /// Returns whether the hook's command may take `instance` down, according to the hook's
     /// `services` setting.
     pub fn affects(&self, key: &str, instance: &ServiceInstance) -> bool {
+        self.names(key, instance.unit.as_deref())
+    }
+
+    /// Returns whether the hook's `services` setting covers the announcer of `key`, which is bound to `unit`.
+    pub fn names(&self, key: &str, unit: Option<&str>) -> bool {
         let Some(names) = &self.services else {
             return true;
         };
         names
             .iter()
-            .any(|name| matches_service_name(name, key, instance.unit.as_deref()))
+            .any(|name| matches_service_name(name, key, unit))
     }
 }
 

@@ -52,6 +52,10 @@ pub struct Rollout {
     /// The last restarts, newest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restarts: Vec<Restart>,
+    /// The revision of the records since which the primary may have moved unnoticed. `None` once
+    /// every host has had the time to repeat its check `primary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary_doubted_at: Option<u64>,
     #[serde(skip)]
     pub participants: OrdMap<String, Participant>,
 }

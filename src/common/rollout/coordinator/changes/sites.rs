@@ -130,8 +130,14 @@ impl FleetHooks<'_> {
             let is_released = hook
                 .registered
                 .is_some_and(|(_, participant)| participant.priority == Priority::Released);
-            let is_excused =
-                is_released || hook.is_leaving() || hook.is_unheard() || hook.is_silent();
+            let is_primary = hook
+                .participant()
+                .is_some_and(|participant| self.state.has_primary(host, &participant.hook));
+            let is_excused = is_released
+                || is_primary
+                || hook.is_leaving()
+                || hook.is_unheard()
+                || hook.is_silent();
             let is_pending = hook.applied_index() <= record.since
                 && covered.rate(record.since).stage.is_pending();
             if is_pending && !is_excused {

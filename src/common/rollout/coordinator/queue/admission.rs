@@ -80,6 +80,12 @@ pub(in crate::coordinator) fn admit(
     let absent = match queue.verdicts.get(&id).and_then(Option::as_ref) {
         None => None,
         Some(Blocker::Obstacle(Obstacle::Precedence { host })) if is_overdue => Some(host.as_str()),
+        // Decide again without the absent host, because the primary may have to wait for others too.
+        Some(Blocker::Replica { host, is_due: true }) if is_overdue => {
+            state.update_hooks(host, id.1, Participant::suspend_request);
+            skip_absent_host(state, &queue, id, host);
+            return admit(state, evidence, id, false);
+        }
         Some(blocker) => return queue.refuse(id, blocker),
     };
     if !evidence.has_fresh_reports {

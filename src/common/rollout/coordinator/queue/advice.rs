@@ -61,8 +61,11 @@ impl Queue<'_> {
             blocker,
             Blocker::Obstacle(Obstacle::Busy { .. }) | Blocker::Canary { .. }
         );
-        let waits_for_return =
-            needs_free_turn || matches!(blocker, Blocker::Obstacle(Obstacle::Out { .. }));
+        let waits_for_return = needs_free_turn
+            || matches!(
+                blocker,
+                Blocker::Obstacle(Obstacle::Out { .. }) | Blocker::Replica { .. }
+            );
 
         let command = match blocker.host() {
             // Suggest a release only for a host that has stopped reporting. Releasing one that is
@@ -143,7 +146,7 @@ impl Queue<'_> {
     ///
     /// Returns false for a halt, and for a host that the rollout has skipped after a failure. Both
     /// are reported separately.
-    fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
+    pub(super) fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::ImpossibleMinimum { .. }
             | Blocker::FailingFollower { .. }
@@ -197,6 +200,9 @@ impl Queue<'_> {
             | Blocker::AbsentFollower { .. }
             | Blocker::BeforeStart { .. }
             | Blocker::ChosenFirst { .. }
+            | Blocker::Replica { .. }
+            | Blocker::Primary { .. }
+            | Blocker::UnknownPrimary
             | Blocker::UnknownRedundancy { .. }
             | Blocker::SetAside(_)
             | Blocker::NewLeader
@@ -296,12 +302,15 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         Blocker::LostService { host, .. } => {
             Some(format!("spreads a change that may have broken {host}"))
         }
+        Blocker::Replica { host, .. } => Some(format!("restarts the primary before {host}")),
         Blocker::Obstacle(Obstacle::Out { host, .. }) => {
             Some(format!("takes another host out while {host} may be down"))
         }
         Blocker::Obstacle(_)
         | Blocker::UnknownRedundancy { .. }
         | Blocker::ChosenFirst { .. }
+        | Blocker::Primary { .. }
+        | Blocker::UnknownPrimary
         | Blocker::Canary { .. }
         | Blocker::BeforeStart { .. }
         | Blocker::SetAside(_)

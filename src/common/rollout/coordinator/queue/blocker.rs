@@ -46,6 +46,18 @@ pub(super) enum Blocker {
     ChosenFirst {
         host: String,
     },
+    /// The waiting host has the primary, and `host` needs its turn first.
+    Replica {
+        host: String,
+        /// Whether nothing keeps `host` from its turn, so that it is skipped if it does not ask in time.
+        is_due: bool,
+    },
+    /// `host` is in its turn with the primary.
+    Primary {
+        host: String,
+    },
+    /// The primary may have moved since the last results of its check.
+    UnknownPrimary,
     /// A service is down, or may be down, on a host that has already applied the change.
     LostService {
         host: String,
@@ -96,6 +108,8 @@ impl Blocker {
             | Self::Canary { host }
             | Self::BeforeStart { host }
             | Self::ChosenFirst { host }
+            | Self::Replica { host, .. }
+            | Self::Primary { host }
             | Self::LastListed {
                 returning: Some(host),
                 ..
@@ -106,6 +120,7 @@ impl Blocker {
             | Self::LastListed { follower, .. } => Some(&follower.host),
             Self::ImpossibleMinimum { .. }
             | Self::UnknownRedundancy { .. }
+            | Self::UnknownPrimary
             | Self::SetAside(_)
             | Self::NewLeader
             | Self::Paused => None,
@@ -134,6 +149,9 @@ impl Blocker {
             Self::Canary { .. } => "canary",
             Self::BeforeStart { .. } => ListedBlocker::BEFORE_START,
             Self::ChosenFirst { .. } => "chosen-first",
+            Self::Replica { .. } => "primary-last",
+            Self::Primary { .. } => "primary-alone",
+            Self::UnknownPrimary => "unknown-primary",
             Self::LostService { .. } => "lost-service",
             Self::FailingFollower { .. } => "failing-follower",
             Self::AbsentFollower { .. } => "absent-follower",
@@ -148,6 +166,8 @@ impl Blocker {
     pub(super) fn to_obstacle(&self, waiter: &str) -> Obstacle {
         if let Self::Obstacle(obstacle) = self {
             obstacle.clone()
+        } else if let Self::Replica { host, is_due: true } = self {
+            Obstacle::Precedence { host: host.clone() }
         } else if let Self::LastInstance {
             service,
             host,
@@ -221,6 +241,16 @@ impl fmt::Display for Blocker {
             ),
 
             Self::ChosenFirst { host } => write!(f, "{host} was chosen to try this change first"),
+            Self::Replica { host, .. } => {
+                write!(
+                    f,
+                    "the primary goes last, and {host} has not finished its turn"
+                )
+            }
+            Self::Primary { host } => {
+                write!(f, "{host} has the turn of the primary, which goes alone")
+            }
+            Self::UnknownPrimary => f.write_str("the next checks show which host is the primary"),
             Self::BeforeStart { host } => write!(f, "{host} is running before-start"),
             Self::Canary { host } => write!(
                 f,

@@ -9,6 +9,7 @@
 //! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `first` holds a change back until the host that its author has chosen has passed.
+//! - `primary` lets a service's primary go last, and alone.
 //! - `losses` blocks a change while a service is down on a host that has applied the change.
 //! - `retirement` keeps a host from retiring an instance that the remaining hosts need.
 //! - `admission` updates the queue when a request is granted.
@@ -27,6 +28,7 @@ mod first;
 mod followers;
 mod losses;
 mod minimum;
+mod primary;
 mod retirement;
 mod safety;
 mod shortage;
@@ -66,8 +68,11 @@ pub struct Queue<'a> {
     safety: Safety<'a>,
     disruptions: Vec<Disruption<'a>>,
     waiters: Vec<Waiter<'a>>,
-    verdicts: BTreeMap<WaiterId<'a>, Option<Blocker>>,
+    verdicts: Verdicts<'a>,
 }
+
+/// The blocker of each request, or `None` if the request may begin.
+type Verdicts<'a> = BTreeMap<WaiterId<'a>, Option<Blocker>>;
 
 /// The scheduler's state during one pass over the queue. It treats every request in `ready` as if
 /// the request had already been granted.
@@ -84,18 +89,31 @@ impl<'a> Queue<'a> {
         let mut queue = Self::without_waiters(state, list_announced);
         queue.waiters = list_waiters(state);
 
+        // Schedule the other hosts first, because a primary waits only for those that can get a turn.
+        let primaries = queue.list_waiting_primaries();
+        queue.verdicts = queue.schedule_all(|waiter| !primaries.contains(&waiter.id()));
+        if !primaries.is_empty() {
+            let held = queue.hold_primaries(&primaries);
+            queue.verdicts = queue.schedule_all(|waiter| !held.contains_key(&waiter.id()));
+            queue.verdicts.extend(held);
+        }
+        queue
+    }
+
+    /// Returns the verdicts on the selected requests, as if there were no others.
+    fn schedule_all(&self, is_selected: impl Fn(&Waiter<'a>) -> bool) -> Verdicts<'a> {
         let mut plan = Plan {
-            disruptions: queue.disruptions.clone(),
+            disruptions: self.disruptions.clone(),
             ready: Vec::new(),
             starving: Vec::new(),
         };
-        let verdicts = queue
-            .waiters
-            .iter()
-            .map(|waiter| (waiter.id(), queue.schedule(waiter, &mut plan)))
-            .collect();
-        queue.verdicts = verdicts;
-        queue
+
+        let mut verdicts = Verdicts::new();
+        for waiter in self.waiters.iter().filter(|waiter| is_selected(waiter)) {
+            let blocker = self.schedule(waiter, &mut plan);
+            verdicts.insert(waiter.id(), primary::await_results(waiter, blocker));
+        }
+        verdicts
     }
 
     fn without_waiters(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
@@ -265,6 +283,7 @@ impl<'a> Queue<'a> {
             is_down: turn.was_down,
             is_overridden,
             is_repair: turn.is_repair,
+            is_primary: primary::is_turn_of_primary(self.state, host, participant),
             needs_lock: settings.has_before_start()
                 && participant.stage() != Some(TurnStage::Starting),
             reports_start: settings.has_before_start() || has_pace && !is_tried,
@@ -294,7 +313,8 @@ impl<'a> Queue<'a> {
             .safety
             .check_permission(waiter)
             .or_else(|| first::check(self.state, waiter))
-            .or_else(|| self.safety.check(waiter, &self.disruptions));
+            .or_else(|| self.safety.check(waiter, &self.disruptions))
+            .or_else(|| primary::check_alone(self.state, waiter, &self.disruptions));
         if let Some(blocker) = blocker {
             if waiter.ticket.overtaken >= OVERTAKEN_MAX
                 && reserves_capacity
@@ -386,6 +406,7 @@ impl<'a> Queue<'a> {
                 && other.failure().is_none();
             match other.priority {
                 Priority::Skipped | Priority::Released => false,
+                _ if self.state.has_primary(host, &other.hook) => false,
                 _ if waiter.rank == Rank::Faulty => {
                     awaits_canary && lacks_change && !is_faulty(self.state, rollout, host, other)
                 }

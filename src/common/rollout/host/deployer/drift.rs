@@ -3,6 +3,7 @@
 //! The host asks for a turn as usual, so that a drain or a pause still holds the repair back. That turn
 //! runs the command only if another instance can take over, or if this one stays down with the restored
 //! files. Otherwise the host repairs the files *in place*, which leaves the service's processes alone.
+//! A primary has no substitute in this sense, because its restart is a failover.
 
 use std::time::{Duration, Instant};
 
@@ -93,7 +94,8 @@ impl Deployer {
 
         let queue_status = self.machine.queue_status();
         let terms = queue_status.and_then(|status| status.terms.as_ref());
-        let has_substitute = terms.is_some_and(|terms| !terms.replaceable.is_empty());
+        let has_substitute =
+            terms.is_some_and(|terms| !terms.replaceable.is_empty() && !terms.is_primary);
         let rendering = self.rendering.as_ref();
         let is_futile =
             self.drift.is_looping() || rendering.is_some_and(|(_, files)| files.is_turn_futile);

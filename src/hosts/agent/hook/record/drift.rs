@@ -119,6 +119,7 @@ impl DriftDetector {
             is_from_turn: Some(false),
             running_units: BTreeMap::new(),
             has_foreign_restart: false,
+            has_caused_restart: false,
         })
     }
 
@@ -274,6 +275,7 @@ pub(crate) fn list_drift(plan: &StatePlan, record: &RenderRecord) -> Vec<Drift> 
         is_from_turn: change.is_left_by_turn(plan),
         awaits_restart: !change.running_units.is_empty(),
         has_foreign_restart: change.has_foreign_restart,
+        has_caused_restart: change.has_caused_restart,
         copy: change
             .find_copy(plan, dest)
             .map(|copy| copy.display().to_string()),

@@ -114,6 +114,9 @@ pub(crate) struct ForeignChange {
     /// Whether one of those units has restarted since the last turn.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_foreign_restart: bool,
+    /// Whether a turn has restarted the service only in order to repair drift.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_caused_restart: bool,
 }
 
 /// A kind of external change to a file that the hook has written.

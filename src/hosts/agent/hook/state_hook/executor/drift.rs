@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use oxetcd_base::util::file_lock::FileLock;
-use oxetcd_rollout::host::deployer::{Trial, TrialKind};
+use oxetcd_rollout::host::deployer::{Trial, TrialKind, Update};
 
 use crate::hook::install::deploy::Applier;
 use crate::hook::install::site::starts::{UnitStart, read_starts};
@@ -64,6 +64,8 @@ impl DriftMonitor {
         for (dest, change) in &mut changes {
             change.has_foreign_restart = false;
             if has_restarted {
+                let was_unread = !change.running_units.is_empty();
+                change.has_caused_restart |= was_unread && trial.terms.update == Update::Drift;
                 change.running_units.clear();
             }
 

@@ -278,6 +278,7 @@ impl World {
                 expected: 1,
                 applied: None,
                 hosts: vec![ServiceHost {
+                    is_primary: false,
                     name: HOSTS[host].to_owned(),
                     state: ServiceHost::DOWN.to_owned(),
                     level: Level::Problem,

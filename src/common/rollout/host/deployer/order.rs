@@ -240,6 +240,10 @@ impl Deployer {
         }
     }
 
+    pub(super) fn has_predecessors(&self) -> bool {
+        self.order.has_predecessors
+    }
+
     /// Returns whether newer keys may end the running change early. They may not if the host would then
     /// have to install them before its predecessors.
     pub(super) fn can_leave_change(&self, facts: &HostFacts) -> bool {

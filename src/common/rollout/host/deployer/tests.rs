@@ -786,3 +786,18 @@ fn a_balancer_waits_for_a_new_backend_only_after_it_has_returned_its_turn() {
     let step = host.answer(Verdict::Accepted, false);
     assert!(matches!(step, RolloutStep::Ask { .. }), "{step:?}");
 }
+
+#[test]
+fn newer_keys_end_the_rollback_of_a_failed_change_only_without_predecessors() {
+    for has_predecessors in [false, true] {
+        let mut host = Host::start("present", false);
+        if has_predecessors {
+            host.query.order.after.push(String::from("db"));
+        }
+        host.run(Findings::default(), Some(Step::Activate));
+
+        let (rollback, _) = host.run(Findings::default(), None);
+        assert_eq!(rollback.kind, TrialKind::Rollback);
+        assert_eq!(rollback.terms.can_be_superseded, !has_predecessors);
+    }
+}

@@ -349,6 +349,8 @@ impl Deployer {
             // Files that succeeded only on this host could still be faulty, and those that succeeded
             // on all hosts could be obsolete. So the attempts alternate between them.
             terms.prefers_proven = !self.history.has_tried_proven;
+            // A broken host cannot return its turn, so the newer keys would begin out of order.
+            terms.can_be_superseded &= !self.has_predecessors();
             terms.lost_contact = self.cutoff.as_ref().map(|cutoff| cutoff.path);
         } else {
             terms.confirmation = self.machine.to_confirmation();

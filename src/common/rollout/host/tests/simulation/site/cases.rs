@@ -107,6 +107,11 @@ const PINNED: &[PinnedSeed] = &[
         case: "a wait for a predecessor follows a wait for another host",
         situations: &["finale: change during a wait for precedence"],
     },
+    PinnedSeed {
+        seed: 2_534,
+        case: "a change of both services arrives while the successor fails",
+        situations: &["newer keys during the rollback of a failed successor"],
+    },
 ];
 
 #[test]

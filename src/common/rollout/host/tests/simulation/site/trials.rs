@@ -6,7 +6,7 @@ use oxetcd_fleet::rollout::{Baseline, TurnStep};
 
 use super::super::health::to_failure;
 use super::super::release::Release;
-use super::{Millis, SECOND, SERVICES, World};
+use super::{Millis, SECOND, SERVICES, WEB, World};
 use crate::host::deployer::{Fault, FaultKind, Step, Trial, end_attempt};
 use crate::host::turn::{Observation, TurnAction, TurnEnd, TurnMachine, TurnPhase, TurnPlan};
 
@@ -178,6 +178,11 @@ impl World {
             };
             TurnMachine::new(plan, now)
         });
+
+        let is_broken = self.hook(host, service).deployer().machine().is_broken();
+        if service == WEB && is_broken && self.has_newer_files(host, service) {
+            self.count("newer keys during the rollback of a failed successor");
+        }
 
         // Files that need no write do not end a turn.
         let latest = self.read_keys(host, service).map(|latest| latest.value);

@@ -115,6 +115,55 @@ def test_a_deployer_changes_no_right(site):
     assert site.put(added, "/extra/a") == 403
 
 
+def test_a_group_cannot_have_the_role_of_a_client(site):
+    files = site.add_db()
+    site.member.ctl("role", "remove", ROLE)
+    before = site.read_rights()
+
+    site.write_groups({"late": {"role": ROLE}})
+    for command in LOGIN, ("site", "user-data", "--role", ROLE):
+        assert "SITE.client.NAME" in site.ctl(*command, status=MISTAKE)
+    assert site.read_rights() == before
+    assert site.put(files, "/service/leader") == 403
+
+    # Creating the role again would also give its grants to another holder.
+    site.declare(db=DB)
+    site.accept("db")
+    site.fleet.add_client("other", ROLE)
+    site.member.ctl("role", "remove", ROLE)
+    assert f"other also has the role {ROLE}" in site.accept("db", status=REFUSED)
+
+
+def test_a_plan_warns_of_what_a_rebuild_would_lose(site):
+    files = site.add_db("--ttl", "2d")
+    assert site.list_checks() == []
+
+    site.ctl("host", "add", "db", "--ttl", "90d", "--dir", files)
+    assert "the client db was renewed" in site.ctl("plan", status=NOT_EMPTY)
+    site.copy_certificate(files, "db")
+    assert site.list_checks() == []
+
+    site.member.ctl("role", "grant", ROLE, "--key", "/config/", "--prefix", "--read")
+    assert "has v3 ranges that this entry lacks" in site.ctl("plan", status=NOT_EMPTY)
+
+
+def test_a_client_without_the_current_ca_counts_as_missing(site):
+    files = site.add_db()
+    old, new = site.fleet.secret_file.read_text().strip(), site.ctl("secret", "new").strip()
+    for secrets in f"{old}\n{new}\n", f"{new}\n":
+        site.member.stop()
+        write_private(site.fleet.secret_file, secrets)
+        site.fleet.start_member(site.member).wait_until_served()
+
+    site.ctl(*LOGIN, "--secret-file", site.fleet.secret_file)
+    assert "the client db has no current CA" in site.attempt("status", ".").stdout
+    assert site.put(files, "/service/leader") == 403
+
+    site.ctl("host", "add", "db", "--dir", files)
+    assert "client" not in site.attempt("status", ".").stdout
+    assert site.put(files, "/service/leader") == 200
+
+
 def test_a_client_keeps_its_certificate_and_its_expiry_through_a_rebuild(site):
     files = site.add_db("--ttl", "90d")
     site.apply()
@@ -125,7 +174,7 @@ def test_a_client_keeps_its_certificate_and_its_expiry_through_a_rebuild(site):
     assert "etcdctl site login --accept-client db [missing-client]" in site.ctl("apply", ".")
     assert re.search(r"warning: the cluster lacks the client db.*\n.*: etcdctl site login --accept-client db\n", site.ctl("status", "."))
 
-    assert f"the role {ROLE}: write /service/*\n" in site.accept("db")
+    assert re.search(rf"\(until \d{{4}}-.*\) and the role {ROLE}: write /service/\*\n", site.accept("db"))
     assert site.put(files, "/service/leader") == 200
     assert site.put(files, "/config/a") == 403
     assert request(connect(site.member.port, files, files / "etcd.ca"), "PUT", "/v2/keys/service/a", "value=1")[0] == 201

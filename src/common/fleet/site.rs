@@ -71,7 +71,13 @@ pub struct SiteClient {
     pub key: String,
     pub is_revoked: bool,
     pub is_expired: bool,
+    /// The end of its enrolment, in seconds since 1970.
+    pub expiry: Option<u64>,
+    /// Whether it is refused because it has none of the members' current CAs.
+    pub lacks_ca: bool,
     pub has_role: bool,
+    /// Whether the role has v3 ranges that do not follow from its patterns.
+    pub has_other_ranges: bool,
     pub read: BTreeSet<String>,
     pub write: BTreeSet<String>,
 }

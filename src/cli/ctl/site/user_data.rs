@@ -405,7 +405,7 @@ mod tests {
         let secret = Secret::parse(&generate().expect("random numbers")).expect("a secret");
         let to_header = |v3| Header {
             name: String::from("production"),
-            members: BTreeMap::from([(String::from("h1"), String::from("fd00::1"))]),
+            members: BTreeMap::from([(String::from("h1"), String::from("[fd00::1]:4001"))]),
             v3,
             ..Header::default()
         };

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use oxetcd_base::access::{Principal, site_layout as layout};
+use oxetcd_base::access::ranges::{KeyRange, Permission};
+use oxetcd_base::access::{Permissions, Principal, site_layout as layout};
+use oxetcd_base::cluster::join_token::P256Key;
 use oxetcd_base::cluster::peer_address;
 use oxetcd_fleet::report::Report;
 use oxetcd_fleet::rollout::Cause;
@@ -46,12 +48,13 @@ impl Service {
     ) -> Result<SiteStatus, HistoryFailure> {
         self.applied().store.check_site_reader(&caller, &site)?;
         reports.gather().await;
-        self.search(move |store| Ok(survey(store, &reports, &site)))
+        let cas = self.cas();
+        self.search(move |store| Ok(survey(store, &reports, &site, &cas)))
             .await
     }
 }
 
-fn survey(store: &Store, reports: &Reports, site: &str) -> SiteStatus {
+fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> SiteStatus {
     let members = store
         .members()
         .map(|member| (member.name.clone(), member.client_url.clone()));
@@ -60,7 +63,7 @@ fn survey(store: &Store, reports: &Reports, site: &str) -> SiteStatus {
         hosts: list_known_hosts(store),
         has_held_services: false,
         cluster_version: store.version().0,
-        clients: Some(list_clients(store, site)),
+        clients: Some(list_clients(store, site, cas)),
     };
 
     for (heard, _) in select_trusted(store, &reports.list_heard()) {
@@ -114,7 +117,7 @@ fn list_known_hosts(store: &Store) -> BTreeMap<String, SiteHost> {
     hosts
 }
 
-fn list_clients(store: &Store, site: &str) -> BTreeMap<String, SiteClient> {
+fn list_clients(store: &Store, site: &str, cas: &[P256Key]) -> BTreeMap<String, SiteClient> {
     let now = unix_time();
     let mut clients = BTreeMap::new();
 
@@ -131,13 +134,28 @@ fn list_clients(store: &Store, site: &str) -> BTreeMap<String, SiteClient> {
             key: identity.key.to_hex(),
             is_revoked: host.is_revoked,
             is_expired: host.is_expired(now),
+            expiry: host.details.expiry,
+            lacks_ca: !cas.iter().any(|ca| host.enrolment.cas.contains(&ca.id())),
             has_role: role.is_some(),
+            has_other_ranges: has_other_ranges(store, &identity.role, &permissions),
             read: permissions.read,
             write: permissions.write,
         };
         clients.insert(name.clone(), client);
     }
     clients
+}
+
+/// Returns whether `role` may use a v3 range in a way that none of its `patterns` accounts for.
+fn has_other_ranges(store: &Store, role: &str, patterns: &Permissions) -> bool {
+    let mut ranges = store.grants().0.get(role).into_iter().flatten();
+    ranges.any(|(range, permission)| {
+        let is_same = |pattern: &String| KeyRange::of_pattern(pattern) == *range;
+        let has_other_read = *permission != Permission::Write && !patterns.read.iter().any(is_same);
+        let has_other_write =
+            *permission != Permission::Read && !patterns.write.iter().any(is_same);
+        has_other_read || has_other_write
+    })
 }
 
 /// Adds the facts of `report`, unless its host belongs to no site or to another one.

@@ -239,7 +239,7 @@ checks! {
     MissingClient "missing-client" Warning V0_8 Yes
         "The cluster does not admit a client of the site file.";
     DifferingClient "differing-client" Warning V0_8 Yes
-        "An enrolled client has other grants or another key than the site file declares, or that file names no certificate.";
+        "An enrolled client has other grants or another certificate than the site file declares, or that file names no certificate.";
     OldHost "old-host" Error V0_6 No
         "A host's release is too old for a setting of its service.";
     BlockedChange "blocked-change" Error V0_5 No

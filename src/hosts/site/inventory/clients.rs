@@ -49,7 +49,7 @@ impl Header {
     }
 }
 
-/// Reads the clients of a site whose `header` has its members, hosts and roles.
+/// Reads the clients of a site whose `header` has its members and hosts.
 pub(super) fn read_clients(
     document: &Document,
     header: &Header,
@@ -100,14 +100,6 @@ fn list_mistakes(name: &str, client: &Client, header: &Header) -> Vec<String> {
             "{name} is a host of the site, which needs that name for itself; choose another name for the client"
         ));
     }
-
-    // Every login creates the role of a group, and its join token would have the client's grants.
-    let role = layout::client_role(&header.name, name);
-    if header.roles.contains(&role) {
-        mistakes.push(format!(
-            "a group has `role: {role}`, which is the role of the client {name}; rename one of them"
-        ));
-    }
     mistakes
 }
 
@@ -117,7 +109,7 @@ mod tests {
     use crate::{Header, V3Port, compile};
 
     const HEAD: &str = "name: production\nmembers: {h1: 10.0.0.1}
-groups: {web: {hosts: [h1], services: [shop, edge], vars: {version: 1.3.0}}, late: {role: production.client.late}}\n";
+groups: {web: {hosts: [h1], services: [shop, edge], vars: {version: 1.3.0}}}\n";
 
     fn read(line: &str) -> Result<Header, String> {
         let sources = edit_example(&[("site.yaml", &format!("{HEAD}{line}\n"))]);
@@ -150,7 +142,6 @@ groups: {web: {hosts: [h1], services: [shop, edge], vars: {version: 1.3.0}}, lat
             ("db: {}", "has no grant"),
             ("a.b: {read: [/a]}", "a client: expected a name"),
             ("h1: {read: [/a]}", "is a host of the site"),
-            ("late: {read: [/a]}", "a group has `role"),
         ] {
             let error = read(&format!("clients: {{{client}}}")).expect_err(client);
             assert!(error.starts_with("site.yaml:4: error"), "{error}");

@@ -350,7 +350,7 @@ impl Kind {
             Self::Group => "one name of letters, digits, -, _ and .",
             Self::Host => "one host name of letters, digits, -, _ and .",
             Self::Role => {
-                "the name of a role for hosts (SITE.NAME, but not SITE.apply, SITE.plan or SITE.host)"
+                "the name of a role for hosts (SITE.NAME, but not SITE.apply, SITE.plan, SITE.host or SITE.client.NAME)"
             }
             Self::Variable => "a variable's name of letters, digits and _ that is not built in",
             Self::Command => "a shell command (use | for several lines)",
@@ -501,7 +501,9 @@ fn is_literal_line(text: &str) -> bool {
 }
 
 fn is_host_role(text: &str) -> bool {
-    let is_reserved = matches!(text.split_once('.'), Some((_, "apply" | "plan" | "host")));
+    // Reserve the roles of clients too, because every login creates the role of a group, and gives out its join token.
+    let (_, name) = text.split_once('.').unwrap_or_default();
+    let is_reserved = matches!(name, "apply" | "plan" | "host") || name.starts_with("client.");
     is_name(text) && check_name(text).is_ok() && !is_reserved
 }
 

@@ -12,7 +12,7 @@ use serde_json::json;
 use oxetcd_base::access::{Permissions, site_layout as layout};
 use oxetcd_base::cluster::join_token::P256Key;
 use oxetcd_base::yaml::report::suggestion;
-use oxetcd_lifecycle::membership::enrolment::{HostList, NewClient};
+use oxetcd_lifecycle::membership::enrolment::{HostList, NewClient, TokenState};
 use oxetcd_site::{Client, Header};
 
 use super::certificate::Certificate;
@@ -22,9 +22,6 @@ use crate::security::replaced_keys::{is_key_of, is_revoked};
 use crate::security::{host_api, role, role_ranges};
 use crate::session::Session;
 use crate::{Exit, args};
-
-/// The longest lifetime of an enrolment, in seconds. A certificate that lasts longer was issued without `--ttl`.
-const TTL_MAX: i64 = 36_525 * 24 * 3600;
 
 /// The clients that `--accept-client` names.
 pub(in crate::site) struct AcceptedClients<'a>(Vec<AcceptedClient<'a>>);
@@ -123,6 +120,7 @@ impl<'a> AcceptedClients<'a> {
                 .find_hook_prefix(rights)
                 .or_else(|| self.find_twin(client))
                 .or_else(|| client.find_conflict(&rights.hosts))
+                .or_else(|| client.find_other_holder(&rights.hosts))
                 .or_else(|| client.find_wider_role(rights));
             if let Some(obstacle) = obstacle {
                 obstacles.push(to_line(&format!("client {}: {obstacle}", client.name)));
@@ -150,8 +148,14 @@ impl<'a> AcceptedClients<'a> {
         for client in &self.0 {
             let AcceptedClient { name, role, .. } = client;
             let grants = client.predict_grants(rights).format();
+            let key = match &client.certificate {
+                Some(certificate) if rights.hosts.get(name).is_none() => {
+                    format!("{} and ", certificate.describe())
+                }
+                Some(_) | None => String::new(),
+            };
             lines.push(to_line(&format!(
-                "The client {name} would have the role {role}: {grants}"
+                "The client {name} would have {key}the role {role}: {grants}"
             )));
         }
         lines
@@ -220,6 +224,9 @@ impl AcceptedClient<'_> {
         }
 
         let certificate = self.certificate.as_ref()?;
+        let is_expired = certificate
+            .count_seconds_left()
+            .is_some_and(|left| left <= 0);
         let mut all = hosts.hosts.iter();
         match all.find(|host| is_key_of(host, &certificate.key)) {
             Some(holder) if holder.name != name => Some(format!(
@@ -230,11 +237,35 @@ impl AcceptedClient<'_> {
                 "its enrolment has expired; renew it with etcdctl host add {name} --ttl DURATION"
             )),
             None if known.is_some() => Some(format!("it is enrolled with another key; {kept}")),
-            None if certificate.count_seconds_left() <= 0 => Some(String::from(
+            None if is_expired => Some(String::from(
                 "its certificate has expired; name a renewed one, or remove `certificate` and issue a new one",
             )),
             Some(_) | None => None,
         }
+    }
+
+    /// Refuses a role that others have too, because they would get the client's grants unseen.
+    fn find_other_holder(&self, hosts: &HostList) -> Option<String> {
+        let role = &self.role;
+        for host in &hosts.hosts {
+            if host.role == *role && host.name != self.name && !host.revoked {
+                let other = &host.name;
+                return Some(format!(
+                    "{other} also has the role {role}; choose another name for the client, or first run etcdctl host revoke {other}"
+                ));
+            }
+        }
+
+        for token in hosts.tokens.iter().flatten() {
+            let is_usable = matches!(token.state, TokenState::Valid | TokenState::Unknown);
+            if is_usable && token.role.as_ref() == Some(role) {
+                return Some(format!(
+                    "the join token {} also has the role {role}; choose another name for the client, or first revoke that token",
+                    token.id
+                ));
+            }
+        }
+        None
     }
 
     /// Refuses to give a new key more than the entry shows, because the administrator has reviewed only that entry.
@@ -272,11 +303,11 @@ impl AcceptedClient<'_> {
         };
 
         // Keep the certificate's expiry, because members judge only the enrolment. A ttl of 0 would mean no limit.
-        let seconds = certificate.count_seconds_left().max(1);
+        let seconds = certificate.count_seconds_left();
         let client = NewClient {
             role: self.role.clone(),
             key: Some(certificate.key.to_string()),
-            ttl: (seconds <= TTL_MAX).then_some(seconds.unsigned_abs()),
+            ttl: seconds.map(|left| left.max(1).unsigned_abs()),
         };
         let path = format!("hosts/{}", self.name);
         host_api::send(session, Method::PUT, &path, Some(json!(client))).await?;
@@ -296,8 +327,8 @@ impl AcceptedClient<'_> {
             ));
         } else if let Some(certificate) = &self.certificate {
             lines.push(format!(
-                "Enrolled the client {name} with the key {:.16} and the role {role}: {grants}",
-                certificate.key_id()
+                "Enrolled the client {name} with {} and the role {role}: {grants}",
+                certificate.describe()
             ));
         } else {
             lines.push(format!("The client {name} gets the role {role}: {grants}"));

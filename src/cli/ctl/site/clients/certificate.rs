@@ -13,12 +13,15 @@ use oxetcd_system::net::managed::read_public_key;
 
 use crate::Exit;
 
+/// The longest lifetime of an enrolment, in seconds. A certificate that lasts longer was issued without `--ttl`.
+const TTL_MAX: i64 = 36_525 * 24 * 3600;
+
 const INVALID: &str = "expected a PEM certificate with a P-256 key, such as the etcd.cert that etcdctl host add writes";
 
 pub(super) struct Certificate {
     pub(super) key: P256Key,
-    /// The end of its validity, in seconds since 1970.
-    expiry: i64,
+    /// The end of its validity, or `None` if it has no limit.
+    pub(super) expiry: Option<Timestamp>,
 }
 
 impl Certificate {
@@ -44,8 +47,18 @@ impl Certificate {
         KeyId::from(&self.key).to_hex()
     }
 
-    pub(super) fn count_seconds_left(&self) -> i64 {
-        self.expiry.saturating_sub(Timestamp::now().as_second())
+    /// Returns `None` for a certificate without a limit.
+    pub(super) fn count_seconds_left(&self) -> Option<i64> {
+        Some(self.expiry?.as_second() - Timestamp::now().as_second())
+    }
+
+    /// Describes what an enrolment takes from the certificate. Nothing has verified its signature.
+    pub(super) fn describe(&self) -> String {
+        let key = self.key_id();
+        match self.expiry {
+            Some(expiry) => format!("the key {key:.16} (until {expiry})"),
+            None => format!("the key {key:.16} (no expiry)"),
+        }
     }
 
     fn parse(bytes: Vec<u8>) -> Result<Self, &'static str> {
@@ -62,7 +75,13 @@ impl Certificate {
             return Err("this is the certificate of a CA; copy the client's etcd.cert instead");
         }
 
-        let expiry = parsed.validity().not_after.timestamp();
+        let end = parsed.validity().not_after.timestamp();
+        let expiry = if end - Timestamp::now().as_second() <= TTL_MAX {
+            Some(Timestamp::from_second(end).map_err(|_| INVALID)?)
+        } else {
+            None
+        };
+
         let key = read_public_key(&pem.contents.as_slice().into()).ok_or(INVALID)?;
         Ok(Self { key, expiry })
     }

@@ -14,11 +14,13 @@ use super::format_grants;
 use crate::Exit;
 use crate::site::locate::format_program;
 
+/// The time by which an enrolment may outlast its certificate, in seconds. It covers differences between clocks.
+const EXPIRY_TOLERANCE: i64 = 3600;
+
 /// The facts about a site's clients that its compiler does not have.
 #[derive(Default)]
 pub(in crate::site) struct ClientCheck {
-    /// The ID of the key in each client's certificate.
-    keys: BTreeMap<String, String>,
+    certificates: BTreeMap<String, Certificate>,
     /// The start of a command that reaches the site from the current directory.
     program: String,
 }
@@ -56,14 +58,17 @@ impl ClientCheck {
             return Ok(Self::default());
         }
 
-        let mut keys = BTreeMap::new();
+        let mut certificates = BTreeMap::new();
         for (name, client) in &header.clients {
             if let Some(certificate) = Certificate::read(site_file, client)? {
-                keys.insert(name.clone(), certificate.key_id());
+                certificates.insert(name.clone(), certificate);
             }
         }
         let program = format_program(site_file, site_file);
-        Ok(Self { keys, program })
+        Ok(Self {
+            certificates,
+            program,
+        })
     }
 
     /// Returns the warnings of a plan that `site` does not allow.
@@ -78,7 +83,7 @@ impl ClientCheck {
                 Ok(enrolled) => {
                     let role = layout::client_role(&site.header.name, name);
                     let differences = [
-                        self.compare_key(name, enrolled),
+                        self.compare_certificate(name, enrolled),
                         compare_grants(&role, declared, enrolled),
                     ];
                     for message in differences.into_iter().flatten() {
@@ -96,20 +101,33 @@ impl ClientCheck {
         warnings
     }
 
-    fn compare_key(&self, name: &str, enrolled: &SiteClient) -> Option<String> {
-        let program = &self.program;
-        match self.keys.get(name) {
-            Some(key) if *key == enrolled.key => None,
-            Some(key) => Some(format!(
+    fn compare_certificate(&self, name: &str, enrolled: &SiteClient) -> Option<String> {
+        let Some(certificate) = self.certificates.get(name) else {
+            return Some(format!(
+                "the client {name} has no `certificate`, so a rebuild of the cluster would lock it out; \
+                 copy its etcd.cert into the site, and name that copy"
+            ));
+        };
+
+        let (program, key) = (&self.program, certificate.key_id());
+        if key != enrolled.key {
+            return Some(format!(
                 "the client {name} is enrolled with the key {:.16}, but its certificate has the key {key:.16}; \
                  if you mean to replace it, run {program} host forget {name}, and then {program} site login --accept-client {name}",
                 enrolled.key
-            )),
-            None => Some(format!(
-                "the client {name} has no `certificate`, so a rebuild of the cluster would lock it out; \
-                 copy its etcd.cert into the site, and name that copy"
-            )),
+            ));
         }
+
+        // A renewal keeps the key, so only the expiry shows that the site has an earlier certificate.
+        let expiry = certificate.expiry?;
+        let latest = u64::try_from(expiry.as_second() + EXPIRY_TOLERANCE).unwrap_or(0);
+        if enrolled.expiry.is_some_and(|end| end <= latest) {
+            return None;
+        }
+        Some(format!(
+            "the client {name} was renewed, but its certificate in the site ends at {expiry}, and a rebuild of the cluster \
+             would keep that date; copy its present etcd.cert into the site"
+        ))
     }
 }
 
@@ -118,6 +136,12 @@ fn compare_grants(role: &str, declared: &Client, enrolled: &SiteClient) -> Optio
         read: enrolled.read.clone(),
         write: enrolled.write.clone(),
     };
+    if enrolled.has_other_ranges {
+        return Some(format!(
+            "the role {role} has v3 ranges that this entry lacks, and that a rebuild of the cluster would lose; \
+             see etcdctl role get {role}, and grant them with --path and in the entry instead"
+        ));
+    }
     if present == declared.permissions {
         return None;
     }
@@ -151,6 +175,10 @@ fn find_admitted<'s>(name: &str, status: &'s SiteStatus) -> Result<&'s SiteClien
         Some(client) if client.is_expired => Err(Absence {
             text: format!("the certificate of the client {name} has expired"),
             remedy: Some(("to renew it", format!("host add {name} --ttl DURATION"))),
+        }),
+        Some(client) if client.lacks_ca => Err(Absence {
+            text: format!("the client {name} has no current CA, so the members refuse it"),
+            remedy: Some(("to renew its files", format!("host add {name}"))),
         }),
         Some(client) if client.has_role => Ok(client),
         Some(_) | None => Err(Absence {

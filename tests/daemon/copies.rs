@@ -131,7 +131,8 @@ fn an_imported_queue_continues_in_order() {
 fn an_output_replaces_any_file_but_a_credential() {
     let script = "mkdir state; umask 077; ctl secret new >secret; ctl token new --role r --secret-file secret >token
         ctl tls init tls --hosts a; ctl set /app/certificate <tls/ca.crt
-        credentials='secret token tls/ca.key tls/ca.crt'; cat $credentials >before
+        { echo 'Bag Attributes'; cat tls/ca.key; } >unpacked.pem
+        credentials='secret token tls/ca.key tls/ca.crt unpacked.pem'; cat $credentials >before
         for save in 'snapshot save' 'v3 snapshot save' export 'export --format keys --prefix /app' debug \
             'hook metrics --state-dir state'; do
             for file in $credentials; do if ctl $save $file; then exit 1; fi; done
@@ -141,7 +142,7 @@ fn an_output_replaces_any_file_but_a_credential() {
     let output = succeed(&Cluster::start(1), script);
     assert_eq!(
         output.matches("which would be lost").count(),
-        24,
+        30,
         "{output}"
     );
 }

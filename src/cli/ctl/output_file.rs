@@ -25,13 +25,16 @@ pub(crate) fn refuse_credential(path: &Path) -> io::Result<()> {
 }
 
 fn name_credential(text: &str) -> Option<&'static str> {
-    // Look only at the first line, because an export or a backup may have certificates among its values.
-    let first_line = text.trim_start().lines().next()?;
-    let label = first_line.strip_prefix("-----BEGIN ").unwrap_or_default();
+    // A backup or an export may have certificates among its values, but is binary, or quotes or indents them.
+    let is_binary = text.contains('\0');
+    let has_block = |label: &str| {
+        let mut lines = text.lines();
+        !is_binary && lines.any(|line| line.starts_with("-----BEGIN ") && line.contains(label))
+    };
 
-    if label.contains("PRIVATE KEY") {
+    if has_block("PRIVATE KEY") {
         Some("a private key")
-    } else if label.contains("CERTIFICATE") {
+    } else if has_block("CERTIFICATE") {
         Some("a certificate")
     } else if Secret::parse_list(text).is_ok() {
         Some("a fleet's secret")

@@ -3,7 +3,7 @@
 import os
 
 import pytest
-from fixture.processes import wait_for
+from fixture.processes import kill_tree, wait_for
 from fixture.sites import FAILED, SiteFleet
 
 # Nothing reads the requests of this mount, so every access blocks, as with a lost server.
@@ -90,7 +90,22 @@ def test_the_sync_of_another_program_hides_no_lost_write(site, processes, step, 
 
 
 @needs_loop_device
-def test_a_command_can_unmount_an_unrelated_disk(site):
-    site.host.run("sh", "-ec", THIN_VOLUME, "/run/data")
-    site.write_service("web", {}, restart="web", prepare="umount /run/data")
+@pytest.mark.parametrize("directory", ["/run/data", "/opt"])
+def test_a_command_can_unmount_a_disk(site, directory):
+    site.host.run("sh", "-ec", THIN_VOLUME, directory)
+    site.write_service("web", {}, restart="web", prepare=f"umount {directory}")
     assert site.apply() == {"w1": "changed"}
+
+
+@needs_loop_device
+def test_an_interrupted_first_prepare_still_fails_for_its_lost_write(site, processes):
+    site.host.run("sh", "-ec", THIN_VOLUME, "/opt")
+    first_run = f"{to_lost_write('/opt')}; sync /opt/release || true; mount -o remount,size=64m /run/store; touch /run/written"
+    site.write_service("web", {}, restart="web", prepare=f"[ -e /run/written ] || {{ {first_run}; sleep 600; }}")
+    site.ctl("apply", ".", "--timeout", "1s", status=FAILED)
+    wait_for(lambda: site.host.read("/run/written") is not None, "the write is lost")
+
+    kill_tree(site.host.process)
+    site.host.process = processes.start("w1-hooks", *site.host.enter, "etcdctl", "hook", "run", "--all")
+    wait_for(lambda: "cannot write /opt" in processes.read_log("w1-hooks"), "the repetition fails")
+    assert "an earlier write" not in processes.read_log("w1-hooks")

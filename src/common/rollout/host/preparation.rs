@@ -119,16 +119,9 @@ impl Preparation {
         }
     }
 
-    /// Returns whether a command has begun since the last change passed.
-    pub fn is_unfinished(&self) -> bool {
-        self.is_unfinished
-    }
-
-    /// Records that a command begins. Returns whether that is news for the version that last passed.
-    pub fn note_start(&mut self) -> bool {
-        let is_news = self.passed.is_some() && !self.is_unfinished;
-        self.is_unfinished |= is_news;
-        is_news
+    /// Records that a command begins, which concerns only a version that has passed.
+    pub fn note_start(&mut self) {
+        self.is_unfinished |= self.passed.is_some();
     }
 
     /// Records that `command` has succeeded.
@@ -211,7 +204,7 @@ mod tests {
         for (has_succeeded, was_reverted) in [(true, true), (false, true), (true, false)] {
             let mut preparation = after(&["1"]);
             assert!(!preparation.has_unfinished_successor("1"));
-            assert!(preparation.note_start());
+            preparation.note_start();
             if has_succeeded {
                 preparation.note_run("2");
             }

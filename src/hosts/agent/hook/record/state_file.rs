@@ -85,6 +85,10 @@ pub(crate) struct RenderRecord {
     pub(crate) evidence: HookEvidence,
     #[serde(skip_serializing_if = "Preparation::is_empty")]
     pub(crate) preparation: Preparation,
+    /// Whether `prepare` or an installer has begun, and its writes have not been synced. An unseen
+    /// write error may then be that command's own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_unsynced_command: bool,
     /// The hook definition that last succeeded, if the hook is defined in a key. Releases older
     /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -11,6 +11,7 @@ mod descriptors;
 mod mounts;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -39,9 +40,9 @@ const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 /// The directories in which packages and commands normally write.
 const USUAL_DIRECTORIES: [&str; 5] = ["/", "/opt", "/srv", "/usr", "/var/lib"];
 
-/// The longest wait for a file system that the hook is not known to use. A disk that looks local may
-/// be a lost network volume, as with iSCSI.
-const OTHER_DISK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest wait for a sync whose failure is only a warning. A disk that looks local may be a lost
+/// network volume, as with iSCSI.
+const OPTIONAL_SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The syncs that have exceeded that limit, by device. Nothing can cancel them.
 type OverdueSyncs = BTreeMap<String, JoinHandle<()>>;
@@ -89,7 +90,7 @@ impl StepWrites {
             } else {
                 sync_file_system
             };
-            let synced = sync_in_thread(disk, None, flush).await.ok()??;
+            let synced = sync_in_thread(disk, None, flush, false).await.ok()??;
             if let Err(error) = synced.result {
                 let warning = format!(
                     "warning: an earlier write to {} has failed: {error}; check that disk",
@@ -109,6 +110,14 @@ impl StepWrites {
         Self { kept }
     }
 
+    /// Closes the file systems if `command` speaks of unmounting, which an open descriptor would make fail.
+    pub(crate) fn release_for(&mut self, command: &[OsString]) {
+        let mut words = command.iter().map(|word| word.to_string_lossy());
+        if words.any(|word| word.contains("umount") || word.contains(".mount")) {
+            self.kept.clear();
+        }
+    }
+
     /// Waits until everything that was written to a local file system is on disk.
     ///
     /// # Errors
@@ -125,7 +134,7 @@ impl StepWrites {
         let syncs = local.iter().map(async |disk| {
             let kept = self.kept.get(&disk.device);
             let descriptor = kept.and_then(|directory| directory.take());
-            let synced = sync_in_thread(disk, descriptor, sync_file_system).await?;
+            let synced = sync_in_thread(disk, descriptor, sync_file_system, disk.is_used).await?;
             synced.map_or(Ok(()), |synced| synced.result)
         });
         let results = join_all(syncs).await;
@@ -175,13 +184,14 @@ async fn sync_in_thread(
     file_system: &FileSystem,
     kept: Option<OwnedFd>,
     flush: Flush,
+    is_required: bool,
 ) -> io::Result<Option<Synced>> {
-    let limit = if file_system.is_used {
+    let limit = if is_required {
         Duration::MAX
     } else if lock_overdue().contains_key(&file_system.device) {
         return Err(io::ErrorKind::TimedOut.into());
     } else {
-        OTHER_DISK_TIMEOUT
+        OPTIONAL_SYNC_TIMEOUT
     };
 
     // Avoid the runtime's pool, whose shutdown would wait for a stuck thread.

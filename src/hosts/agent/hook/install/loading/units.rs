@@ -55,7 +55,11 @@ pub(crate) async fn activate(
         });
         let limit = add_own_limits(timeout, involved.clone());
 
-        let unmounting = if matches!(verb, UnitVerb::Stop | UnitVerb::Restart) {
+        // systemd restarts a unit that cannot reload.
+        let cannot_reload = involved.clone().any(|unit| !unit.can_reload);
+        let may_stop = matches!(verb, UnitVerb::Stop | UnitVerb::Restart)
+            || (*verb == UnitVerb::Reload && cannot_reload);
+        let unmounting = if may_stop {
             Some(UnmountGuard::for_units(involved).await)
         } else {
             None

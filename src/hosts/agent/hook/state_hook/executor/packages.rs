@@ -78,7 +78,7 @@ impl Preparer<'_> {
             std::future::pending().await
         };
         let result = tokio::select! {
-            result = self.execute_early("packages", spec, stage, false) => result,
+            result = self.execute_early("packages", spec, stage) => result,
             result = ending => result,
         };
 

@@ -45,13 +45,8 @@ impl Preparer<'_> {
         if let Some(command) = to_sysusers_command(&plan, &self.applier.record, files)? {
             let _lock = self.lock_preparation().await?;
             let stage = self.applier.stage.clone();
-            self.execute_early(
-                "systemd-sysusers",
-                plan.to_spec(&command.words),
-                stage,
-                false,
-            )
-            .await?;
+            self.execute_early("systemd-sysusers", plan.to_spec(&command.words), stage)
+                .await?;
             has_run = true;
         }
         has_run |= self.run_prepare_if_due().await?;
@@ -82,14 +77,10 @@ impl Preparer<'_> {
         let is_due = self.is_prepare_due(need).await?;
         if is_due {
             let _lock = self.lock_preparation().await?;
-            let is_repeated = self.applier.record.preparation.is_unfinished();
-            if self.applier.record.preparation.note_start() {
-                // Go on without the note, because the command may be what frees the disk.
-                let _ = self.applier.save().await;
-            }
+            self.applier.record.preparation.note_start();
 
             let stage = self.applier.stage.clone();
-            self.execute_early("prepare", plan.to_spec(words), stage, is_repeated)
+            self.execute_early("prepare", plan.to_spec(words), stage)
                 .await?;
             self.applier.record.preparation.note_run(&command);
             self.applier.save().await?;
@@ -140,13 +131,11 @@ impl Preparer<'_> {
     }
 
     /// Runs the command `name` outside the sandbox of the hook service, until it ends or `stage` ends it.
-    /// `is_repeated` says that an earlier run may have left unsynced writes.
     pub(super) async fn execute_early(
         &mut self,
         name: &'static str,
         spec: CommandSpec,
         stage: watch::Receiver<Stage>,
-        is_repeated: bool,
     ) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.applier.plan);
         let mut runner = self.applier.runner.clone();
@@ -156,9 +145,14 @@ impl Preparer<'_> {
 
         let step = SyncedStep {
             is_turn: false,
-            is_continued: is_repeated,
+            is_continued: self.applier.record.has_unsynced_command,
         };
-        let writes = self.begin_writes(step).await?;
+        let mut writes = self.begin_writes(step).await?;
+        writes.release_for(&spec.words);
+
+        // Go on if the note cannot be saved, because the command may be what frees the disk.
+        self.applier.record.has_unsynced_command = true;
+        let _ = self.applier.save().await;
 
         // Give the commands of following another buffer, so that they leave the output alone.
         self.applier.log(&format!("running {name}"));
@@ -203,9 +197,10 @@ impl Preparer<'_> {
         is_return: bool,
     ) -> Result<(), ApplyError> {
         if writes.is_none() && self.applier.plan.hook.site.is_some() {
+            let record = &self.applier.record;
             let step = SyncedStep {
                 is_turn: true,
-                is_continued: is_return || self.applier.record.is_command_pending,
+                is_continued: is_return || record.is_command_pending || record.has_unsynced_command,
             };
             *writes = Some(self.begin_writes(step).await?);
         }
@@ -228,7 +223,9 @@ impl Preparer<'_> {
     /// Waits until the writes of all commands so far are on disk.
     async fn sync_writes(&mut self, writes: StepWrites) -> Result<(), ApplyError> {
         let syncing = writes.sync(Arc::clone(&self.applier.plan), self.applier.print);
-        Ok(self.wait_for_disks(syncing).await??)
+        let result = self.wait_for_disks(syncing).await?;
+        self.applier.record.has_unsynced_command = false;
+        Ok(result?)
     }
 
     async fn wait_for_disks<T>(&mut self, task: impl Future<Output = T>) -> Result<T, ApplyError> {

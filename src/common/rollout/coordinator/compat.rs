@@ -3,19 +3,11 @@
 //! A host of release 0.6.0 sends no baseline, so the crash loop of its site's service is estimated. Such a host looks
 //! for crashes only if its turn is granted as degraded, and then reports them as `was_failing`.
 
-use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_fleet::compat::read_older_facts;
-use oxetcd_fleet::rollout::order::OrderQuery;
 use oxetcd_fleet::rollout::state::{Availability, FleetState};
 use oxetcd_fleet::rollout::{Baseline, Group, HookFacts, Request, RolloutStep};
 
 use super::observations::Evidence;
-
-/// Removes from `query` the offers that a cluster at `version` cannot accept.
-pub fn restrict_query(query: &mut OrderQuery, version: ClusterVersion) {
-    // An older leader would take the return of a turn for a fault of the host.
-    query.can_return_turn &= version >= ClusterVersion::V9;
-}
 
 pub(super) fn lacks_baseline(request: &Request) -> bool {
     request.hook.iter().all(|facts| facts.baseline.is_none())

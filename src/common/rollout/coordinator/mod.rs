@@ -47,8 +47,8 @@ use std::time::Duration;
 
 pub use self::changes::{
     Departure, FleetHooks, OrderRequest, ProgressRequest, Survey, list_halt_suspects,
+    restrict_query,
 };
-pub use self::compat::restrict_query;
 pub use self::followers::FOLLOWER_GRACE;
 pub use self::hook_reports::{HookReports, ReportedHook, ReportedHooks, ReportedSite};
 use self::observations::Evidence;

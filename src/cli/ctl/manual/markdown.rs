@@ -91,9 +91,12 @@ fn format_command(command: &Command, parent: Option<&Command>) -> String {
 
 /// Returns whether a subcommand has this argument only because `parent` passes it on.
 fn is_inherited(argument: &Arg, parent: &Command) -> bool {
-    parent
-        .get_arguments()
-        .any(|passed| passed.is_global_set() && passed.get_id() == argument.get_id())
+    // Compare the help too, because a subcommand may give the name a meaning of its own.
+    parent.get_arguments().any(|passed| {
+        let is_same =
+            passed.get_id() == argument.get_id() && passed.get_help() == argument.get_help();
+        passed.is_global_set() && is_same
+    })
 }
 
 fn format_arguments<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {

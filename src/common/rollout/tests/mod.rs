@@ -10,6 +10,7 @@ mod minimum;
 mod order;
 mod outcomes;
 mod pace;
+mod primary;
 mod queue;
 mod repetition;
 mod restarts;

@@ -387,6 +387,38 @@ fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
 }
 
 #[test]
+fn a_new_primary_check_restarts_nothing_and_orders_only_later_changes() {
+    let mut fleet = Fleet::new();
+    for name in ["w1", "w2", "w3"] {
+        fleet.host(name).schema = 4;
+    }
+    let settings = "restart: shop\nport: 80\nsecrets: [password]\nprimary: /primary\n";
+    fleet.write(SHOP, settings);
+
+    let (plan, wanted) = fleet.try_plan().expect("a valid site");
+    let effect = &plan.changes[0].effect;
+    assert_eq!(
+        effect.announcers[0].details[1..],
+        ["primary none -> /primary"]
+    );
+    assert!(!effect.has_restart() && plan.waits.is_empty());
+
+    fleet.write(PAGE, "another page\n");
+    let waits = fleet.plan().waits;
+    assert!(
+        waits[0].ends_with("apply `primary` alone first"),
+        "{waits:?}"
+    );
+
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+    fleet.host("w2").primary_of.insert("shop".to_owned());
+    assert_eq!(
+        fleet.plan().waits,
+        ["shop changes its primary last and alone, which is now w2"]
+    );
+}
+
+#[test]
 fn a_removed_unit_is_stopped_and_an_edited_health_check_is_named() {
     let mut fleet = Fleet::new();
     let absent = "files: {/etc/systemd/system/old.service: {absent: true}}";

@@ -469,11 +469,22 @@ fn grant_repair(host: &mut Host, has_substitute: bool) -> Task {
     host.deployer.observe(View::default(), drifted);
     host.terms = Some(TurnTerms {
         replaceable: Vec::from_iter(has_substitute.then(|| "services/db/a".to_owned())),
-        ..TurnTerms::default()
+        ..host.terms.take().unwrap_or_default()
     });
 
     host.answer(Verdict::Accepted, false);
     host.next()
+}
+
+#[test]
+fn drift_does_not_restart_a_primary_that_has_a_substitute() {
+    let mut host = Host::start("present", false);
+    host.terms = Some(TurnTerms {
+        is_primary: true,
+        ..TurnTerms::default()
+    });
+    let task = grant_repair(&mut host, true);
+    assert!(matches!(task, Task::RepairInPlace { .. }));
 }
 
 #[test]

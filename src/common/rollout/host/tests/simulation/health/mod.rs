@@ -18,6 +18,7 @@ mod hosts;
 mod keys;
 mod pace;
 mod plain_hooks;
+mod primary;
 mod progress;
 mod quorum;
 mod reports;
@@ -42,6 +43,7 @@ use self::hooks::Hook;
 use self::hosts::Host;
 use self::keys::{Keys, Quality};
 use self::plain_hooks::PlainHook;
+use self::primary::WebPrimary;
 use self::reports::Reporter;
 use self::services::{Instance, Process};
 pub(super) use self::trials::to_failure;
@@ -104,6 +106,8 @@ struct World {
     instances: Vec<Instance>,
     /// The primary instance of the database.
     primary: Option<usize>,
+    /// The primary of the web service, in the runs with the check `primary`.
+    web_primary: Option<WebPrimary>,
     /// The end of a fault of something that all web instances need.
     dependency_fails_until: Millis,
     balancer: Balancer,
@@ -152,6 +156,7 @@ impl World {
             hooks: Vec::new(),
             instances: Vec::new(),
             primary: None,
+            web_primary: None,
             dependency_fails_until: 0,
             balancer: Balancer::default(),
             cluster: Cluster::new(replica.clone()),
@@ -289,6 +294,7 @@ impl World {
             for host in (first..self.hosts.len()).chain(0..first) {
                 self.advance_host(host);
             }
+            self.advance_web_primary();
             self.record_changes();
             self.record_attempts();
             self.advance_cluster();

@@ -100,7 +100,7 @@ const PINNED: &[PinnedSeed] = &[
 
 impl World {
     /// Returns the fleet of `seed` with a pace, unless a site could not describe it.
-    fn with_pace(seed: u64) -> Option<Self> {
+    pub(super) fn with_pace(seed: u64) -> Option<Self> {
         let mut world = Self::new(seed, Rules::Current);
         let is_current = world.cluster.replica.version() >= 6
             && world.hosts.iter().all(|host| host.release.is_recent());

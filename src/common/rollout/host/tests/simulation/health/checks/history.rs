@@ -79,6 +79,8 @@ pub(super) struct Grant {
     pub(super) rollbacks: u32,
     /// Whether the same files were granted before, for example with a response that was lost.
     pub(super) is_repeated: bool,
+    /// Whether the cluster must have known that the host had the primary of the web service.
+    pub(super) is_of_primary: bool,
 }
 
 impl Period {
@@ -210,6 +212,7 @@ impl World {
             has_reported_failure: false,
             rollbacks: 0,
             is_repeated: earlier.config == config,
+            is_of_primary: false,
         };
     }
 

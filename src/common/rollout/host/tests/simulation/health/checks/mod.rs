@@ -7,6 +7,7 @@ mod availability;
 mod blame;
 mod history;
 mod outcomes;
+mod primary;
 mod refusals;
 mod spread;
 mod verdicts;
@@ -46,6 +47,10 @@ pub(super) enum Promise {
     RespectsAtOnce,
     /// Only one host at a time runs `before-start`.
     RunsOneBeforeStart,
+    /// A healthy primary begins no change that a healthy replica still needs.
+    ChangesPrimaryLast,
+    /// No healthy host has its turn beside that of the primary.
+    ChangesPrimaryAlone,
     /// With a pace, the turn of a host that was down makes no other host wait.
     WaitsForNoRepair,
     /// With a pace, a host that stays down restarts its service once for a change.
@@ -180,6 +185,7 @@ impl World {
                         self.note_turn_grant(hook, wanted);
                         self.check_grant(hook);
                         self.check_pause(hook);
+                        self.check_primary(hook);
                     }
                     RolloutStep::Failed { view, .. } => self.note_failure(hook, view),
                     RolloutStep::Applied { .. }
@@ -224,6 +230,8 @@ impl World {
                 Some("min-healthy") => "wait: minimum",
                 Some("paused") => "wait: pause",
                 Some("before-start") => "wait: before-start",
+                Some("primary-last") => "wait: primary goes last",
+                Some("primary-alone") => "wait: primary goes alone",
                 Some("canary") => "wait: canary",
                 Some("lost-service") => "wait: lost service",
                 Some("failing-follower") => "wait: failing follower",

@@ -1,0 +1,182 @@
+//! The order of a service whose announcers have the check `primary`.
+
+use oxetcd_fleet::report::PrimaryFacts;
+use oxetcd_fleet::rollout::presence::AnnouncerState::{Announced, Down, Withdrawn};
+
+use super::health::backends;
+use super::site::*;
+
+const UNKNOWN: &str = "the next checks show which host is the primary";
+
+/// The seconds after which each host has reported a new result.
+const PROOF_TIME: u64 = 3;
+
+fn behind(host: &str) -> String {
+    format!("the primary goes last, and {host} has not finished its turn")
+}
+
+/// Returns three healthy hosts, of which `a` has the primary.
+fn start() -> Site {
+    let mut site = backends("a b c");
+    switch_to(&mut site, "a");
+    site
+}
+
+/// Makes the reports name `primary`.
+fn switch_to(site: &mut Site, primary: &str) {
+    for (host, report) in &mut site.reports {
+        report.services[0].primary = Some(PrimaryFacts {
+            is_primary: host == primary,
+            period_ms: 2000,
+        });
+    }
+    site.wait(1);
+}
+
+/// Lets these hooks ask for a turn in this order, and waits for the next checks.
+fn enqueue(site: &mut Site, hooks: &str, keys: impl Keys) {
+    for hook in hooks.split(' ') {
+        assert_ne!(site.ask(hook, keys), "ok");
+    }
+    site.wait(PROOF_TIME);
+}
+
+fn update(site: &mut Site, hook: &str, keys: impl Keys) {
+    site.update(hook, keys);
+    site.wait(PROOF_TIME);
+}
+
+#[test]
+fn the_primary_goes_last_although_it_asks_first() {
+    let mut site = start();
+    enqueue(&mut site, "a", 2);
+    assert_eq!(site.ask("a", 2), behind("b"));
+    assert!(!site.blocker.is_stuck);
+
+    enqueue(&mut site, "b c", 2);
+    update(&mut site, "b", 2);
+    assert_eq!(site.ask("a", 2), behind("c"));
+
+    // The last host needs no further check.
+    site.update("c", 2);
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_switchover_in_the_previous_turn_counts_although_its_report_is_late() {
+    let mut site = start();
+    enqueue(&mut site, "a b c", 2);
+    site.update("b", 2);
+    assert_eq!(site.ask("c", 2), UNKNOWN);
+
+    switch_to(&mut site, "c");
+    site.wait(PROOF_TIME);
+    assert_eq!(site.ask("c", 2), behind("a"));
+    site.update("a", 2);
+    site.update("c", 2);
+}
+
+#[test]
+fn the_primary_goes_alone_whatever_at_once_allows() {
+    let mut site = start();
+    for hook in ["a/wide", "b/wide", "c/wide"] {
+        site.pass(hook, 1);
+    }
+    enqueue(&mut site, "a/wide b/wide c/wide", 2);
+    update(&mut site, "b/wide", 2);
+    assert_eq!(site.ask("c/wide", 2), "ok");
+    assert_eq!(site.ask("a/wide", 2), behind("c"));
+
+    site.pass("c/wide", 2);
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    switch_to(&mut site, "c");
+    enqueue(&mut site, "b/wide", (3, "2"));
+    assert_eq!(
+        site.ask("b/wide", (3, "2")),
+        "a has the turn of the primary, which goes alone"
+    );
+}
+
+#[test]
+fn the_primary_does_not_wait_for_a_host_that_needs_an_operator() {
+    let faults: [fn(&mut Site); 3] = [
+        |site| site.switch_off("c"),
+        |site| site.drain("c", Cause::Operator, true),
+        |site| site.release("c", site.revision()),
+    ];
+    for cause_fault in faults {
+        let mut site = start();
+        enqueue(&mut site, "a b c", 2);
+        update(&mut site, "b", 2);
+
+        cause_fault(&mut site);
+        site.wait(1);
+        assert_eq!(site.ask("a", 2), "ok");
+    }
+}
+
+#[test]
+fn a_host_that_never_asks_is_skipped_alone() {
+    let mut site = start();
+    enqueue(&mut site, "a", 2);
+
+    site.is_overdue = true;
+    assert_eq!(site.ask("a", 2), behind("c"));
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_primary_that_is_down_or_overridden_does_not_wait() {
+    let mut site = start();
+    site.report("a", Down);
+    switch_to(&mut site, "a");
+    assert_eq!(site.ask("a", 2), "ok");
+
+    let mut site = start();
+    enqueue(&mut site, "a b", 2);
+    site.decide(Some(&FleetRequest::Override {
+        host: "a".to_owned(),
+        group: None,
+    }));
+    assert_eq!(
+        site.blocker.consequence.as_deref(),
+        Some("restarts the primary before b")
+    );
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_host_that_has_rolled_back_loses_its_precedence_as_the_primary() {
+    let mut site = start();
+    enqueue(&mut site, "b", 2);
+    site.fail("b", 2, Phase::RolledBack);
+    switch_to(&mut site, "b");
+
+    enqueue(&mut site, "a c", 3);
+    update(&mut site, "a", 3);
+    enqueue(&mut site, "b", 3);
+    assert_eq!(site.ask("b", 3), behind("c"));
+}
+
+#[test]
+fn a_primary_that_returns_from_a_drain_blocks_no_replica() {
+    let mut site = start();
+    site.drain("a", Cause::Operator, true);
+    site.report("a", Withdrawn);
+    switch_to(&mut site, "a");
+    site.drain("a", Cause::Operator, false);
+    site.report("a", Announced);
+    switch_to(&mut site, "a");
+
+    enqueue(&mut site, "a b c", 2);
+    assert_eq!(site.ask("a", 2), behind("b"));
+    assert_eq!(site.ask("b", 2), "ok");
+}
+
+#[test]
+fn a_reboot_ignores_the_primary() {
+    let mut site = start();
+    assert_ne!(site.ask("b", 2), "ok");
+    site.pass("b", 1);
+    assert_eq!(site.reboot("a"), "ok");
+}

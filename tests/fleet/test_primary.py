@@ -110,6 +110,20 @@ def test_a_switchover_at_the_end_of_a_turn_changes_the_order(database):
     assert database.take_starts() == ["w2", "w1", "w3"]
 
 
+def test_the_choice_of_a_canary_lapses_if_it_becomes_the_primary(database):
+    site = database.site
+    site.ctl("rollout", "pause", "shop")
+    database.write("two", primary=PRIMARY)
+    output = site.start_apply("--first", "w2")
+    wait_for(lambda: "the rollout is paused" in site.attempt("rollout", "status").stdout, "the hosts ask", interval=0.5)
+
+    database.promote("w2")
+    database.wait_for_mark("w2")
+    site.ctl("rollout", "unpause", "shop")
+    output.result()
+    assert database.take_starts()[2:] == ["w2"]
+
+
 def test_neither_a_bad_change_nor_drift_restarts_the_primary(database):
     site = database.site
     primary = site.hosts["w1"]

@@ -10,6 +10,7 @@ use oxetcd_fleet::rollout::state::{FleetState, Participant, ParticipantState, Pr
 use oxetcd_fleet::rollout::{Group, View};
 
 use super::observations::Evidence;
+use super::queue::will_ask;
 use super::redundancy::REPORT_DELAY;
 use super::rules::Rule;
 use super::timers::{Timer, Timers};
@@ -23,8 +24,10 @@ pub(super) fn note_request(state: &mut FleetState, host: &str, group: &Group, wa
 
     // Ignore retries, or a host that fails again and again would keep the others waiting.
     let attempt = &participant.attempt;
-    let is_retry = attempt.state != ParticipantState::Applied && attempt.view.is_like(wanted);
-    if !is_retry && participant.request.is_none() && !participant.has_turn() {
+    let has_failed =
+        participant.failure().is_some() || matches!(attempt.state, ParticipantState::Unable { .. });
+    let is_retry = has_failed && attempt.view.is_like(wanted);
+    if !is_retry && participant.wanted().is_none() && !participant.has_turn() {
         doubt(state, group);
     }
 }
@@ -37,10 +40,12 @@ pub(super) fn observe(
     timers: &mut Timers,
 ) {
     for (group, rollout) in &state.rollouts.clone() {
-        // The last waiting host goes next whatever its role, so it needs no new result.
-        let participants = rollout.participants.values();
-        let mut waiting = participants.filter(|participant| participant.wanted().is_some());
-        if waiting.nth(1).is_some() && has_ended_turn(before, group, rollout) {
+        if has_ended_turn(before, group, rollout) && has_rivals(rollout) {
+            doubt(state, group);
+        }
+
+        // A single slow check must not release the primary. A flapping one must not prolong a doubt.
+        if rollout.primary_doubted_at.is_none() && has_lost_primary(state, before, rollout) {
             doubt(state, group);
         }
 
@@ -65,6 +70,25 @@ fn doubt(state: &mut FleetState, group: &Group) {
     if has_check && participants.len() > 1 && Rule::CurrentPrimary.applies() {
         state.rollouts[group].primary_doubted_at = Some(state.next_revision());
     }
+}
+
+/// Returns whether a host waits while another needs a turn too. The last host goes next whatever its role.
+fn has_rivals(rollout: &Rollout) -> bool {
+    rollout.participants.iter().any(|(host, participant)| {
+        participant.wanted().is_some_and(|wanted| {
+            let mut others = rollout.others(host);
+            others.any(|(_, other)| other.wanted().is_some() || will_ask(other, wanted))
+        })
+    })
+}
+
+/// Returns whether a waiting host has had the primary in the state `before`, and no longer has it.
+fn has_lost_primary(state: &FleetState, before: &FleetState, rollout: &Rollout) -> bool {
+    rollout.participants.iter().any(|(host, participant)| {
+        participant.wanted().is_some()
+            && before.has_primary(host, &participant.hook)
+            && !state.has_primary(host, &participant.hook)
+    })
 }
 
 /// Returns whether a turn in `rollout` has reached a result since the state `before`.

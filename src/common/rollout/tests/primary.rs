@@ -169,8 +169,36 @@ fn a_primary_that_returns_from_a_drain_blocks_no_replica() {
     switch_to(&mut site, "a");
 
     enqueue(&mut site, "a b c", 2);
-    assert_eq!(site.ask("a", 2), behind("b"));
+    assert_ne!(site.ask("a", 2), "ok");
     assert_eq!(site.ask("b", 2), "ok");
+    assert_eq!(site.ask("a", 2), behind("b"));
+}
+
+#[test]
+fn one_failed_check_does_not_release_the_primary() {
+    let mut site = start();
+    enqueue(&mut site, "a b c", 2);
+
+    switch_to(&mut site, "nobody");
+    assert_eq!(site.ask("a", 2), UNKNOWN);
+}
+
+#[test]
+fn the_primary_waits_for_a_host_that_is_set_aside_and_may_retry() {
+    let mut site = start();
+    site.report("c", Down);
+    site.fail("c", 2, Phase::RolledBack);
+    site.report("c", Announced);
+    switch_to(&mut site, "a");
+    enqueue(&mut site, "a b", 2);
+    assert_eq!(site.ask("b", 2), "ok");
+    assert_ne!(site.ask("c", 2), "ok");
+    site.pass("b", 2);
+    site.wait(PROOF_TIME);
+
+    site.resume(site.revision());
+    assert_eq!(site.ask("a", 2), behind("c"));
+    assert_eq!(site.ask("c", 2), "ok");
 }
 
 #[test]

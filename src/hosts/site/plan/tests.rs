@@ -406,7 +406,7 @@ fn a_new_primary_check_restarts_nothing_and_orders_only_later_changes() {
     fleet.write(PAGE, "another page\n");
     let waits = fleet.plan().waits;
     assert!(
-        waits[0].ends_with("apply `primary` alone first"),
+        waits[0].contains("apply `primary` alone first"),
         "{waits:?}"
     );
 

@@ -52,6 +52,7 @@ use self::disruption::{
     Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId, is_faulty, list_disruptions,
     list_waiters, needs_repair,
 };
+pub(super) use self::primary::will_ask;
 use self::safety::Safety;
 pub(super) use self::turns::is_stalled;
 

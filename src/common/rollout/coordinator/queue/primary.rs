@@ -88,8 +88,11 @@ impl<'a> Queue<'a> {
         }
 
         let is_outdated = is_outdated(participant, wanted);
-        let is_retrying = participant.keeps_failing() || participant.set_aside().is_some();
-        if is_retrying
+        let is_set_aside = participant
+            .failure()
+            .is_some_and(|failure| failure.set_aside.is_some() && !failure.may_retry);
+        let has_given_up = is_set_aside || participant.keeps_failing();
+        if has_given_up
             && participant.attempt.view.is_like(participant.latest_view())
             && !is_outdated
         {
@@ -191,7 +194,7 @@ fn is_outdated(participant: &Participant, wanted: &View) -> bool {
 }
 
 /// Returns whether the host needs a turn before it is up to date with `wanted`, and has not failed at that.
-fn will_ask(participant: &Participant, wanted: &View) -> bool {
+pub(in crate::coordinator) fn will_ask(participant: &Participant, wanted: &View) -> bool {
     let state = &participant.attempt.state;
     let owes_restart = *state == ParticipantState::Applied && participant.owed_restart().is_some();
     *state == ParticipantState::Waiting || owes_restart || is_outdated(participant, wanted)

@@ -8,7 +8,7 @@ use oxetcd_fleet::report::PrimaryFacts;
 use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_testing::random::Random;
 
-use super::super::seeds::{Seeds, all_seeds};
+use super::super::seeds::{PinnedSeed, Seeds, all_seeds, check_pinned_seeds};
 use super::announcers::Life;
 use super::checks::{Promise, REPORT_LAG};
 use super::config::{Config, Service};
@@ -27,6 +27,12 @@ const SITUATIONS: &[&str] = &[
     "wait: primary goes alone",
     "wait: primary goes last",
 ];
+
+const PINNED: &[PinnedSeed] = &[PinnedSeed {
+    seed: 529,
+    case: "the only waiting host becomes the primary during a superseded turn",
+    situations: &["switchover during a turn", "wait: primary goes last"],
+}];
 
 pub(super) struct WebPrimary {
     random: Random,
@@ -186,6 +192,11 @@ fn a_moving_primary_goes_last_in_an_unhealthy_fleet() {
     for kind in SITUATIONS.iter().filter(|_| seeds.is_full()) {
         assert!(coverage.contains(kind), "no run has reached {kind:?}");
     }
+}
+
+#[test]
+fn rare_situations_of_a_primary_keep_the_promises() {
+    check_pinned_seeds(PINNED, |seed| World::run_pinned(World::with_primary(seed)));
 }
 
 #[test]

@@ -73,7 +73,13 @@ impl World {
             .good
             .is_some_and(|good| good.value != config.value && !good.renders_like(config));
 
+        // A release lasts until the host's next turn, and a halt lets only the failed host retry.
+        let is_released = self.judge.hosts[hook.host].dismissed_at > self.judge.grants[id].time;
+        let halt = self.cluster.replica.find_halt(&self.deployments[0].group);
+
         lacks_values
+            && !is_released
+            && halt.is_none()
             && config == self.deployments[0].config
             && self.judge.grants[id].config.value != config.value
             && !hook.is_command_pending

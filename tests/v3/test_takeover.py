@@ -433,7 +433,7 @@ def test_five_hosts_never_serve_beside_a_quorum_of_etcd(start_etcd, programs):
         member.kill()
     cluster.switch(*switched, returning)
     returning.kill()
-    reason = "there is no quorum, since initial members that have not joined count too: m3, m4"
+    reason = "RAFT NO LEADER: there is no quorum, since initial members that have not joined count too: m3, m4"
     for member in switched:
         wait_for(lambda member=member: member.request("GET", "/health")[1].get("reason") == reason, "it is not healthy")
         assert member.request("GET", "/health")[0] == 503

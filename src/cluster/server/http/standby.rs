@@ -163,7 +163,11 @@ impl StandbyPages {
             Some("no leader is known".to_owned())
         };
         if endpoint == MonitoringRoute::Health {
-            return self.health(fault, request.uri().query());
+            let reason = match fault {
+                Some(fault) if !has_leader => Some(format!("{}: {fault}", health::NO_LEADER)),
+                other => other,
+            };
+            return self.health(reason, request.uri().query());
         }
 
         let ready = Check::new("leader", fault);
@@ -178,7 +182,7 @@ impl StandbyPages {
             out.extend_from_slice(b"{\"health\":\"false\",\"reason\":");
             json::string(&mut out, reason.as_bytes());
         } else {
-            out.extend_from_slice(b"{\"health\":\"true\"");
+            out.extend_from_slice(b"{\"health\":\"true\",\"reason\":\"\"");
         }
         out.extend_from_slice(b",\"standby\":true,\"name\":");
         json::string(&mut out, self.name.as_bytes());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
+use tokio::time::timeout;
 
 use oxetcd_base::metrics::rare;
 use oxetcd_store::Alarm;
@@ -17,6 +18,15 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// A member whose log has not been synced for this time is not ready.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time in which a quorum must confirm a read. It is below the timeouts of `etcdctl cluster-health` and of the relay,
+/// so that both get the reason.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+
+const UNCONFIRMED: &str = "no quorum confirms a read";
+
+/// etcd's reason in `/health` if no leader is known.
+pub(crate) const NO_LEADER: &str = "RAFT NO LEADER";
 
 /// A check of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +86,7 @@ impl EtcdCheck {
                     return Check::new(self.name(), Some(reason));
                 }
                 let confirmed = api.service.barrier().await;
-                confirmed.is_err().then_some("no quorum confirms a read")
+                confirmed.is_err().then_some(UNCONFIRMED)
             }
         };
         Check::new(self.name(), failure)
@@ -90,6 +100,8 @@ pub(crate) struct Check {
     pub(crate) name: &'static str,
     /// The reason for its failure; none if it passed.
     pub(crate) failure: Option<String>,
+    /// The reason that etcd's `/health` gives for the same failure, if etcd has this check.
+    etcd_reason: Option<&'static str>,
 }
 
 impl Check {
@@ -98,7 +110,13 @@ impl Check {
         Self {
             name,
             failure: failure.map(Into::into),
+            etcd_reason: None,
         }
+    }
+
+    fn with_etcd_reason(mut self, reason: &'static str) -> Self {
+        self.etcd_reason = Some(reason);
+        self
     }
 }
 
@@ -166,6 +184,25 @@ fn explain_no_leader(api: &ApiState) -> Option<String> {
     })
 }
 
+fn check_leader(api: &ApiState) -> Check {
+    Check::new("leader", explain_no_leader(api)).with_etcd_reason(NO_LEADER)
+}
+
+/// Checks that the leader has a quorum now. A member still knows a leader for a while after the quorum is lost.
+async fn check_quorum(api: &ApiState) -> Check {
+    let confirmed = timeout(QUORUM_TIMEOUT, api.service.barrier()).await;
+    if matches!(confirmed, Ok(Ok(()))) {
+        return Check::new("leader", None::<String>);
+    }
+
+    // The member may have noticed the loss while it waited.
+    let leader = check_leader(api);
+    if leader.failure.is_some() {
+        return leader;
+    }
+    Check::new("leader", Some(UNCONFIRMED)).with_etcd_reason("RANGE ERROR")
+}
+
 async fn check_driver(api: &ApiState) -> Check {
     Check::new("driver", api.service.find_stall().await)
 }
@@ -187,7 +224,7 @@ async fn check_service(api: &ApiState, query: Option<&str>) -> Vec<Check> {
         format!("a write to the log has not been synced for {seconds:.1} s")
     });
     let mut checks = vec![
-        Check::new("leader", explain_no_leader(api)),
+        check_leader(api),
         Check::new(
             "disk",
             vanished
@@ -197,28 +234,34 @@ async fn check_service(api: &ApiState, query: Option<&str>) -> Vec<Check> {
         ),
     ];
     checks.extend(check_store(api, query));
+
+    // Wait for the other members only if they decide the result.
+    let is_failing = |check: &Check| check.failure.is_some() && !is_excluded(query, check.name);
+    if !is_excluded(query, "leader") && !checks.iter().any(is_failing) {
+        checks[0] = check_quorum(api).await;
+    }
     checks
 }
 
 /// Checks the store, and the alarms that `query` does not exclude.
 fn check_store(api: &ApiState, query: Option<&str>) -> [Check; 2] {
     let view = api.service.applied();
+    let has_diverged = view.raft_status.diverged;
+    let difference = has_diverged.then_some("the store differs from another member's");
+
+    let alarm = (view.store).write_stop_ignoring(|alarm| is_excluded(query, alarm.name()));
+    let refusal = alarm.map(|alarm| {
+        let (name, reason) = (alarm.name(), view.store.explain_alarm(alarm));
+        format!("writes are refused, {name}: {reason}")
+    });
+    let etcd_reason = match alarm {
+        Some(Alarm::Corrupt) => "ALARM CORRUPT",
+        Some(Alarm::Quota | Alarm::DiskFull) | None => "ALARM NOSPACE",
+    };
+
     [
-        Check::new(
-            "store",
-            view.raft_status
-                .diverged
-                .then_some("the store differs from another member's"),
-        ),
-        Check::new(
-            "alarms",
-            view.store
-                .write_stop_ignoring(|alarm| is_excluded(query, alarm.name()))
-                .map(|alarm| {
-                    let (name, reason) = (alarm.name(), view.store.explain_alarm(alarm));
-                    format!("writes are refused, {name}: {reason}")
-                }),
-        ),
+        Check::new("store", difference).with_etcd_reason("ALARM CORRUPT"),
+        Check::new("alarms", refusal).with_etcd_reason(etcd_reason),
     ]
 }
 
@@ -246,7 +289,7 @@ pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Rep
     let is_verbose = queries.any(|query| query.split('=').next() == Some("verbose"));
     let mut text = String::new();
     let mut passed = true;
-    for Check { name, failure } in checks {
+    for Check { name, failure, .. } in checks {
         let is_excluded = is_excluded(query, name);
         match failure {
             Some(why) if !is_excluded => {
@@ -270,8 +313,8 @@ pub(crate) fn to_reply(name: &str, checks: &[Check], query: Option<&str>) -> Rep
 struct Health<'a> {
     /// A string, as in 0.4.6.
     health: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
+    /// Empty if the member is healthy, as in etcd 3.
+    reason: String,
     name: &'a str,
     version: &'static str,
     #[serde(rename = "clusterId")]
@@ -282,7 +325,23 @@ struct Health<'a> {
     votes: bool,
 }
 
-/// Returns the response of `/health`, with the first reason.
+/// Returns the reason for `/health`: etcd's words, which checks may match, and then our sentence. As in etcd, an alarm comes
+/// before other failures.
+fn choose_reason(checks: Vec<Check>, query: Option<&str>) -> Option<String> {
+    let is_alarm = |check: &Check| matches!(check.name, "store" | "alarms");
+    let failed = checks
+        .into_iter()
+        .filter(|check| check.failure.is_some() && !is_excluded(query, check.name))
+        .min_by_key(|check| !is_alarm(check))?;
+
+    let sentence = failed.failure?;
+    Some(match failed.etcd_reason {
+        Some(words) => format!("{words}: {sentence}"),
+        None => sentence,
+    })
+}
+
+/// Returns the response of `/health`.
 pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
     let checks = if is_serializable(query) {
         // A restart brings no leader, and does not make a disk faster.
@@ -292,10 +351,7 @@ pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
     } else {
         check_service(api, query).await
     };
-    let reason = checks
-        .into_iter()
-        .filter(|check| !is_excluded(query, check.name))
-        .find_map(|check| check.failure);
+    let reason = choose_reason(checks, query);
     let (etcd_index, votes) = {
         let view = api.service.applied();
         (view.store.index(), view.is_voter(api.member.id))
@@ -311,7 +367,7 @@ pub(crate) async fn health(api: &ApiState, query: Option<&str>) -> Reply {
     );
     let health = Health {
         health: if is_healthy { "true" } else { "false" },
-        reason,
+        reason: reason.unwrap_or_default(),
         name: &api.member.name,
         version: VERSION,
         cluster_id: api.member.cluster.to_short(),

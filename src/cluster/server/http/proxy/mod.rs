@@ -216,16 +216,14 @@ impl ProxyApi {
             .await;
         }
         let fault = fault.filter(|_| !is_serializable(request.uri().query()));
-        let mut health = serde_json::json!({
+        let health = serde_json::json!({
             "health": fault.is_none().to_string(),
+            "reason": fault.as_deref().unwrap_or_default(),
             "proxy": true,
             "name": self.name,
             "version": env!("CARGO_PKG_VERSION"),
             "clusterId": cluster,
         });
-        if let Some(reason) = &fault {
-            health["reason"] = reason.as_str().into();
-        }
         reply::health(fault.is_none(), format!("{health}\n"))
     }
 }

@@ -154,7 +154,10 @@ def test_a_member_that_has_not_started(hosts):
 
     added = hosts.expect(r"Member +(\w+) added", at, "add", "x", f"--peer-urls={first}")[1]
     assert hosts.list(at)[first] == [added, "unstarted", "", first, "", "false"]
-    assert hosts.run(at, "add", "y", f"--peer-urls={second}") == "unhealthy cluster"
+    # Three voters are a majority of five, but not of six.
+    other = hosts.expect(r"Member +(\w+) added", at, "add", "y", f"--peer-urls={second}")[1]
+    assert hosts.run(at, "add", "z", "--learner", f"--peer-urls={third}") == "unhealthy cluster"
+    hosts.expect(f"Member +{other} removed", at, "remove", other)
     assert hosts.run(at, "update", added, f"--peer-urls={at.peer_url}") == "Peer URLs already exists"
     hosts.expect(f"Member +{added} updated", at, "update", added, f"--peer-urls={second},{third}")
     assert hosts.list(at)[f"{second},{third}"][:2] == [added, "unstarted"]
@@ -233,6 +236,26 @@ def test_removals_keep_the_quorum(hosts):
     dead.start()
     dead.process.wait(TIMEOUT)
     assert set(hosts.list(first)) == {first.peer_url, second.peer_url}
+
+
+def test_members_are_added_beside_a_dead_one(programs, upstream35, processes):
+    hosts = Hosts(programs / "etcd", upstream35 / "etcdctl", processes, size=4)
+    hosts.start(*hosts.members)
+    for host in hosts.members:
+        host.wait_until_voting()
+    dead = hosts.follower()
+    dead.kill()
+    hosts.members.remove(dead)
+    at = hosts.follower()
+    wait_for(at.is_serving, "three of four serve")
+    at.gateway.put("/a", "1")
+
+    for name, options in ("voter", []), ("learner", ["--learner"]):
+        host = hosts.create_host(name)
+        added = hosts.add(at, host, *options)
+        hosts.start(host)
+        hosts.wait_until_listed(at, host, added, is_learner=bool(options))
+        assert host.gateway.list("/") == {"/a": "1"}
 
 
 def run_ours(programs, at, *arguments):

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use oxetcd_base::access::Author;
 use oxetcd_base::cluster::reconfiguration::{
     ChangeError, ListedMember, MemberChange, check_addition, check_peer_urls, check_promotion,
+    has_quorum_after_addition,
 };
 use oxetcd_base::cluster::{
     Admission, ClusterId, ClusterState, JoinRequest, Liveness, Member, MemberId, Permit,
@@ -249,7 +250,7 @@ fn plan_addition(
         return Ok(Plan::Nothing);
     }
 
-    let voters = check_addition(permit, learners_max, &members, liveness)?;
+    check_addition(permit, learners_max, &members, liveness)?;
     if store.missing_voters().next().is_some() {
         // Refuse to add a member while any of the cluster's initial voters has yet to join and
         // catch up.
@@ -264,7 +265,8 @@ fn plan_addition(
         )));
     }
 
-    Ok(if voters.into_iter().all(|id| liveness.is_confirmed(id)) {
+    let is_confirmed = |id| liveness.is_configured(id) && liveness.is_confirmed(id);
+    Ok(if has_quorum_after_addition(&members, is_confirmed) {
         Plan::ChangePermits(PermitChange::Put(permit.clone()), Vec::new())
     } else {
         Plan::AwaitResponses

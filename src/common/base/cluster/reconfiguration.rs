@@ -1,5 +1,6 @@
 //! The rules of `member add`, `update`, `promote` and `remove`. They refuse what etcd refuses, in its order.
 
+use super::quorum::majority;
 use super::{Address, Liveness, MemberId, Permit, QuorumLoss, Refusal, RefusalKind, peer_address};
 
 /// The default of `max-learners`, as in etcd.
@@ -109,39 +110,51 @@ pub fn parse_peer_urls(urls: &[String]) -> Result<Vec<String>, ChangeError> {
     is_valid.then_some(urls).ok_or(ChangeError::BadUrls)
 }
 
-/// Checks that a member may be added. Returns the members that must prove to be alive first: all voters.
+/// Checks that a member may be added.
 ///
 /// # Errors
 ///
 /// - [`ChangeError::NotEnoughStarted`]: with one more voter, those that have started would be no majority.
-/// - [`ChangeError::Unhealthy`]: a voter has not joined, or is not reachable.
+/// - [`ChangeError::Unhealthy`]: with one more voter, the reachable ones would be no majority.
 /// - [`ChangeError::PeerUrlExists`], [`ChangeError::TooManyLearners`].
 pub fn check_addition(
     permit: &Permit,
     learners_max: u64,
     members: &[ListedMember],
     liveness: &Liveness,
-) -> Result<Vec<MemberId>, ChangeError> {
+) -> Result<(), ChangeError> {
     let voters = members.iter().filter(|member| !member.is_learner);
     let started = voters
         .clone()
         .filter(|voter| !voter.name.is_empty())
         .count();
-    let voters: Vec<MemberId> = voters.map(|voter| voter.id).collect();
-    if !permit.is_learner && voters.len() > 1 && 2 * started <= voters.len() + 1 {
+    let voters = voters.count();
+    if !permit.is_learner && voters > 1 && started < majority(voters + 1) {
         return Err(ChangeError::NotEnoughStarted);
     }
-    if !voters
-        .iter()
-        .all(|id| liveness.is_configured(*id) && liveness.may_be_alive(*id))
-    {
+
+    let may_be_up = |id| liveness.is_configured(id) && liveness.may_be_alive(id);
+    if !has_quorum_after_addition(members, may_be_up) {
         return Err(ChangeError::Unhealthy);
     }
+
     check_peer_urls(permit.id, &permit.peer_urls, members)?;
-    if permit.is_learner && (members.len() - voters.len()) as u64 >= learners_max {
+    if permit.is_learner && (members.len() - voters) as u64 >= learners_max {
         return Err(ChangeError::TooManyLearners);
     }
-    Ok(voters)
+    Ok(())
+}
+
+/// Returns whether the voters that are up would be a majority with one more voter, which is down. As in etcd, a learner is
+/// judged like a voter, and a single voter may always add a member.
+pub fn has_quorum_after_addition(
+    members: &[ListedMember],
+    is_up: impl Fn(MemberId) -> bool,
+) -> bool {
+    let voters = members.iter().filter(|member| !member.is_learner);
+    let up = voters.clone().filter(|voter| is_up(voter.id)).count();
+    let voters = voters.count();
+    voters == 1 || up >= majority(voters + 1)
 }
 
 /// Checks that no other member than `id` has one of these URLs.
@@ -206,6 +219,21 @@ mod tests {
             &many,
         ] {
             assert_eq!(parse(urls), Err(ChangeError::BadUrls), "{urls}");
+        }
+    }
+
+    #[test]
+    fn an_addition_needs_a_majority_of_the_larger_cluster() {
+        for (voters, needed) in [(2, 2), (3, 3), (4, 3), (5, 4), (6, 4), (7, 5)] {
+            // Member 1 is a learner, and does not help although it is up.
+            let members = Vec::from_iter((1..=voters + 1).map(|number| ListedMember {
+                id: MemberId::new(number).expect("not zero"),
+                name: format!("m{number}"),
+                peer_urls: Vec::new(),
+                is_learner: number == 1,
+            }));
+            let may_add = |up: u64| has_quorum_after_addition(&members, |id| id.get() <= up + 1);
+            assert!(may_add(needed) && !may_add(needed - 1), "{voters}");
         }
     }
 

@@ -534,3 +534,53 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
     pair.variables.update(ETCDCTL_USER="u", ETCDCTL_PASSWORD="secret")
     pair.start(processes, "user", pair.ours, "exec-watch c/a --initial -- printenv ETCDCTL_USERNAME")
     wait_for(lambda: "u:secret\n" in processes.read_log("user"), "the command of a hook has the user")
+
+
+def run_without_setting(pair, line, **variables):
+    """Run our program without ETCDCTL_DEFAULT_API, and return its status and stderr."""
+    environment = {"PATH": os.environ["PATH"], "ETCDCTL_CONFIG": "/dev/null", **pair.variables, **variables}
+    done = subprocess.run([pair.ours, *line.split()], env=environment, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    return done.returncode, done.stderr
+
+
+def test_the_api_variable_causes_only_true_warnings(start_cluster, programs, upstream35):
+    pair = Pair(programs, upstream35, start_cluster(size=1).members[0].client_url)
+
+    def expect(line, status):
+        actual, error = run_without_setting(pair, line, ETCDCTL_API="3")
+        assert actual == status, f"{line}: {error}"
+        return error
+
+    status, error = run_without_setting(pair, "role add root")
+    assert status == 1 and "already exists" in error
+    for line in ("member list", "role list"):
+        error = expect(line, 0)
+        assert "ETCDCTL_DEFAULT_API=3" in error and "v2 API" not in error, line
+    for line in ("put a b", "compact 1", "get a --prefix", "user get nobody"):
+        assert "ETCDCTL_DEFAULT_API=3" in expect(line, 1), line
+
+    setup = ["role add web", "user add root:pw", "role add root", "user grant-role root root", "auth enable"]
+    for line in ("alarm list", *setup, "-u root:pw user list"):
+        assert "ETCDCTL_API" not in expect(line, 0), line
+    assert "already exists" in expect("-u root:pw role add web", 1)
+
+
+def test_an_ignored_variable_of_etcd_is_named(start_cluster, programs, upstream35):
+    pair = Pair(programs, upstream35, start_cluster(size=1).members[0].client_url)
+
+    def expect(line, status, **variables):
+        actual, error = run_without_setting(pair, line, ETCDCTL_WRITE_OUT="json", **variables)
+        assert actual == status, f"{line}: {error}"
+        return error
+
+    both = "ETCDCTL_USER, ETCDCTL_WRITE_OUT are ignored; to use them, set ETCDCTL_DEFAULT_API=3"
+    assert both in expect("endpoint status", 0, ETCDCTL_API="3", ETCDCTL_USER="a:b")
+    one = "ETCDCTL_WRITE_OUT is ignored"
+    assert one in expect("endpoint status", 0)
+    assert one in expect("member list", 0, ETCDCTL_API="3")
+    assert one in expect("v3 get a --rev 9", 4, ETCDCTL_API="3")
+
+    for line in ("endpoint status -w table", "ls"):
+        assert "ignored" not in expect(line, 0, ETCDCTL_API="3"), line
+    for choice in ({"ETCDCTL_API": "2"}, {"ETCDCTL_DEFAULT_API": "2"}, SETTING):
+        assert "ignored" not in expect("endpoint status", 0, **choice), choice

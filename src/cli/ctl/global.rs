@@ -218,6 +218,25 @@ pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static
     flags.find_map(|(id, _)| mode.find_variable(id))
 }
 
+/// Lists the variables of upstream etcdctl that are set, although only the setting would make them count. Leaves out those
+/// whose flag has a value from the command line or from this program's own variable.
+pub(super) fn list_unread_variables(matches: &ArgMatches) -> Vec<&'static str> {
+    let has_own_value = |id| {
+        matches!(
+            innermost(matches).value_source(id),
+            Some(ValueSource::CommandLine | ValueSource::EnvVariable)
+        )
+    };
+    // `ETCDCTL_ENDPOINTS` counts without the setting too.
+    let is_unread =
+        |id, name| id != "peers" && args::variable(name).is_some() && !has_own_value(id);
+
+    let unread = ETCD_VARIABLES
+        .into_iter()
+        .filter(|&(id, name)| is_unread(id, name));
+    unread.map(|(_, name)| name).collect()
+}
+
 /// Returns whether a global flag is on the command line.
 pub(super) fn is_given(matches: &ArgMatches, id: &str) -> bool {
     innermost(matches).value_source(id) == Some(ValueSource::CommandLine)

@@ -268,21 +268,29 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         matches,
         is_etcd,
         refusal,
-        warnings,
+        mut warnings,
     } = Parser::new(mode).parse(arguments)?;
     if let Some(refusal) = refusal {
         return Err(refusal);
+    }
+
+    // A command that fails is repeated in etcd's form, which reads the variables. So name them only after a success.
+    let name = matches.subcommand_name().unwrap_or_default();
+    let mut unread = Vec::from_iter(v3::hints::explain_variables(mode, &matches));
+    if !mode.expects_v3() || !api_fallback::VERBS.contains(&name) {
+        warnings.append(&mut unread);
     }
 
     // With `--output json`, the stderr of a failed command is one JSON object, so warn only after a success.
     if args::text(&matches, "output") == Some("json") {
         dispatch(mode, &matches, is_etcd)?;
         ignored::print(&warnings);
-        return Ok(());
+    } else {
+        ignored::print(&warnings);
+        dispatch(mode, &matches, is_etcd)?;
     }
-
-    ignored::print(&warnings);
-    dispatch(mode, &matches, is_etcd)
+    ignored::print(&unread);
+    Ok(())
 }
 
 fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit> {
@@ -319,16 +327,18 @@ fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit>
     let global = site::select::select_cluster(name, policy, global, inner)?;
 
     let has_fallback = api_fallback::VERBS.contains(&name);
+    let subcommand = inner.subcommand_name();
     if !has_fallback {
-        v3::hints::explain_api_variable(name, &global);
+        v3::hints::explain_api_variable(name, subcommand, &global);
     }
     if mode == Mode::Etcd {
         oxetcd_agent::hook::export_variables(global::translate_variables());
     }
 
-    (verb.run)(&global, inner)?;
+    (verb.run)(&global, inner)
+        .map_err(|exit| v3::hints::add_setting(exit, name, subcommand, &global))?;
     if has_fallback {
-        v3::hints::explain_api_variable(name, &global);
+        v3::hints::explain_api_variable(name, subcommand, &global);
     }
     Ok(())
 }

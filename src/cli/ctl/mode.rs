@@ -76,6 +76,14 @@ impl Mode {
         self == Self::Etcd || variable("ETCDCTL_API").is_some_and(|api| api == "3")
     }
 
+    /// Returns whether the user may expect etcd's commands, but has not set the setting. A variable that chooses v2, as in
+    /// the commands of hooks, shows that the user does not.
+    pub(super) fn lacks_setting(self) -> bool {
+        let has_chosen_v2 = variable(DEFAULT_API).is_some()
+            || variable("ETCDCTL_API").is_some_and(|api| api == "2");
+        self == Self::Own && (self.expects_v3() || !has_chosen_v2)
+    }
+
     /// Returns how to get etcd's commands.
     pub(super) fn remedy(self) -> String {
         if self == Self::OwnByRequest {

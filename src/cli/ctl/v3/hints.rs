@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clap::ArgMatches;
 use tokio::time::timeout;
 
 use oxetcd_base::proto::RangeRequest;
@@ -13,6 +14,7 @@ use oxetcd_client::{Answer, Error, Event, Get};
 use oxetcd_system::host::stderr;
 
 use super::etcd;
+use crate::global::list_unread_variables;
 use crate::mode::Mode;
 use crate::session::Session;
 use crate::{Exit, GlobalOptions, Output};
@@ -24,17 +26,70 @@ fn is_wanted(output: Output) -> bool {
     output != Output::Json && std::io::stderr().is_terminal()
 }
 
-/// Warns, also in scripts, that `ETCDCTL_API=3` alone does not give the command `verb` etcd's meaning.
-pub(crate) fn explain_api_variable(verb: &str, global: &GlobalOptions) {
-    let is_set = global.mode.expects_v3();
+/// Returns whether the user must be told that `ETCDCTL_API=3` alone does not give the command `verb` etcd's meaning.
+fn ignores_api_variable(verb: &str, global: &GlobalOptions) -> bool {
+    let is_set_alone = global.mode == Mode::Own && global.mode.expects_v3();
     // Only we have `--output json`, with which stderr is JSON.
-    if is_set && global.mode == Mode::Own && etcd::has(verb) && global.output != Output::Json {
+    is_set_alone && etcd::has(verb) && global.output != Output::Json
+}
+
+/// Returns how our command `verb`, with the subcommand `inner`, differs from etcd's. Returns `None` for the commands that
+/// change or show the same users, roles and alarms.
+fn describe_difference(verb: &str, inner: Option<&str>) -> Option<&'static str> {
+    match (verb, inner) {
+        ("member" | "snapshot", _) | ("role", Some("get" | "list")) => Some("has oxetcd's output"),
+        ("alarm" | "auth" | "user" | "role", _) => None,
+        _ => Some("uses the v2 API"),
+    }
+}
+
+/// Warns, also in scripts, if a command differs from etcd's although `ETCDCTL_API=3` is set.
+pub(crate) fn explain_api_variable(verb: &str, inner: Option<&str>, global: &GlobalOptions) {
+    if ignores_api_variable(verb, global)
+        && let Some(difference) = describe_difference(verb, inner)
+    {
         stderr::line(format_args!(
-            "warning: ETCDCTL_API=3 has no effect: 'etcdctl {verb}' uses the v2 API; for the command of etcd 3, use \
+            "warning: ETCDCTL_API=3 has no effect: 'etcdctl {verb}' {difference}; for the command of etcd 3, use \
              'etcdctl v3 {verb}', or {}",
             global.mode.remedy()
         ));
     }
+}
+
+/// Adds the setting to the error of a command that [`explain_api_variable`] has not warned of. etcd's form might work, for
+/// example with a server that has no v2 API.
+pub(crate) fn add_setting(
+    mut exit: Exit,
+    verb: &str,
+    inner: Option<&str>,
+    global: &GlobalOptions,
+) -> Exit {
+    let is_unexplained =
+        ignores_api_variable(verb, global) && describe_difference(verb, inner).is_none();
+    if is_unexplained && !exit.message.is_empty() {
+        exit.message += &suggest_setting(global.mode, verb).unwrap_or_default();
+    }
+    exit
+}
+
+/// Names the variables of etcd's `etcdctl` that are set but not read, if the command is one that etcd has too.
+pub(crate) fn explain_variables(mode: Mode, matches: &ArgMatches) -> Option<String> {
+    let verb = matches.subcommand_name()?;
+    if !mode.lacks_setting() || verb != "v3" && !etcd::has(verb) {
+        return None;
+    }
+
+    let names = list_unread_variables(matches);
+    let (subject, object) = match names.len() {
+        0 => return None,
+        1 => ("is", "it"),
+        _ => ("are", "them"),
+    };
+    Some(format!(
+        "{} {subject} ignored; to use {object}, {}",
+        names.join(", "),
+        mode.remedy()
+    ))
 }
 
 /// Returns the lines to add to an error of `verb`, if that has another meaning with the setting.

@@ -160,6 +160,25 @@ def test_a_hidden_v2_api_is_read_at_the_socket(programs, processes):
     site.end("b", waiter)
 
 
+def test_a_hidden_v2_api_causes_no_warning_without_a_holder(programs, processes):
+    site = Site(programs, processes, "-enable-v2=false")
+    site.member.ctl("set", "/job/note", "data", "--ttl", "600")
+    holder = site.enqueue("a", 2, ETCDCTL_ENDPOINTS=f"unix://{site.member.socket}")
+    site.wait_for_job("a")
+    assert WARNING in site.run(3, "lock", "job/", "true")
+    assert site.run(3, "lock", "other job&", "true") == ""
+    site.end("a", holder)
+    assert site.run(3, "lock", "job", "true") == site.run(2, "v3", "lock", "job", "true") == ""
+
+    lines = ["user add root:secret", "user add u:secret", "role add r", "user grant u --roles r"]
+    for line in [*lines, "role grant r --key job/ --prefix --readwrite", "v3 auth enable"]:
+        site.member.ctl(*line.split())
+    assert site.run(3, "--user=u:secret", "--dial-timeout=30s", "lock", "job", "true") == ""
+    for login, name, status in [("u:secret", "job", "200"), ("u:secret", "other", "401"), (None, "job", "401")]:
+        curl = ["curl", "-so/dev/null", "-w%{http_code}", "-HX-Requested-With: test", *(["-u", login] if login else [])]
+        assert subprocess.check_output([*curl, f"{site.url}/v2/locks/queue?name={name}"], text=True) == status
+
+
 def test_a_user_who_may_not_read_the_other_keyspace_is_warned(site):
     grants = ["--path /v2/*", "--key /v3/ --prefix", "--path /both/*", "--key /both/ --prefix"]
     lines = ["user add root:secret", "user add u:secret", "role add r", "user grant u --roles r"]

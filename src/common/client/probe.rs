@@ -30,3 +30,21 @@ impl Client {
         sent.map_err(|failure| Error::NoMember(vec![(member.clone(), failure.cause)]))
     }
 }
+
+/// Returns whether a member confirms that nobody holds or awaits the v2 lock `name`. This works also where the v2 keys are
+/// off. A member before 0.8.0 confirms nothing.
+///
+/// # Errors
+///
+/// No member responds, or it has no quorum.
+pub async fn is_v2_lock_free(client: &Client, name: &str) -> Result<bool, Error> {
+    let name = String::from_iter(form_urlencoded::byte_serialize(name.as_bytes()));
+    let request = Request::page(&format!("/v2/locks/queue?name={name}"));
+    let response = client.send(&request).await?;
+    if response.is_unavailable() {
+        return Err(response.to_error());
+    }
+
+    let queue: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    Ok(response.is_success() && queue["isEmpty"] == true)
+}

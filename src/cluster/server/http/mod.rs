@@ -311,6 +311,7 @@ impl ApiState {
             Route::OwnRenewal => {
                 Box::pin(v2::renewals::renew_own(self, source, caller, request)).await
             }
+            Route::LockQueue => v2::locks::read_queue(self, &caller, request.uri().query()),
             Route::Version => v2::about::version(),
             Route::Monitoring(route) => ops::monitoring::member(self, route, request).await,
             Route::Relay(id, route) => {
@@ -383,9 +384,11 @@ impl ApiState {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
         let changes_cluster = route.need(request.method()) == Some(Need::ChangeCluster) && !reads;
         // A backup has every write that was acknowledged before the request, unless it is local.
-        let needs_latest = matches!(route, Route::Auth(_) | Route::History(_) | Route::Site(_))
-            || matches!(route, Route::Backup)
-                && !params::has_pair(request.uri().query(), "local=true")
+        let needs_latest = matches!(
+            route,
+            Route::Auth(_) | Route::History(_) | Route::Site(_) | Route::LockQueue
+        ) || matches!(route, Route::Backup)
+            && !params::has_pair(request.uri().query(), "local=true")
             || changes_cluster;
         if !needs_latest {
             return Ok(());

@@ -36,6 +36,8 @@ pub(super) enum Route<'a> {
     Renewals,
     /// The renewal of one announcer, at the daemon of its host.
     OwnRenewal,
+    /// Whether a v2 lock has contenders.
+    LockQueue,
     /// The version of the API.
     Version,
     /// An endpoint for monitoring.
@@ -187,6 +189,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         RENEWALS_PATH => Some(Route::Renewals),
         OWN_RENEWAL_PATH => Some(Route::OwnRenewal),
         "/v2/txn" => Some(Route::Transaction),
+        "/v2/locks/queue" => Some(Route::LockQueue),
         "/v2/snapshot" => Some(Route::Backup),
         "/v2/alarms" => Some(Route::Alarms),
         "/v2/cluster-version" => Some(Route::ClusterVersion),
@@ -258,7 +261,7 @@ impl Route<'_> {
         Some(match self {
             Self::Keys(_) | Self::Transaction => return None,
             Self::ConsoleStatus | Self::ConsoleSecrets => return None,
-            Self::Renewals | Self::OwnRenewal => return None,
+            Self::Renewals | Self::OwnRenewal | Self::LockQueue => return None,
             Self::Records(route) => return route.need(reads),
             Self::Templates
             | Self::RenderingHooks
@@ -370,6 +373,7 @@ impl Route<'_> {
             | Self::Followers
             | Self::Activity
             | Self::Failures
+            | Self::LockQueue
             | Self::Site(_)
             | Self::Takeover
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {

@@ -47,6 +47,7 @@ mod hook_groups;
 pub(crate) mod hosts;
 mod kv;
 mod last_use;
+mod locks;
 pub(crate) mod names;
 mod observations;
 mod order;

@@ -14,7 +14,9 @@ use oxetcd_base::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use oxetcd_client::v3::{self, is_etcd_3, prefix_end};
-use oxetcd_client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key};
+use oxetcd_client::{
+    Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key, is_v2_lock_free,
+};
 use oxetcd_system::host::stderr;
 
 use super::tie::{Contender, TieBreak};
@@ -213,7 +215,13 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
-        Err(error) => return Err(Unread::Hidden(error.to_string())),
+        Err(error) => {
+            // A member that hides its v2 keys at this address still tells whether the queue is empty.
+            if response.status == 404 && is_v2_lock_free(client, name).await? {
+                return Ok(Vec::new());
+            }
+            return Err(Unread::Hidden(error.to_string()));
+        }
     };
 
     if nodes.is_empty() && !client.may_read_below(name).await? {

@@ -12,6 +12,7 @@ pub(super) mod hosts;
 pub(super) mod idempotency;
 pub mod json;
 pub(super) mod keys;
+pub(super) mod locks;
 pub(super) mod long_responses;
 pub(super) mod members;
 pub mod multipart;

@@ -92,6 +92,7 @@ pub fn learn(
             clock: store.clock(),
             term: entry.term,
             is_full,
+            is_automatic: id.is_none() && store.version().0 >= 9,
             now,
         };
         let result = result.map(|reply| Seen::of(&reply));

@@ -62,6 +62,8 @@ pub struct Model {
     /// The keys at each revision, and its events. There is no revision 0.
     revisions: Vec<(Keys, Vec<WatchEvent>)>,
     pub compacted: Revision,
+    /// The highest revision at which a client's compaction is refused.
+    requested: Revision,
     leases: BTreeMap<LeaseId, Lease>,
     term: u64,
     pub log: Vec<Committed>,
@@ -74,6 +76,8 @@ pub struct Context {
     pub clock: ClusterTime,
     pub term: u64,
     pub is_full: bool,
+    /// Whether the entry is the leader's own, at a cluster version that tells it from a client's.
+    pub is_automatic: bool,
     pub now: Duration,
 }
 
@@ -91,6 +95,7 @@ impl Default for Model {
         Self {
             revisions: vec![Default::default(); 2],
             compacted: -1,
+            requested: -1,
             leases: BTreeMap::new(),
             term: 0,
             log: Vec::new(),
@@ -133,6 +138,21 @@ impl Model {
         !self.leases.is_empty()
     }
 
+    fn compact(&mut self, revision: Revision, is_automatic: bool) -> Result<Seen, Error> {
+        let last = if is_automatic {
+            &mut self.compacted
+        } else {
+            &mut self.requested
+        };
+        if revision <= *last {
+            return Err(Error::Compacted);
+        }
+
+        *last = revision;
+        self.compacted = self.compacted.max(revision);
+        Ok(Seen::Done)
+    }
+
     /// Applies an operation, and returns what the store has to answer.
     pub fn apply(&mut self, operation: &Operation, context: &Context) -> &Result<Seen, Error> {
         let until = |ttl: i64| context.clock.plus(Duration::from_secs(ttl.unsigned_abs()));
@@ -148,11 +168,7 @@ impl Model {
         };
         let result = match operation {
             Operation::Kv(op) => self.write(op, context.is_full),
-            Operation::Compact(revision) if *revision <= self.compacted => Err(Error::Compacted),
-            Operation::Compact(revision) => {
-                self.compacted = *revision;
-                Ok(Seen::Done)
-            }
+            Operation::Compact(revision) => self.compact(*revision, context.is_automatic),
             Operation::Grant { .. } if context.is_full => Err(Error::NoSpace),
             Operation::Grant { id, ttl } => {
                 self.leases.insert(*id, fresh(*ttl));

@@ -31,6 +31,15 @@ impl Store {
             self.authorize(&command.caller, &command.operation)?;
 
             let operation = &command.operation;
+            // Only the leader's own entries have no id.
+            if let Operation::Compact(revision) = operation
+                && id.is_none()
+                && self.version >= ClusterVersion::V9
+            {
+                self.v3.keyspace.compact_automatically(*revision)?;
+                return Ok(Reply::Done);
+            }
+
             match author {
                 _ if self.is_tracked_operation(operation) => {
                     self.execute_tracked_operation(operation, author, id)

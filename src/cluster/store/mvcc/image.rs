@@ -99,6 +99,9 @@ impl State {
         }
 
         self.put_grants(out);
+        if let Some(requested) = keyspace.requested {
+            put_integer(out, requested);
+        }
     }
 
     /// Returns the hash of all roles' v3 permissions, or `None` if there are none.
@@ -149,6 +152,12 @@ impl State {
                 ranges.insert(range(reader)?, permission(reader)?);
             }
             Arc::make_mut(&mut self.grants).0.insert(role, ranges);
+        }
+
+        if reader.left() > 0 {
+            let requested = integer(reader)?;
+            check((-1..keyspace.compacted).contains(&requested))?;
+            keyspace.requested = Some(requested);
         }
         Ok(())
     }

@@ -93,6 +93,9 @@ pub struct Keyspace {
     pub(super) revision: Revision,
     /// The lowest revision that clients may read. As in etcd, it is -1 before the first compaction.
     pub(super) compacted: Revision,
+    /// The revision of the last compaction that a client has requested, or -1, while an automatic
+    /// compaction is ahead of it. Always `None` below cluster version 9.
+    pub(super) requested: Option<Revision>,
     /// The revision up to which old key versions have been freed. Freeing runs in batches, so this
     /// can lag behind `compacted`. Running watches can still read the changes from this revision
     /// on.
@@ -118,6 +121,7 @@ impl Default for Keyspace {
         Self {
             revision: 1,
             compacted: -1,
+            requested: None,
             swept: 0,
             versions: Versions::default(),
             changes: OrdMap::new(),
@@ -390,11 +394,33 @@ impl Keyspace {
     }
 
     /// Makes the revisions before `revision` unreadable. [`Keyspace::sweep`] frees their memory.
+    ///
+    /// Succeeds also if only an automatic compaction has passed `revision`, because etcd would have
+    /// made none.
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
+        if revision <= self.requested.unwrap_or(self.compacted) {
+            return Err(Error::Compacted);
+        }
+        if revision < self.compacted {
+            self.requested = Some(revision);
+            return Ok(());
+        }
+
+        self.check_readable(revision)?;
+        self.compacted = revision;
+        self.requested = None;
+        Ok(())
+    }
+
+    /// Compacts like [`Keyspace::compact`], but lets clients still request the revisions that this
+    /// compaction passes.
+    pub(super) fn compact_automatically(&mut self, revision: Revision) -> Result<(), Error> {
         if revision <= self.compacted {
             return Err(Error::Compacted);
         }
+
         self.check_readable(revision)?;
+        self.requested.get_or_insert(self.compacted);
         self.compacted = revision;
         Ok(())
     }
@@ -484,6 +510,7 @@ impl Keyspace {
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.revision = revision;
         self.compacted = revision;
+        self.requested = None;
     }
 
     /// Returns the key versions that predate the retained history (`changes`). There is at most one

@@ -569,3 +569,26 @@ proptest! {
         let _ = inspector.feed(&image).and_then(|()| inspector.finish());
     }
 }
+
+#[test]
+fn an_automatic_compaction_is_told_apart_only_from_cluster_version_9_on() {
+    use oxetcd_base::cluster::ClusterVersion;
+
+    for (version, expected) in [
+        (ClusterVersion::V8, Err(Error::Compacted)),
+        (ClusterVersion::V9, Ok(())),
+    ] {
+        let mut run = Run::new();
+        run.store = Store::new(LIMITS);
+        run.store.upgrade(version);
+        for value in ["1", "2"] {
+            run.ok(Operation::Kv(put_op("a", value, 0)));
+        }
+
+        // The entries of a `Run` have no id, like the leader's own.
+        run.ok(Operation::Compact(3));
+        let requested = run.store.execute_v3(&Operation::Compact(2));
+        assert_eq!(requested.map(drop), expected);
+        assert_eq!(run.read(2), Err(Error::Compacted));
+    }
+}

@@ -37,7 +37,8 @@ impl ClusterVersion {
     /// The record of the cluster's secrets, by which a dropped secret stays dropped.
     pub const V8: Self = Self(8);
 
-    /// An apply of a single key, which the history then tracks, and the leader's time on an automatic undo.
+    /// An apply of a single key, which the history then tracks, the leader's time on an automatic undo, and a
+    /// client's compaction after an automatic one.
     pub const V9: Self = Self(9);
 
     /// The highest version that this program supports.

@@ -83,7 +83,9 @@ const CONNECTIONS: Outcome = NoEffect("Connections have limits and timeouts of t
 const ELECTIONS: Outcome =
     NoEffect("Elections always have a pre-vote, and begin after the timeout.");
 const HASHES: Outcome = NoEffect("Members always compare hashes of their stores.");
-const LEASES: Outcome = NoEffect("Renewals of leases are in the log.");
+const LEASES: Outcome = NoEffect(
+    "The first election or restart after a renewal gives a lease its whole TTL again, but later ones do not.",
+);
 const DIAGNOSTICS: Outcome = NoEffect("There are no profiles or traces, and always all metrics.");
 const WORKER: Outcome = NoEffect("A worker derives its timeouts from the election timeout.");
 const LOOPBACK_CLIENT: Outcome = NoEffect("The gateway does not connect to its own member.");

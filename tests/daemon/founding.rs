@@ -136,13 +136,7 @@ fn a_first_host_that_founded_while_all_were_down_yields_unless_it_has_keys() {
         if is_used {
             wait_for_log(&cluster, 0, "two clusters");
         } else {
-            let status = cluster.members[0].end(TIMEOUT);
-            assert!(
-                status.is_some_and(|status| exited_with(status, 1)),
-                "{}",
-                cluster.members[0].log()
-            );
-            cluster.members[0].start();
+            wait_for_log(&cluster, 0, "giving up this empty cluster");
         }
         cluster.wait_for(0, has_key);
     }
@@ -179,10 +173,7 @@ fn an_unused_founder_yields_to_a_member_that_fails_the_first_probe() {
         relay(listener, bound, Arc::default()).await;
     });
     cluster.members[1].start();
-    let status = cluster.members[0].end(TIMEOUT);
-    let log = cluster.members[0].log();
-    assert!(status.is_some_and(|status| exited_with(status, 1)), "{log}");
-    assert!(log.contains("stopping this empty cluster"), "{log}");
+    wait_for_log(&cluster, 0, "giving up this empty cluster");
 }
 
 #[test]

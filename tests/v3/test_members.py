@@ -336,11 +336,12 @@ def test_a_founder_serves_only_with_a_majority_and_yields_to_a_lower_one(program
         pause(host.process)
     for host in (middle, lowest):
         host.process.send_signal(signal.SIGCONT)
-    assert middle.process.wait(TIMEOUT) == 1
-    assert "the next start joins the other" in middle.read_log()
+    wait_for(middle.is_serving, "the higher founder joins the lower one without a restart")
+    assert "giving up this empty cluster" in middle.read_log()
+    assert "two clusters" not in lowest.read_log() + middle.read_log()
     highest.kill()
     highest.variables["INITIAL_CLUSTER"] = listed
-    hosts.start(middle, highest)
+    hosts.start(highest)
     lowest.gateway.put("/a", "1")
     assert middle.gateway.list("/") == highest.gateway.list("/") == {"/a": "1"}
 
@@ -440,3 +441,24 @@ def test_a_member_of_a_cluster_with_our_options_rejoins_with_those_of_etcd(progr
     hosts.start(second)
     assert "becomes a standby" in run_ours(programs, first, "member", "remove", second.name).stderr
     wait_for(lambda: second.read_log().count("serving clients") == 2, "it has joined again")
+
+
+def test_a_reinstalled_founder_joins_the_returning_members_without_a_restart(start_cluster):
+    cluster = start_cluster(election_ms=1000)
+    first, *others = cluster.members
+    first.gateway.put("/a", "1")
+    for member in cluster.members:
+        member.kill()
+
+    # Without a process of another member, the options name no peers.
+    shutil.rmtree(first.directory)
+    for member in others:
+        member.process = None
+    first.start()
+    wait_for(first.is_voter, "the reinstalled host founds a cluster")
+
+    for member in others:
+        member.start()
+    wait_for(lambda: "giving up this empty cluster" in first.read_log(), "it gives way")
+    wait_for(first.is_serving, "it serves again")
+    assert first.gateway.list("/") == {"/a": "1"}

@@ -83,6 +83,7 @@ impl Embedded {
             MemberEvent::Ready => Ok(()),
             MemberEvent::Removed => Err("the member was removed from its own cluster".into()),
             MemberEvent::Damaged(damage) => Err(Failure::Directory(damage)),
+            MemberEvent::Superseded(reason) => Err(Failure::Other(reason)),
         }
     }
 

@@ -74,7 +74,7 @@ pub(super) struct Member {
     damaged: JoinSet<String>,
     /// The task that checks whether peers have formed a separate cluster. It finishes only if this
     /// member must stop and join that other cluster.
-    superseded: JoinSet<Failure>,
+    superseded: JoinSet<String>,
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     pages: Arc<Pages>,
@@ -98,6 +98,8 @@ pub(super) enum MemberEvent {
     /// The member's store is damaged. The member can safely be replaced, because its peers have a
     /// quorum without it.
     Damaged(String),
+    /// The member's cluster is unused, and the host must join another one, for this reason.
+    Superseded(String),
 }
 
 impl Member {
@@ -268,7 +270,7 @@ impl Member {
         Endpoint::Member(Port::Peer(pages), self.pages.clone())
     }
 
-    /// Waits until the member becomes ready, is removed or is found damaged.
+    /// Waits until the member becomes ready, is removed, is found damaged or is superseded.
     ///
     /// # Errors
     ///
@@ -323,7 +325,7 @@ impl Member {
                     return Ok(MemberEvent::Ready);
                 }
                 Some(Ok(damage)) = self.damaged.join_next() => return Ok(MemberEvent::Damaged(damage)),
-                Some(Ok(failure)) = self.superseded.join_next() => return Err(failure),
+                Some(Ok(reason)) = self.superseded.join_next() => return Ok(MemberEvent::Superseded(reason)),
                 announced = announced => {
                     self.announcing = None;
                     announced.map_err(|refusal| refusal.to_string())?;

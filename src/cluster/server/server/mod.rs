@@ -4,6 +4,7 @@
 //! handlers change.
 //!
 //! - `member` and [`standby`] implement the two roles.
+//! - `rejoin` gives up an unused cluster for another one.
 //! - `ports` manages the listening sockets.
 //! - `port_setup` configures the ports.
 //! - `embedded` runs a member without ports.
@@ -27,6 +28,7 @@ mod port_setup;
 mod ports;
 mod program;
 mod proxy;
+mod rejoin;
 mod reporting;
 pub mod standby;
 mod tls;
@@ -82,6 +84,8 @@ pub struct Server {
     registering: Option<JoinHandle<()>>,
     /// This server's state in a migration from etcd, if it replaces an etcd member.
     takeover: Option<Takeover>,
+    /// Keeps the connections open that were accepted since an unused cluster was given up.
+    rejoining: Option<watch::Sender<bool>>,
     role: Role,
     condition: watch::Sender<Condition>,
 }
@@ -196,6 +200,7 @@ impl Server {
             tls,
             registering,
             takeover,
+            rejoining: None,
             role: Role::None,
             condition: watch::Sender::new(Condition::Starting),
         };
@@ -210,7 +215,9 @@ impl Server {
                 }
                 server.peer.show(member.peer_endpoint())?;
                 server.role = Role::Member(Box::new(member));
-                server.step().await?;
+                while server.is_starting() {
+                    server.step().await?;
+                }
                 if matches!(server.role, Role::Removed(_)) {
                     return Err(Failure::Directory(describe_removal(&server.config)));
                 }
@@ -312,6 +319,11 @@ impl Server {
         stopped
     }
 
+    fn is_starting(&self) -> bool {
+        matches!(self.role, Role::Member(_))
+            && matches!(*self.condition.borrow(), Condition::Starting)
+    }
+
     /// Waits for the next role change and carries it out. Not cancel safe: after cancellation the server can only be stopped.
     async fn step(&mut self) -> Result<(), Failure> {
         match &mut self.role {
@@ -319,6 +331,7 @@ impl Server {
                 MemberEvent::Ready => self.serve_clients(),
                 MemberEvent::Removed => self.leave(),
                 MemberEvent::Damaged(damage) => self.heal(&damage).await,
+                MemberEvent::Superseded(reason) => Box::pin(self.rejoin(&reason)).await,
             },
             Role::Standby(standby) => {
                 let prepared = standby.wait_for_seat().await?;
@@ -395,6 +408,7 @@ impl Server {
             let condition = Condition::Member(member.handle());
             self.condition.send_replace(condition);
         }
+        self.rejoining = None;
         info!("serving clients");
         Ok(())
     }
@@ -501,6 +515,7 @@ impl Server {
         monitoring::show(&mut self.monitoring, standby.monitoring_endpoint())?;
         self.condition
             .send_replace(Condition::Standby(standby.leader()));
+        self.rejoining = None;
         Ok(())
     }
 }

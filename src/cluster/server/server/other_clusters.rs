@@ -1,8 +1,8 @@
 //! Detects peers that belong to a different cluster, as can happen after a reinstall or restore,
 //! and logs a warning.
 //!
-//! If this member is alone and holds no client data yet, it may also stop, so that it can join the
-//! other cluster at its next start.
+//! If this member is alone and holds no client data yet, it may also give up its cluster, so
+//! that the host can join the other one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,6 +35,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum time to wait for a starting peer to report itself as a member.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The time in which one of two founders normally gives up its unused cluster.
+const YIELD_TIME: Duration = Duration::from_secs(5);
+
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
 
 /// A member's background checks for peers that belong to a different cluster.
@@ -50,7 +53,7 @@ pub(super) struct OtherClusters {
 
 impl OtherClusters {
     /// Spawns a task that checks whether peers belong to a different cluster. The task ends only if
-    /// this member must stop and join that cluster.
+    /// this host must join that cluster, and returns the reason.
     pub(super) fn start(
         config: &MemberConfig,
         access: &PeerAccess,
@@ -58,7 +61,7 @@ impl OtherClusters {
         known: &Arc<KnownMembers>,
         directory: &DataDir,
         member: &Member,
-    ) -> Result<JoinSet<Failure>, Failure> {
+    ) -> Result<JoinSet<String>, Failure> {
         let spec = member.clone().into();
         let checks = Self {
             config: config.clone(),
@@ -72,7 +75,7 @@ impl OtherClusters {
         Ok(JoinSet::from_iter([checks.run()]))
     }
 
-    async fn run(self) -> Failure {
+    async fn run(self) -> String {
         let dialling = async {
             let known = [self.config.peers.clone(), self.list_registered().await].concat();
             let addresses = self.spec.list_others([], &known);
@@ -81,26 +84,21 @@ impl OtherClusters {
         };
 
         tokio::select! {
-            failure = dialling => failure,
-            Some(failure) = self.watch_callers() => failure,
-            Some(failure) = self.watch_rivals() => failure,
+            reason = dialling => reason,
+            Some(reason) = self.watch_callers() => reason,
+            Some(reason) = self.watch_rivals() => reason,
         }
     }
 
     /// Detects that this member and a configured peer have each founded a cluster, although they
     /// should share one.
     ///
-    /// Returns a failure if this member must stop. It joins the peer's cluster at its next start.
-    async fn watch_rivals(&self) -> Option<Failure> {
+    /// Returns the reason if this host must join the peer's cluster.
+    async fn watch_rivals(&self) -> Option<String> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
-        // This cluster can be abandoned without loss only while it is unused and has one member.
-        let is_unused = || {
-            let store = &self.handle.applied().store;
-            store.is_forming() && store.members().count() == 1 && !store.is_used()
-        };
 
-        while self.founding == Some(Founding::Alone) && is_unused() {
+        while self.is_lone_founder() {
             sleep(RECHECK_INTERVAL).await;
             let states = join_all(others.iter().map(|address| probe(&self.local, address))).await;
             for (address, state) in others.iter().zip(&states) {
@@ -110,15 +108,21 @@ impl OtherClusters {
                 if let PeerState::Member(cluster) = state
                     && Some(*cluster) != self.local.cluster
                     && (has_lower_address() || has_more_members())
-                    && is_unused()
+                    && self.is_lone_founder()
                 {
-                    return Some(Failure::Other(format!(
-                        "{address} has founded the cluster too: stopping this empty one; the next start joins the other"
-                    )));
+                    return Some(format!("{address} has founded the cluster too"));
                 }
             }
         }
         None
+    }
+
+    /// Returns whether this member has founded a cluster that no other initial member has joined,
+    /// and that can therefore be abandoned without loss.
+    fn is_lone_founder(&self) -> bool {
+        let store = &self.handle.applied().store;
+        let is_unused = store.is_forming() && store.members().count() == 1 && !store.is_used();
+        self.founding == Some(Founding::Alone) && is_unused
     }
 
     /// After a restore or recovery, lists the other hosts that are registered for discovery. They
@@ -165,6 +169,12 @@ impl OtherClusters {
             && let Some(ours) = self.local.cluster
             && ours != theirs
         {
+            // Warn only of a lasting split, because an unused cluster is given up without an operator.
+            sleep(YIELD_TIME).await;
+            if probe(&self.local, address).await != PeerState::Member(theirs) {
+                return RECHECK_INTERVAL;
+            }
+
             warn!(
                 "two clusters: this member belongs to {ours}, but its peer {address} belongs to {theirs}; keep one, and \
                  run etcdctl recover --join on the hosts of the other"
@@ -176,9 +186,9 @@ impl OtherClusters {
     /// Watches for connections from another cluster that expects a member at this address. They
     /// arrive if a reinstalled member has founded a new cluster while all its peers were down.
     ///
-    /// Returns a failure if this member should stop and join the other cluster. Acts only while
+    /// Returns the reason if this host should join the other cluster. Acts only while
     /// this cluster has one member.
-    async fn watch_callers(&self) -> Option<Failure> {
+    async fn watch_callers(&self) -> Option<String> {
         let mut callers = self.access.port.foreign_members();
         loop {
             callers.changed().await.ok()?;
@@ -199,9 +209,14 @@ impl OtherClusters {
                     dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
                 && self.may_yield()
             {
-                return Some(Failure::Other(format!(
-                    "{caller} expects a member at this address: stopping this empty cluster; the next start joins the other"
-                )));
+                return Some(format!("{caller} expects a member at this address"));
+            }
+
+            // Leave a listed peer to `watch_rivals`, which needs no operator.
+            let mut listed = self.config.peers.iter();
+            if self.is_lone_founder() && listed.any(|peer| peer.is_same_endpoint(address)) {
+                sleep(RECHECK_INTERVAL).await;
+                continue;
             }
 
             warn!(

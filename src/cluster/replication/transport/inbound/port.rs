@@ -132,6 +132,16 @@ impl PeerPort {
         self.joining.notified().await;
     }
 
+    /// Tells later callers that this host is starting.
+    pub fn reset(&self) {
+        self.change(|dispatch| {
+            *dispatch = Dispatch {
+                role: Role::Starting,
+                joining: None,
+            };
+        });
+    }
+
     /// Redirects later callers to the leader.
     pub fn stand_by(&self, leader: watch::Receiver<Option<Member>>) {
         self.change(|dispatch| {

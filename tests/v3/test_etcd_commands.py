@@ -281,6 +281,22 @@ def test_writes(pair):
     pair.compare(["lease grant 900", f"lease timetolive {LEASE} --keys", f"lease keep-alive {LEASE} --once"], CHANGES)
     assert pair.succeed("compaction 3") == "compacted revision 3\n"
     assert pair.compare(["compact 3", "get c/a --rev 2", "watch c/a --rev 2"]) == [1, 1, 5]
+    for program in (pair.theirs, pair.ours):
+        error = pair.run(program, "watch c/a --rev 2").stderr
+        assert "Error: watch is canceled by the server" in error and "revision has been compacted" in error
+
+
+def test_a_terminal_gets_only_the_status_of_a_snapshot(pair, folder):
+    pair.succeed(f"snapshot save {folder}/saved")
+    command = ["script", "-qec", f"{pair.ours} snapshot status {folder}/saved -w json", "/dev/null"]
+    shown = subprocess.check_output(command, env=pair.environment(pair.ours, {}), stdin=subprocess.DEVNULL, timeout=TIMEOUT)
+    status = json.loads(shown)
+    assert (status["revision"], status["totalKey"]) == (3, 2)
+
+
+def test_ls_accepts_the_quorum_flag_of_etcdctl_2(pair):
+    pair.succeed("set /directory/key 1")
+    assert pair.succeed("ls --quorum /directory") == "/directory/key\n"
 
 
 def test_endpoints_that_are_down(pair):

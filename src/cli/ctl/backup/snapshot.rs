@@ -143,7 +143,7 @@ pub(crate) fn read(file: &Path, mut input: Box<dyn backup::Input>) -> Result<Bac
 }
 
 /// Checks a backup of oxetcd, without holding its keys in memory.
-pub(crate) fn inspect(file: &Path, input: impl backup::Input) -> Result<Description, Exit> {
+fn inspect(file: &Path, input: impl backup::Input) -> Result<Description, Exit> {
     check(|| Description::read_from(file, input)).map_err(Exit::from_local)
 }
 

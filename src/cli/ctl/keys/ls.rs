@@ -25,6 +25,10 @@ pub(crate) fn command() -> Command {
             args::rest(),
             args::switch("recursive", "Also list the content of all subdirectories."),
             args::switch("sort", "Sort by key."),
+            args::switch(
+                "quorum",
+                "Make the read linearizable on etcd 2; on oxetcd it always is.",
+            ),
             Arg::new("p")
                 .short('p')
                 .action(ArgAction::SetTrue)
@@ -53,6 +57,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             recursive: matches.get_flag("recursive"),
             sorted: matches.get_flag("sort"),
             hidden: matches.get_flag("hidden"),
+            quorum: matches.get_flag("quorum"),
             consistent: true,
             ..Get::default()
         };

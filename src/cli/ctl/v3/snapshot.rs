@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 
-use oxetcd_lifecycle::backup::{Backup, Input};
+use oxetcd_lifecycle::backup::{Backup, Description, Input};
 use oxetcd_lifecycle::upstream::etcd3;
 use oxetcd_system::host::stderr;
 
@@ -125,7 +125,8 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
         warn_unless_restorable(path, &mut input);
         totals
     } else {
-        let backup = snapshot::inspect(path, &mut input)?;
+        // Show no progress, because `docker exec -t` and `ssh -t` would mix it into the output.
+        let backup = Description::read_from(path, &mut input).map_err(Exit::from_local)?;
         let (summary, v3) = (backup.summary, backup.v3.unwrap_or_default());
         etcd3::Totals {
             hash: checksum(&mut input).map_err(invalid(path))?,

@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use clap::{ArgMatches, Command};
 
 use oxetcd_base::proto::{WatchCreateRequest, WatchResponse};
-use oxetcd_client::v3::{Watch, WatchEvent};
+use oxetcd_client::v3::{Error, Watch, WatchEvent};
 use oxetcd_system::host::program::explain_error;
 use oxetcd_system::host::stderr;
 
-use super::failure::Status;
+use super::failure::{Failure, Status};
 use super::print::event_type;
 use super::{Context, Outcome, number_arg, range_args, read_number, read_range};
 use crate::notation::quote;
@@ -63,11 +63,7 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         let mut watch = Watch::start(session.client.clone(), request);
         let mut is_lost = false;
         loop {
-            match watch
-                .next()
-                .await
-                .map_err(|error| Status::Interrupted.of(error))?
-            {
+            match watch.next().await.map_err(explain_end)? {
                 WatchEvent::Events(response) => {
                     context.printer.print(&response)?;
                     run_for_events(context, &command, &response).await?;
@@ -86,6 +82,16 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
             }
         }
     })
+}
+
+/// Returns the failure of a watch that has ended. If a member has ended it, etcd's form begins with etcd's words.
+fn explain_end(error: Error) -> Failure {
+    let is_cancelled = matches!(error, Error::Status { .. } | Error::Compacted(_));
+    let mut failure = Status::Interrupted.of(error);
+    if is_cancelled {
+        failure.reason = format!("watch is canceled by the server: {}", failure.reason);
+    }
+    failure
 }
 
 /// Runs the command, if there is one, for each event in turn.

@@ -200,12 +200,15 @@ define packages full 'root release' "$package_tools chromium libnss3-tools prome
   'the packages on booted hosts: all cases that have no step of their own'
 step_packages() {
   local cases
-  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|older_site|older_webapps|older_systemd')
+  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|older_site|older_webapps|older_systemd')
   SYSTEM_ALL=1 run_booted "$release" "${cases[@]}"
 }
 
 define stack full 'root release' "$package_tools" 'the example stack on five booted hosts with Debian 13'
 step_stack() { SYSTEM_TIMEOUT=1800 run_booted "$release" stack; }
+
+define patroni full 'root release' "$package_tools" 'the guide to Patroni on booted hosts with Debian 13, under steady writes'
+step_patroni() { run_booted "$release" patroni patroni_store; }
 
 define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package; needs the git history"
 step_upgrade() {

@@ -14,18 +14,22 @@ shop_make_host() {
   echo 'proxy_next_upstream off;' | command install -D -m 644 /dev/stdin "$disk/etc/nginx/conf.d/no-retries.conf"
 }
 
-# shop_make_laptop: give h6 the package, an editor that enters the members' addresses, and a sops that prints a plain file.
 shop_make_laptop() {
+  site_make_laptop h1 h2 h3 h4
+  shop_equip_laptop
+  shop_make_certificate
+}
+
+# shop_equip_laptop: give h6 the package, an editor that enters the members' addresses, and a sops that prints a plain file.
+shop_equip_laptop() {
   local disk
   disk=$(host_disk h6)
-  site_make_laptop h1 h2 h3 h4
   cp "$SYSTEM_DEB" "$disk/root/oxetcd_new.deb"
 
   printf '%s\n' '#!/bin/sh' "sed -i 's/10[.]0[.]0[.]/$HOSTS_NET.1/g' \"\$1\"" | command install /dev/stdin "$disk/usr/bin/editor"
   printf '%s\n' '#!/bin/sh' 'cat /root/secrets.yaml' | command install /dev/stdin "$disk/usr/bin/sops"
   printf '%s\n' silent show-error >"$disk/root/.curlrc"
   printf '%s\n' '[user]' 'name = Alice' 'email = alice@example.com' >"$disk/root/.gitconfig"
-  shop_make_certificate
 }
 
 # shop_make_certificate: put a new certificate for h4 into the laptop's secrets.

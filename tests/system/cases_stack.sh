@@ -3,32 +3,10 @@
 #
 # shellcheck shell=bash
 
-# stack_base: print the path of a minimal Debian 13 with git. Hosts have no route out, so apt finds the example's packages
-# in a folder of the image. As in a cloud image, apt has no package lists yet.
-stack_base() {
-  local packages
-  packages=$(sed -n 's/^packages: \[\(.*\)\]$/\1/p' cloud-config/notes-site/services/*/service.yaml | tr -d , | xargs)
-  HOSTS_SUITE=trixie hosts_derive "stack-1-$(cksum <<<"$packages" | cut -d ' ' -f 1)" "packages='$packages'; $(cat <<'END'
-    apt-get clean
-    apt-get install -y -q --download-only --no-install-recommends $packages
-    mkdir /srv/debian; cd /srv/debian
-    for download in /var/cache/apt/archives/*.deb; do
-      file=$(dpkg-deb -f "$download" Package).deb
-      mv "$download" "$file"
-      dpkg-deb -f "$file"
-      printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$file" "$(stat -c %s "$file")" "$(sha256sum "$file")"
-    done >Packages
-    echo 'deb [trusted=yes] file:/srv/debian ./' >/etc/apt/sources.list
-    rm -r /var/lib/apt/lists/*
-    printf '%s\n' force-unsafe-io 'path-exclude=/usr/share/doc/*' 'path-exclude=/usr/share/locale/*' >/etc/dpkg/dpkg.cfg.d/test
-END
-  )" git
-}
-
 # stack_make_host HOST: create a disk without the package and without the stack.
 stack_make_host() {
   local base disk
-  base=$(stack_base)
+  base=$(hosts_site_base cloud-config/notes-site git)
   HOSTS_BASE=$base host_make "$1"
   disk=$(host_disk "$1")
   rm -r "$disk/etc/credstore"

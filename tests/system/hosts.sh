@@ -96,6 +96,29 @@ hosts_shop_base() {
     python3 git sudo
 }
 
+# hosts_site_base SITE PACKAGE...: Debian 13 with these packages. Hosts have no route out, so apt finds the packages of that
+# example site in a folder of the image. As in a cloud image, apt has no package lists yet.
+hosts_site_base() {
+  local packages name
+  packages=$(sed -n 's/^packages: \[\(.*\)\]$/\1/p' "$1"/services/*/service.yaml | tr -d , | xargs)
+  name=${1##*/}-1-$(cksum <<<"$packages ${*:2}" | cut -d ' ' -f 1)
+  HOSTS_SUITE=trixie hosts_derive "$name" "packages='$packages'; $(cat <<'END'
+    apt-get clean
+    apt-get install -y -q --download-only --no-install-recommends $packages
+    mkdir /srv/debian; cd /srv/debian
+    for download in /var/cache/apt/archives/*.deb; do
+      file=$(dpkg-deb -f "$download" Package).deb
+      mv "$download" "$file"
+      dpkg-deb -f "$file"
+      printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$file" "$(stat -c %s "$file")" "$(sha256sum "$file")"
+    done >Packages
+    echo 'deb [trusted=yes] file:/srv/debian ./' >/etc/apt/sources.list
+    rm -r /var/lib/apt/lists/*
+    printf '%s\n' force-unsafe-io 'path-exclude=/usr/share/doc/*' 'path-exclude=/usr/share/locale/*' >/etc/dpkg/dpkg.cfg.d/test
+END
+  )" "${@:2}"
+}
+
 # hosts_older_systemd_base: Debian 12 with systemd 247 of Debian 11, whose own glibc is too old for the programs.
 hosts_older_systemd_base() {
   HOSTS_SUITE=bookworm hosts_derive systemd247-1 'sed -i "p; s/ bookworm / bullseye /" /etc/apt/sources.list; apt-get update -q

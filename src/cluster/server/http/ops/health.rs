@@ -85,8 +85,8 @@ impl EtcdCheck {
                 if let Some(reason) = explain_no_leader(api) {
                     return Check::new(self.name(), Some(reason));
                 }
-                let confirmed = api.service.barrier().await;
-                confirmed.is_err().then_some(UNCONFIRMED)
+                let confirmed = timeout(QUORUM_TIMEOUT, api.service.barrier()).await;
+                (!matches!(confirmed, Ok(Ok(_)))).then_some(UNCONFIRMED)
             }
         };
         Check::new(self.name(), failure)

@@ -17,7 +17,7 @@ use crate::wal::log::entry::SnapshotMeta;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidSnapshot {
     /// They do not begin like one.
-    #[error("not a snapshot file of oxetcd")]
+    #[error("not a snapshot file of oxetcd, or its beginning is damaged")]
     NotASnapshot,
     /// An intact file with a later version of this format.
     #[error(

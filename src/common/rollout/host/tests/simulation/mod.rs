@@ -67,6 +67,10 @@ enum Event {
 }
 
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "each host has at most one pending result"
+)]
 enum Finished {
     Sleep,
     Save(Progress),

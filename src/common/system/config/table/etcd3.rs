@@ -79,7 +79,9 @@ const fn switch(name: &'static str, outcome: Outcome) -> Etcd3Option {
 
 const STORAGE: Outcome = NoEffect("The storage is not etcd's.");
 const LOGGER: Outcome = NoEffect("The log goes to the journal, or to stderr.");
-const CONNECTIONS: Outcome = NoEffect("Connections have limits and timeouts of their own.");
+const CONNECTIONS: Outcome = NoEffect(
+    "Connections have fixed limits and timeouts, such as 4,096 open calls, so that they need no tuning.",
+);
 const ELECTIONS: Outcome =
     NoEffect("Elections always have a pre-vote, and begin after the timeout.");
 const HASHES: Outcome = NoEffect("Members always compare hashes of their stores.");
@@ -177,7 +179,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("discovery-fallback", NoEffect("A host beyond the size of the cluster becomes a standby.")),
     switch("strict-reconfig-check", NoEffect("No change of members may cost the quorum.")),
     value("feature-gates", NoEffect("Hashes are always compared, and leases logged. `SetMemberLocalAddr` and unknown gates get a warning.")),
-    value("v2-deprecation", NoEffect("v2 keys are always kept.")),
+    value("v2-deprecation", NoEffect("v2 keys are always kept, because hooks and sites use them.")),
     value("bcrypt-cost", NoEffect("New passwords are hashed with Argon2.")),
     value("self-signed-cert-validity", NoEffect("Generated certificates do not expire.")),
     switch("experimental-peer-skip-client-san-verification", PEER_ADDRESSES),

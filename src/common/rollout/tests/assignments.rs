@@ -4,11 +4,12 @@ use oxetcd_fleet::hook_source::HookSource;
 use oxetcd_fleet::rollout::history::{KeyChange, ValueChange};
 use oxetcd_fleet::rollout::order::{OrderQuery, OrderWait};
 use oxetcd_fleet::rollout::placement::Placement;
+use oxetcd_fleet::rollout::presence::AnnouncerState;
 
 use super::site::*;
 use crate::coordinator::{
-    Coordinator, Departure, FleetHooks, OrderRequest, Queue, ReportedHook, ReportedHooks,
-    ReportedSite,
+    Coordinator, Departure, FleetHooks, ObservedHost, ObservedService, OrderRequest, Queue,
+    ReportedHook, ReportedHooks, ReportedSite,
 };
 
 impl Site {
@@ -80,6 +81,24 @@ impl Site {
         hook.is_trusted = true;
         hook.progress.has_rollout = true;
         &mut hook.progress
+    }
+
+    /// Sets the state that the announcer of the service reports on `host`, and writes or removes its key.
+    fn report_shop(&mut self, host: &'static str, state: AnnouncerState) {
+        self.announced.remove(host);
+        if state.claims_key() {
+            self.announce(host, "live.shop");
+        }
+
+        let service = ObservedService {
+            key: format!("services/live.shop/{host}"),
+            state,
+            declared_redundant: Some(true),
+            ..ObservedService::default()
+        };
+        let report = self.reports.entry(host.to_owned()).or_default();
+        report.services = vec![service];
+        self.wait(1);
     }
 
     fn send_for_shop(&mut self, host: &str, step: RolloutStep) -> String {
@@ -236,6 +255,41 @@ fn the_last_healthy_instance_is_not_retired() {
     site.announce("b", "live.shop");
     site.wait(1);
     assert_eq!(site.ask_to_retire_shop("a"), None);
+}
+
+#[test]
+fn a_lost_instance_retires_first_if_its_new_host_waits_for_it() {
+    for (state, is_lost) in [
+        (AnnouncerState::Down, true),
+        (AnnouncerState::Stopped, true),
+        (AnnouncerState::Withdrawn, true),
+        (AnnouncerState::Suspect, false),
+        (AnnouncerState::Disconnected, false),
+    ] {
+        // `c` gets the service back before it has retired its instance.
+        let mut site = Site::with_shop();
+        site.pass_shop("c", 1, 1);
+        site.report_shop("a", AnnouncerState::Announced);
+        site.report_shop("c", AnnouncerState::Announced);
+        site.move_shop("c", None);
+        site.send_for_shop("a", RolloutStep::Leave);
+        site.report_shop("a", state);
+
+        let request = ask(2.to_view(), Condition::Working);
+        assert_ne!(site.send_for_shop("c", request.clone()), "ok", "{state:?}");
+        let wait = site.ask_to_retire_shop("a");
+        assert_eq!(wait.is_none(), is_lost, "{state:?}: {wait:?}");
+        assert!(site.ask_to_retire_shop("b").is_some(), "{state:?}");
+
+        if is_lost {
+            site.load_site("a", 2);
+            site.reports.insert("a".to_owned(), ObservedHost::default());
+            site.wait(1);
+        } else {
+            site.report_shop("a", AnnouncerState::Announced);
+        }
+        assert_eq!(site.send_for_shop("c", request), "ok", "{state:?}");
+    }
 }
 
 #[test]

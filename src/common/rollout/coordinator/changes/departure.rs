@@ -47,7 +47,7 @@ impl<'a> Departure<'a> {
 
         match placement.services.get(self.service) {
             Some(keepers) => self
-                .check_new_hosts(keepers)
+                .check_new_hosts(turns, keepers)
                 .or_else(|| self.check_instances(turns, keepers)),
             None => self.check_balancers(placement),
         }
@@ -99,7 +99,7 @@ impl<'a> Departure<'a> {
         Some(self.history.find_change(undo.undoes?)?.since + 1)
     }
 
-    fn check_new_hosts(&self, keepers: &BTreeSet<String>) -> Option<OrderWait> {
+    fn check_new_hosts(&self, turns: &Queue<'a>, keepers: &BTreeSet<String>) -> Option<OrderWait> {
         let Self { site, service, .. } = *self;
         let (KeyChange { since, .. }, new_hosts) = self.find_move()?;
         let group = Group::of_service(site, service);
@@ -116,6 +116,12 @@ impl<'a> Departure<'a> {
             let has_passed = hook.applied_index() > since
                 && !matches!(stage, HookStage::Observing | HookStage::Failed);
             if has_passed || stage == HookStage::Drained || !self.fleet.reports.may_be_in_site(host, site) {
+                return None;
+            }
+
+            // A host that gets the service back may still have its last healthy instance. Its turn
+            // then waits for the instance here, which gets no repair, and so must go first.
+            if turns.is_blocked_by_leaver(host, &group, self.host) {
                 return None;
             }
 

@@ -7,9 +7,9 @@ use oxetcd_fleet::rollout::advice::format_host_command;
 use oxetcd_fleet::rollout::state::{
     FleetState, FollowerPresence, Health, Participant, Priority, Ticket,
 };
-use oxetcd_fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
+use oxetcd_fleet::rollout::{Group, ListedBlocker, Obstacle, Verdict};
 
-use super::blocker::Blocker;
+use super::blocker::{Blocker, is_temporary};
 use super::disruption::{Disruption, DisruptionKind, WaiterId};
 use super::{OVERTAKEN_MAX, Queue, is_stalled};
 use crate::coordinator::observations::Evidence;
@@ -251,10 +251,7 @@ impl<'a> Queue<'a> {
 
         // Delay the drain only if another instance of the service will soon be back. Otherwise let
         // the drain proceed, because waiting would not help and scripts rely on drains succeeding.
-        let is_on_its_way = matches!(
-            cause,
-            Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
-        ) || *health == Health::Settling;
+        let is_on_its_way = is_temporary(cause.as_ref()) || *health == Health::Settling;
         is_on_its_way && !self.explain_blocker((host, None), blocker).is_stuck
     }
 

@@ -310,6 +310,14 @@ impl fmt::Display for Blocker {
     }
 }
 
+/// Returns whether an instance that is unavailable for `cause` is expected back without an operator.
+pub(super) fn is_temporary(cause: Option<&OutCause>) -> bool {
+    matches!(
+        cause,
+        Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
+    )
+}
+
 /// Describes the state of an unhealthy service instance, for use in messages.
 pub(crate) fn describe_health(host: &str, instance: &str, health: Health) -> String {
     let state = match health {

@@ -9,9 +9,11 @@ use oxetcd_base::api::Api;
 use oxetcd_fleet::hook_source::to_hook_name;
 use oxetcd_fleet::rollout::instances::ServicePattern;
 use oxetcd_fleet::rollout::order::{OrderWait, RetirementQuery};
+use oxetcd_fleet::rollout::state::Health;
 use oxetcd_fleet::rollout::{Group, KeyScope, matches_service_name};
 
 use super::Queue;
+use super::blocker::{Blocker, is_temporary};
 use super::disruption::{Disruption, DisruptionKind};
 use crate::coordinator::HookReports;
 
@@ -90,6 +92,24 @@ impl<'a> Queue<'a> {
             self.safety
                 .list_substitutes(&planned, service, &self.disruptions, stays, required);
         (healthy.len() < required).then_some(required)
+    }
+
+    /// Returns whether the turn of `keeper` in `group` waits for an instance on `leaver` that is out
+    /// of service, and is not on its way back.
+    pub(crate) fn is_blocked_by_leaver(&self, keeper: &str, group: &Group, leaver: &str) -> bool {
+        let Some(Some(Blocker::LastInstance {
+            host,
+            health,
+            cause,
+            ..
+        })) = self.verdicts.get(&(keeper, Some(group)))
+        else {
+            return false;
+        };
+
+        let is_out = matches!(health, Health::Failed | Health::Stopped | Health::Withdrawn);
+        let is_returning = is_temporary(cause.as_ref());
+        host == leaver && is_out && !is_returning
     }
 
     /// Lists the hosts that keep a hook called `name`, each with that hook's identity.

@@ -293,6 +293,57 @@ fn a_lost_instance_retires_first_if_its_new_host_waits_for_it() {
 }
 
 #[test]
+fn a_successor_waits_for_a_predecessor_that_a_retiring_host_gets_back() {
+    let mut site = Site::with_shop();
+    site.send_for_shop("a", RolloutStep::Leave);
+    let retiring = site.report_service("a", "shop", 1);
+    retiring.scope.keys = vec!["/sites/live/services/shop".to_owned()];
+    retiring.order.is_retiring = true;
+    retiring.applied = 1;
+
+    let change = KeyChange {
+        since: 1,
+        keys: [(
+            "/sites/live/services/edge/vars/port".to_owned(),
+            ValueChange::default(),
+        )]
+        .into(),
+        ..KeyChange::default()
+    };
+    site.history
+        .append(change, "/sites/live/services/shop/vars/port", 2);
+    site.wait(1);
+    site.pass_shop("b", 2, 2);
+
+    let mut query = OrderQuery {
+        hook: "edge".to_owned(),
+        applied: 1,
+        index: 2,
+        ..OrderQuery::default()
+    };
+    query.scope = KeyScope::below(query.scope.api, ["/sites/live/services/edge"]);
+    query.order.after = vec!["shop".to_owned()];
+    let find_wait = |site: &Site| {
+        let state = site.table.state();
+        let request = OrderRequest {
+            fleet: FleetHooks::new(state, &site.hook_reports),
+            history: &site.history,
+            host: "c",
+            query: &query,
+            is_awaited_follower: false,
+        };
+        request.decide(&Queue::new(state, &|_| Vec::new()), 1).wait
+    };
+
+    assert_eq!(
+        find_wait(&site).expect("a wait").reason,
+        "it comes after the service shop, which has not yet passed on a"
+    );
+    site.pass_shop("a", 2, 2);
+    assert_eq!(find_wait(&site), None);
+}
+
+#[test]
 fn a_leaving_host_keeps_min_healthy() {
     let mut site = Site::with_shop();
     site.facts.min_healthy = Some(MinHealthy::Count(2));

@@ -100,7 +100,10 @@ impl<'a> Sequence<'a> {
     fn rate_predecessor(&self, hook: &KnownHook<'a>, has_passed: bool) -> Option<Peer<'a>> {
         let OrderRequest { host, query, .. } = self.request;
         let is_local = hook.host == host;
-        let scope = hook.scope();
+
+        // A retiring service watches none of its keys, but will do so again if its host has got it back.
+        let mut scope = hook.scope();
+        scope.recursive |= hook.is_arriving();
 
         let mut since = self.find_shared_change(hook.host, |change| change.is_watched_by(&scope));
 

@@ -28,11 +28,18 @@ const SITUATIONS: &[&str] = &[
     "wait: primary goes last",
 ];
 
-const PINNED: &[PinnedSeed] = &[PinnedSeed {
-    seed: 529,
-    case: "the only waiting host becomes the primary during a superseded turn",
-    situations: &["switchover during a turn", "wait: primary goes last"],
-}];
+const PINNED: &[PinnedSeed] = &[
+    PinnedSeed {
+        seed: 529,
+        case: "the only waiting host becomes the primary during a superseded turn",
+        situations: &["switchover during a turn", "wait: primary goes last"],
+    },
+    PinnedSeed {
+        seed: 7_488,
+        case: "an edit ends the retry of a rollback after a cancelled change",
+        situations: &["cancelled change after a failed rollback"],
+    },
+];
 
 pub(super) struct WebPrimary {
     random: Random,

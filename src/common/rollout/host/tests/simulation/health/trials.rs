@@ -143,9 +143,16 @@ impl World {
             self.note_passed_command(id);
         }
 
+        let is_cancelled = matches!(&result, Err(fault) if fault.kind == FaultKind::Cancelled);
+        if is_cancelled && self.hooks[id].has_failed_rollback {
+            self.count("cancelled change after a failed rollback");
+        }
+
         let hook = &mut self.hooks[id];
         if let Some(outcome) = hook.deployer().finish(trial, result, &facts, now) {
-            hook.has_failed_rollback &= matches!(outcome, TrialOutcome::Postponed(_));
+            // A change that has not begun leaves the earlier one, whose next rollback is still a retry.
+            hook.has_failed_rollback &=
+                is_cancelled || matches!(outcome, TrialOutcome::Postponed(_));
             end_attempt(&mut hook.reported, hook.index, &outcome);
             self.check_outcome(id, &outcome);
         }

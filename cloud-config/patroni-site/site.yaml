@@ -7,7 +7,7 @@ groups:
   db:
     hosts: [h1, h2, h3]
     services: [pg-common, patroni, haproxy]
-    # The network has these hosts and the database's clients.
+    # The network has these hosts. PostgreSQL sees each client of HAProxy as one of them.
     vars: {network: 10.0.0.0/24, shared_buffers: 128MB}
 
 clients:

@@ -102,7 +102,8 @@ patroni_check_writes() {
   stored=$(patroni_sql "$(patroni_list_primaries)" 'SELECT id FROM writes ORDER BY id')
   lost=$(comm -23 <(sort "$(patroni_acknowledged)") - <<<"$stored" | wc -l)
   awk -v lost="$lost" 'NR > 1 && $1 - last > pause { pause = $1 - last } { last = $1 }
-    END { printf "  %d of %d acknowledged writes were lost; the longest pause was %.1f s\n", lost, NR, pause / 1000 }' "$(patroni_acknowledged)"
+    END { printf "  %d of %d acknowledged writes were lost; the longest pause was %.1f s\n", lost, NR, pause / 1000; exit pause > 60000 }' \
+    "$(patroni_acknowledged)" || fail "the client could not write for a minute"
   [ "$lost" = 0 ] || fail "the database has lost writes"
 }
 
@@ -174,6 +175,7 @@ patroni_write_secrets() {
   {
     echo "superuser_password: '$PATRONI_PASSWORD'"
     echo "replication_password: '$1'"
+    echo "api_password: 'api $PATRONI_PASSWORD'"
     echo 'etcd_key: |'
     sed 's/^/  /' "$(host_disk h6)/root/patroni/etcd.key"
   } >"$(host_disk h6)/root/secrets.yaml"
@@ -250,6 +252,7 @@ case_patroni() { # optional
   patroni_switch_over h1
   patroni_check_running
   within 30 patroni_guide patroni/status
+  is 401 host_run h1 "curl -s -o /dev/null -w '%{http_code}' -X POST http://$(host_address h1):8008/reload"
   touch "$HOSTS_STATE/h1/ready-patroni"
 }
 

@@ -11,10 +11,11 @@ import time
 import psycopg2
 
 
-def write_until_failure(conninfo):
+def write_for_a_second(conninfo):
+    """Use a new connection, because an old one survives a reload that leaves HAProxy without a server."""
     with contextlib.closing(psycopg2.connect(conninfo)) as connection, connection.cursor() as cursor:
         connection.autocommit = True
-        while True:
+        for _ in range(20):
             row = time.time_ns() // 1_000_000
             cursor.execute("INSERT INTO writes VALUES (%s)", [row])
             # Use one write, so that neither a reader nor SIGTERM finds a partial line.
@@ -25,7 +26,7 @@ def write_until_failure(conninfo):
 def main(conninfo):
     while True:
         try:
-            write_until_failure(conninfo)
+            write_for_a_second(conninfo)
         except psycopg2.Error as error:
             print(error, file=sys.stderr)
             time.sleep(0.2)

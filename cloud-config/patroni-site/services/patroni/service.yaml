@@ -1,6 +1,6 @@
 packages: [postgresql-17, patroni, python3-etcd, curl]
 after: [pg-common]
-secrets: [etcd_key, superuser_password, replication_password]
+secrets: [etcd_key, superuser_password, replication_password, api_password]
 restart: patroni
 port: 8008
 health:

@@ -59,7 +59,6 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             hidden: matches.get_flag("hidden"),
             quorum: matches.get_flag("quorum"),
             consistent: true,
-            ..Get::default()
         };
         let (answer, event) = hints::read_tree(session, key, &get).await?;
         let style = Style {

@@ -107,12 +107,14 @@ pub(super) fn forget(state: &mut FleetState, evidence: &Evidence<'_>, host: &str
     // record until they expire. A key without its name, such as a primary's, may pass to another host.
     for (key, mut instance) in record.instances.clone() {
         let is_own_key = key.split('/').any(|segment| names_host(segment, host));
-        if record.is_silent && is_own_key && evidence.is_announced(&key) {
+        // A host may have died too recently to be silent. If it is alive, its next report restores the instance.
+        let may_be_dead = record.is_silent || instance.is_reported;
+        if may_be_dead && is_own_key && evidence.is_announced(&key) {
             instance.health = Health::Released;
             // Without this flag, the key alone would pass for a sign of health.
             instance.is_reported = true;
             state.update_host(host, |remains| {
-                remains.is_silent = true;
+                remains.is_silent = record.is_silent;
                 remains.instances.insert(key, instance);
             });
         }

@@ -83,6 +83,18 @@ fn the_unexpired_key_of_a_forgotten_host_is_no_healthy_instance() {
 }
 
 #[test]
+fn a_host_that_is_forgotten_before_its_silence_counts_only_if_it_reports_again() {
+    let mut site = backends("a b c");
+    site.switch_off("b");
+    site.reports.remove("c");
+    site.apply(&Change::Forget("c".to_owned()));
+    assert_eq!(site.ask("a", 2), B_IS_SILENT);
+
+    site.report("c", Announced);
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
 fn a_new_leader_waits_for_reports_and_remembers_the_host_that_sends_none() {
     let mut site = backends("a b");
     site.reports.remove("b");

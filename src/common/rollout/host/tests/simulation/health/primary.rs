@@ -39,6 +39,14 @@ const PINNED: &[PinnedSeed] = &[
         case: "an edit ends the retry of a rollback after a cancelled change",
         situations: &["cancelled change after a failed rollback"],
     },
+    PinnedSeed {
+        seed: 8_646,
+        case: "a host becomes the primary in its turn, whose confirmation is late",
+        situations: &[
+            "late confirmation of a passed turn",
+            "switchover during a turn",
+        ],
+    },
 ];
 
 pub(super) struct WebPrimary {

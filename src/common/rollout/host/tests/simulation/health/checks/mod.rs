@@ -15,7 +15,9 @@ mod waits;
 
 use std::collections::BTreeSet;
 
-use oxetcd_fleet::rollout::{Cause, Change, FleetRequest, Response, RolloutStep, Verdict};
+use oxetcd_fleet::rollout::{
+    Cause, Change, Condition, FleetRequest, Response, RolloutStep, Verdict,
+};
 
 pub(super) use self::allowances::{FINISH_LIMIT, REPORT_LAG};
 use self::attempts::Attempts;
@@ -181,6 +183,15 @@ impl World {
                 match &request.step {
                     // A running turn only confirms its grant.
                     RolloutStep::Ask { .. } if self.hooks[hook].turn.is_some() => {}
+                    // Such a confirmation may arrive after the turn has passed, and then begins nothing.
+                    RolloutStep::Ask {
+                        condition: Condition::Unfinished,
+                        ..
+                    } if self.hooks[hook].good == Some(wanted)
+                        && !self.hooks[hook].is_command_pending =>
+                    {
+                        self.count("late confirmation of a passed turn");
+                    }
                     RolloutStep::Ask { .. } => {
                         self.note_turn_grant(hook, wanted);
                         self.check_grant(hook);

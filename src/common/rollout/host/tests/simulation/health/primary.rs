@@ -47,6 +47,11 @@ const PINNED: &[PinnedSeed] = &[
             "switchover during a turn",
         ],
     },
+    PinnedSeed {
+        seed: 10_848,
+        case: "an undo reaches only the primary during a pause",
+        situations: &["judged: turn during a pause", "judged: turn of the primary"],
+    },
 ];
 
 pub(super) struct WebPrimary {

@@ -77,8 +77,13 @@ impl World {
         let is_released = self.judge.hosts[hook.host].dismissed_at > self.judge.grants[id].time;
         let halt = self.cluster.replica.find_halt(&self.deployments[0].group);
 
+        // A pause lets an undo pass only on the hosts that have the undone values.
+        let to_value = |hook: usize| self.hooks[hook].good.map(|good| good.value);
+        let is_paused = self.judge.deployments[0].is_paused && to_value(id) != to_value(primary);
+
         lacks_values
             && !is_released
+            && !is_paused
             && halt.is_none()
             && config == self.deployments[0].config
             && self.judge.grants[id].config.value != config.value

@@ -396,7 +396,8 @@ impl World {
     }
 
     /// Returns whether a bad value's failure on a healthy host need not halt it: the value has passed somewhere, or other
-    /// hosts have failed too, or an operator has taken the host out.
+    /// hosts have failed too, or the service has failed `verify` before its files were replaced, or an operator has taken
+    /// the host out.
     pub(super) fn may_excuse_failure(&self, hook: usize) -> bool {
         let grant = &self.judge.grants[hook];
         let has_passed = self.judge.deployments[self.hooks[hook].deployment]
@@ -408,7 +409,8 @@ impl World {
             .into_iter()
             .flat_map(|id| self.peers(id))
             .any(|peer| self.may_look_failed(peer));
-        has_passed || has_failing_peer || self.is_void(self.hooks[hook].host, grant)
+        let was_failing = self.hooks[hook].was_failing == Some(true);
+        has_passed || has_failing_peer || was_failing || self.is_void(self.hooks[hook].host, grant)
     }
 
     fn may_look_failed(&self, id: usize) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -198,7 +198,7 @@ impl Host {
                     found.insert(format!("d {mode:04o} {owner} {path}"));
                     folders.push(entry);
                 } else {
-                    let content = fs::read(&entry).expect("a file");
+                    let content = read_despite_mode(&entry).expect("a file");
                     found.insert(format!("f {mode:04o} {owner} {path} {content:?}"));
                 }
             }
@@ -226,6 +226,19 @@ impl Host {
     pub fn runs_as_root(&self) -> bool {
         fs::metadata(self.folder.path()).expect("the root").uid() == 0
     }
+}
+
+/// Reads a file even if its mode forbids that to its owner, which only root could ignore.
+pub fn read_despite_mode(path: &Path) -> std::io::Result<Vec<u8>> {
+    let permissions = fs::metadata(path)?.permissions();
+    if permissions.mode() & 0o400 != 0 {
+        return fs::read(path);
+    }
+
+    fs::set_permissions(path, fs::Permissions::from_mode(0o400))?;
+    let content = fs::read(path);
+    fs::set_permissions(path, permissions)?;
+    content
 }
 
 /// The changes, as the recorded manifests list them; contents are compared separately.

@@ -120,6 +120,7 @@ fn check_case(case: &Case) -> Result<(), String> {
         changes_expected = changes_expected
             .iter()
             .map(|line| line.replace("core:docker", "root:root"))
+            .map(|line| line.replace("core:core", "root:root"))
             .collect();
     }
     expect_same("changes", changed, changes_expected)?;
@@ -186,7 +187,7 @@ fn check_contents(case: &Case, host: &Host, after: &case::Manifest) -> Result<()
         let drives = case.name == "configdrive" && path == "/etc/environment";
         let ours = !path.contains("20-cloudinit.conf") && !drives && !path.contains("/etc/coreos");
         if there(path) && ours && case.newer().exit == 0 {
-            let content = fs::read(host.path(path)).expect("a file");
+            let content = case::read_despite_mode(&host.path(path)).expect("a file");
             let shown = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             expect_same(path, shown(&content), shown(&blob.bytes()))?;
         }

@@ -85,8 +85,7 @@ impl EtcdCheck {
                 if let Some(reason) = explain_no_leader(api) {
                     return Check::new(self.name(), Some(reason));
                 }
-                let confirmed = timeout(QUORUM_TIMEOUT, api.service.barrier()).await;
-                (!matches!(confirmed, Ok(Ok(_)))).then_some(UNCONFIRMED)
+                (!has_quorum(api).await).then_some(UNCONFIRMED)
             }
         };
         Check::new(self.name(), failure)
@@ -188,10 +187,15 @@ fn check_leader(api: &ApiState) -> Check {
     Check::new("leader", explain_no_leader(api)).with_etcd_reason(NO_LEADER)
 }
 
+/// Returns whether a quorum confirms a read in time.
+async fn has_quorum(api: &ApiState) -> bool {
+    let confirmed = timeout(QUORUM_TIMEOUT, api.service.barrier()).await;
+    matches!(confirmed, Ok(Ok(())))
+}
+
 /// Checks that the leader has a quorum now. A member still knows a leader for a while after the quorum is lost.
 async fn check_quorum(api: &ApiState) -> Check {
-    let confirmed = timeout(QUORUM_TIMEOUT, api.service.barrier()).await;
-    if matches!(confirmed, Ok(Ok(()))) {
+    if has_quorum(api).await {
         return Check::new("leader", None::<String>);
     }
 

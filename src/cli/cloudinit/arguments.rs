@@ -36,6 +36,19 @@ Exit status:
 /// Builds the argument parser of `etcd-cloudinit`, from which its man page is also generated.
 pub fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
+    let source = ArgGroup::new("source")
+        .args([
+            "join",
+            "from-file",
+            "from-url",
+            "from-cloud-init",
+            "from-systemd-credentials",
+            "from-configdrive",
+            "from-proc-cmdline",
+            "schema",
+        ])
+        .required(true);
+
     Command::new("etcd-cloudinit")
         .about("Apply a cloud-config to this host. It configures etcd, the replicated key-value store that is part of the OS, \
              and its hooks, and sets up units, files and users.")
@@ -43,20 +56,7 @@ pub fn command() -> Command {
         .before_help(help::heading("etcd-cloudinit"))
         .after_help(EXAMPLES)
         .args(source_arguments())
-        .group(
-            ArgGroup::new("source")
-                .args([
-                    "join",
-                    "from-file",
-                    "from-url",
-                    "from-cloud-init",
-                    "from-systemd-credentials",
-                    "from-configdrive",
-                    "from-proc-cmdline",
-                    "schema",
-                ])
-                .required(true),
-        )
+        .group(source)
         .args([
             flag("validate").help("Check the document and change nothing"),
             flag("dry-run")

@@ -18,7 +18,7 @@ use crate::rollout::progress::HookProgress;
 /// be incomplete. Statuses from `etcd-report.timer` can take 35 s to arrive.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
-/// How long a report lists a refused client. Unlike a worker, a client may retry only rarely.
+/// The retention of a refused client in reports. Unlike a worker, a client may retry only rarely.
 const CLIENT_REFUSAL_SHOWN_FOR: Duration = Duration::from_secs(60);
 
 /// The version of the on-disk format of [`Summary`].

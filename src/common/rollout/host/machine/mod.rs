@@ -114,7 +114,7 @@ pub(crate) enum Action {
     Wait(Option<Instant>),
 }
 
-/// What a host does instead of beginning a change that must wait for another hook.
+/// The action that a host takes while its change must wait for another hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deferral {
     /// Restore the files from before the superseded change, which does not count as failed.

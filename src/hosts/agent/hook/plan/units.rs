@@ -1,4 +1,4 @@
-//! What a plan holds about its systemd units. `install::units` fills it in, and acts on it.
+//! The systemd units of a plan. `install::units` determines them, and acts on them.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
 """What is measured besides the loads. Each case gets a new cluster, and yields works with their measurements."""
 import contextlib
+import signal
 import socket
 import statistics
 import time
@@ -20,6 +21,10 @@ KILLS, TURNS, WRITES = {"oxetcd": 17, "etcd": 5}, {"oxetcd": 5, "etcd": 2}, 4_00
 # oxetcd returns memory that it no longer needs every 10 s.
 RELEASE_SECONDS, IDLE_SECONDS = 11, 10
 SNAPSHOT_SECONDS_MAX = 120
+# A stopped process keeps its connections open and is silent, like a host that has lost its power or its network.
+FAILOVERS = {signal.SIGKILL: "failover", signal.SIGSTOP: "failover of a silent leader"}
+# Members back off from a peer whose last connection was shorter than a second.
+REJOIN_SECONDS = 1
 
 
 @contextlib.contextmanager
@@ -208,20 +213,21 @@ def idle(_, cluster):
                              "disk writes, B": disk_writes(cluster) - written}
 
 
-def failover(_, cluster, kills=None):
-    """From a kill -9 of the leader to the first write that is acknowledged."""
+def failover(_, cluster, kills=None, ending=signal.SIGKILL):
+    """From this signal to the leader to the first write that is acknowledged."""
     for _ in range(kills or KILLS[cluster.kind]):
         leader = cluster.leader_first()[0]
-        cluster.members[leader].kill()
+        cluster.members[leader].send_signal(ending)
         start, other = time.monotonic(), (leader + 1) % cluster.count
         url = f"http://{cluster.address(other)}/v2/keys/failover"
         # etcd loses a write that it has forwarded to the dead leader, so a long timeout would count against it.
         cluster.until(other, lambda: fetch(url, "PUT", b"value=1", timeout=0.2), pause=0.005)
-        yield "failover", {"until a write succeeds, s": time.monotonic() - start}
+        yield FAILOVERS[ending], {"until a write succeeds, s": time.monotonic() - start}
+        cluster.members[leader].kill()
         cluster.members[leader].wait()
         cluster.members[leader] = cluster.start(leader)
         cluster.wait_leader()
-        time.sleep(0.3)
+        time.sleep(REJOIN_SECONDS)
 
 
 # Each case, its number of members, and the sides that run it in every round. oxetcd and etcd run all in the first.

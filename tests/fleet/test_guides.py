@@ -1,4 +1,4 @@
-"""The blocks of the README and the guides that need a site, but no systemd. Needs root, sops, age and actionlint."""
+"""The blocks of the guides that need a site, but no systemd. Needs root, sops, age and actionlint."""
 
 import json
 import os
@@ -48,7 +48,8 @@ def read_versions(site):
 
 
 def test_an_undo_a_canary_and_staging(site):
-    follow(site, "readme/plan")
+    site.replace("site.yaml", "1.3.0", "1.4.0")
+    follow(site, "first-site/plan")
     change = re.search(r"change (\d+)", site.ctl("apply", "."))[1]
     follow(site, "deploy/undo", {"15": change})
     assert read_versions(site) == {"h2": "1.3.0", "h3": "1.3.0"}

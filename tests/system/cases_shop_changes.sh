@@ -7,6 +7,7 @@ scenario_shop_deploy() {
   shop_start_load
   shop_edit site.yaml s/1.3.0/1.4.0/
   shop_commit
+  shop_guide first-site/plan
   shop_guide first-site/deploy
 
   is $'shop 1.4.0 on h2\nshop 1.4.0 on h3' host_run h6 curl 'http://{h2,h3}:8000/'

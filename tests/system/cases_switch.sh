@@ -191,7 +191,7 @@ case_old_script() {
     dpkg -i oxetcd_*.deb; test ! -e /etc/etcd/default-api'
   within 20 is_active h1 etcd
   is ours host_run h1 etcdctl get /new
-  succeeds "$(print_block docs/operate/upgrade-older.md "From 0.1.0" 1)"
+  succeeds "$(print_block docs/migrate/back-to-etcd.md "After a switch with release 0.1.0" 1)"
   is value print_old_key
   is_refused 'dpkg -P etcd-server' "apt-get purge oxetcd"
   succeeds 'apt-get purge oxetcd; systemctl restart etcd'

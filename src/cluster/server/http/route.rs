@@ -321,6 +321,16 @@ impl Route<'_> {
         })
     }
 
+    /// Returns whether this endpoint only reads, and takes `POST` for the sake of a body. The queue of changes is not one of
+    /// these, because a request can take a place in it.
+    pub(super) fn is_query(self) -> bool {
+        matches!(
+            self,
+            Self::Records(RecordRoute::Query | RecordRoute::Progress)
+                | Self::History(HistoryRoute::Diff)
+        )
+    }
+
     /// Returns whether the commands of a request need its author. Writes of keys find theirs only if they are tracked.
     pub(super) fn needs_author(self, method: &Method) -> bool {
         if let Self::Records(route) = self {

@@ -9,6 +9,7 @@ use hyper::{HeaderMap, Method, Request, Version};
 
 use super::caller::{is_of_host, is_proxied};
 use super::denied::Denied;
+use crate::http::route::{self, Route};
 use crate::http::v2::params::Rejection;
 use crate::http::{ConnectionPolicy, Source};
 
@@ -46,7 +47,9 @@ pub(crate) fn check<B>(
         return Ok(());
     };
     let is_own = is_of_host(origin, headers);
-    let has_own_name = host.is_some_and(|host| policy.hosts.allows(host.host()));
+    let has_own_name = host
+        .as_ref()
+        .is_some_and(|host| policy.hosts.allows(host.host()));
     let may_be_from_page = match *request.method() {
         Method::GET | Method::HEAD | Method::OPTIONS => false,
         // For these, a browser first asks whether another origin may send them, and is told no. So with another origin the
@@ -63,11 +66,33 @@ pub(crate) fn check<B>(
     let has_logged_in = has_users && credentials.is_some_and(|value| !value.is_empty());
     let may_edit = policy.console_edits || has_logged_in;
     let is_console = may_edit && is_own && has_own_name;
-    if may_be_from_page && !is_console && policy.cors.allowed(headers).is_none() {
-        let origin = String::from_utf8_lossy(origin.as_bytes());
-        return Err(Invalid::Denied(Denied::Origin(origin.into_owned())));
+    if !may_be_from_page || is_console || policy.cors.allowed(headers).is_some() {
+        return Ok(());
     }
-    Ok(())
+
+    // A read-only console sends queries too. With TLS, the browser has verified the page's name against our certificate,
+    // so DNS rebinding cannot have produced that name.
+    if is_own
+        && is_query(request)
+        && let Some(host) = host
+    {
+        if has_own_name || origin.as_bytes().starts_with(b"https://") {
+            return Ok(());
+        }
+        return Err(Invalid::Denied(Denied::Host(host.host().to_owned())));
+    }
+
+    let origin = String::from_utf8_lossy(origin.as_bytes());
+    Err(Invalid::Denied(Denied::Origin(origin.into_owned())))
+}
+
+/// Returns whether a request is a `POST` that only reads.
+fn is_query<B>(request: &Request<B>) -> bool {
+    // Resolve the path as the router does, so that both mean the same endpoint.
+    let Ok(path) = route::clean(request.uri().path()) else {
+        return false;
+    };
+    request.method() == Method::POST && route::client(&path).is_some_and(Route::is_query)
 }
 
 /// Returns the host that a request is for; only HTTP/1.0 allows none.
@@ -231,6 +256,67 @@ mod tests {
             is_allowed(&policy, own.0, "http://10.0.0.1:80"),
             [false, true]
         );
+    }
+
+    fn post(path: &str, host: &str, origin: &str) -> Result<(), Invalid> {
+        let request = Request::post(path)
+            .header("host", host)
+            .header("origin", origin);
+        let request = request.body(()).expect("a request");
+        check(&source("10.0.0.2:5000"), &request, &policy(""), false)
+    }
+
+    #[test]
+    fn only_a_page_of_this_host_sends_queries() {
+        let (own, rebound) = ("10.0.0.1:4001", "rebound.example:4001");
+        for path in [
+            "/v2/rollouts/progress",
+            "/v2/rollouts/query",
+            "/v2/history/diff",
+        ] {
+            for (host, origin) in [
+                (own, "http://10.0.0.1:4001"),
+                ("etcd.example:4001", "http://etcd.example:4001"),
+                ("certified.example:4001", "https://certified.example:4001"),
+            ] {
+                assert_eq!(post(path, host, origin), Ok(()), "{path} from {origin}");
+            }
+
+            for origin in [
+                "http://other.example",
+                "https://other.example",
+                "http://10.0.0.1:8080",
+                "null",
+            ] {
+                let denied = Denied::Origin(origin.to_owned());
+                assert_eq!(post(path, own, origin), Err(Invalid::Denied(denied)));
+            }
+
+            let denied = Denied::Host("rebound.example".to_owned());
+            let result = post(path, rebound, "http://rebound.example:4001");
+            assert_eq!(result, Err(Invalid::Denied(denied)));
+        }
+    }
+
+    #[test]
+    fn a_read_only_console_sends_no_other_post() {
+        for path in [
+            "/v2/keys/v2/rollouts/progress",
+            "/v2/rollouts/progress/../pause",
+            "/v2/rollouts/progress/%2e%2e/restart",
+            "/v2/rollouts/progress/%zz",
+            "/v2/rollouts/resume",
+            "/v2/history/apply",
+            "/v2/history/undo",
+            "/v2/history/queue",
+            "/v2/self/rollout",
+            "/v2/txn",
+        ] {
+            for origin in ["http://10.0.0.1:4001", "https://10.0.0.1:4001"] {
+                let denied = Invalid::Denied(Denied::Origin(origin.to_owned()));
+                assert_eq!(post(path, "10.0.0.1:4001", origin), Err(denied), "{path}");
+            }
+        }
     }
 
     /// Without users nobody verifies what `Authorization` says.

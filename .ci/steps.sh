@@ -172,7 +172,7 @@ step_alerts() { counted tests/prometheus/run "$release"; }
 define console full release 'python3 chromium' 'the console in Chromium'
 step_console() {
   local suite
-  for suite in run v3 hosts; do counted env PROGRAMS="$release" "tests/console/$suite"; done
+  for suite in run v3 hosts changes; do counted env PROGRAMS="$release" "tests/console/$suite"; done
 }
 
 define book full '' 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'

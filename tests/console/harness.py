@@ -29,6 +29,15 @@ def expect(condition, message):
         raise Failed(message)
 
 
+def log_in(page, user):
+    page.fill('#login-user', user)
+    page.fill('#login-password', 'secret')
+    page.click('#login-dialog [type=submit]')
+    # A poll may show the user while the dialog still takes all clicks.
+    page.wait('!document.getElementById("login-dialog").open')
+    page.wait_text('#mode', user)
+
+
 def take_picture(page, name):
     """Save the page in the folder PICTURES, if that is set."""
     if folder := os.environ.get('PICTURES'):

@@ -1,10 +1,11 @@
-"""`etcdctl console`, and the console's list of changes. Needs root and Chromium. PICTURES names a folder for screenshots."""
+"""`etcdctl console`, and the changes of a site in the console. Needs root and Chromium. PICTURES names a folder for screenshots."""
 
 import contextlib
 import http.client
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,8 @@ from urllib.parse import urlsplit
 
 import pytest
 from console.browser import Browser
+from console.certificate import start_browser
+from console.pages import check_all_pages, check_diff, check_page, go, open_change, wait_progress
 from fixture import ports
 from fixture.namespaces import enter_private_network
 from fixture.processes import TIMEOUT, kill_tree, run
@@ -90,12 +93,12 @@ def test_a_new_profile_shows_an_undone_and_a_running_change(site, console, page)
     page.open(console.url)
     page.wait_text("#mode", "admin.production (certificate, role root), Read-only")
     page.click("[data-column=Applied] a")
-    page.wait_text("[data-change]", "Open the shop")
+    page.wait_text(".change .message", "Open the shop")
 
     page.click("#to-changes")
     row = f"[data-change='{failed['id']}']"
     time = failed["time"].replace("T", " ")
-    for text in "admin.production", time, MARKUP, f"failed; undone by change {undo['id']}", "w2 shop: failed", "w1 shop: halted":
+    for text in "admin.production", time, MARKUP, f"failed; undone by change {undo['id']}", "w2 shop: failed", "1 failed, 1 halted":
         page.wait_text(row, text)
     assert page.evaluate("!window.hacked && !document.querySelector('[data-change] :is(img, b)')")
 
@@ -105,13 +108,18 @@ def test_a_new_profile_shows_an_undone_and_a_running_change(site, console, page)
     with ThreadPoolExecutor() as pool:
         applying = pool.submit(site.ctl, "apply", ".", "-m", "Second release", "--first", "w1")
         try:
-            for text in "Second release", "in progress", "w1 shop: applied", "w2 shop: changing":
+            for text in "Second release", "in progress", "applied on 1 of 2 hosts", "w2 shop: changing":
                 page.wait_text("[data-change]", text)
             take_picture(page, "changes")
+
+            page.click("[data-change] a")
+            wait_progress(page, "in progress", 1, 2, w1="applied", w2="check, for ")
+            check_page(page, "site-running-change")
+            go(page, "changes")
         finally:
             hold.unlink()
         applying.result()
-    for text in "succeeded", "w2 shop: applied":
+    for text in "succeeded", "applied on 2 of 2 hosts":
         page.wait_text("[data-change]", text)
 
     page.resize(360, 740)
@@ -124,11 +132,44 @@ def test_a_reader_sees_the_progress_and_gains_no_rights(site, page):
     console = Console(site.add_client("reader", "production.plan"))
     page.open(f"{console.url}#changes")
     page.wait_text("#mode", "reader")
-    page.wait_text("[data-change]:last-child", "w1 shop: applied")
+    page.wait_text("[data-change]:last-child", "applied on 2 of 2 hosts")
+    page.click("[data-change]:last-child a")
+    wait_progress(page, "succeeded", 2, 2, w1="applied")
     assert console.request("GET", "/v2/keys/greeting")[0] == 401
 
     console.process.send_signal(signal.SIGINT)
     assert console.process.wait(TIMEOUT) == 0
+
+
+def test_a_secured_member_shows_a_failed_change_without_its_secret(site, tmp_path):
+    site.write_service("vault", {"/srv/vault.j2": "token {{ token }}"}, secrets=["token"], check="cat /srv/vault; exit 1")
+    groups = {"web": {"hosts": ["w1", "w2"], "services": ["shop"]}}
+    site.write_groups(groups | {"safe": {"hosts": ["w1", "w2"], "services": ["vault"]}})
+    site.ctl("apply", ".", "-m", "Add the vault", "--first", "w1", secrets={"token": "open-sesame"}, status=FAILED)
+    site.write_groups(groups)
+    shutil.rmtree(site.path / "services/vault")
+    changes = site.read_json("history", "/sites")["changes"]
+    undo, failed = changes[:2]
+
+    url = f"https://127.0.0.1:{site.member.port}/mod/dashboard/"
+    with contextlib.closing(start_browser(site.fleet.add_client("alice", "root", "--browser"), tmp_path, url)) as page:
+        page.open(url)
+        page.wait_text("#mode", "alice (certificate, role root), Read-only")
+        open_change(page, failed["id"])
+        wait_progress(page, f"failed; undone by change {undo['id']}", 0, 2, w1="check: exit 1")
+        page.click(".change .findings summary")
+        page.wait_text(".change .log", "token ***")
+        check_page(page, "site-failed-change")
+
+        for change in changes:
+            open_change(page, change["id"])
+            assert "sesame" not in page.evaluate("document.body.textContent")
+            check_page(page, f"site-change-{change['id']}")
+        open_change(page, next(change["id"] for change in changes if change.get("message") == "Second release"))
+        check_diff(page, "shop/files/srv/shop", "first", "second")
+
+        check_all_pages(page, "site", is_healthy=True)
+        assert not page.problems()
 
 
 def test_the_other_views_work_and_follow_writes(site, console, page):

@@ -16,10 +16,11 @@ pub(super) const PAGE: &str = "/mod/dashboard/";
 /// The requests with which the page reads. A path that ends in a slash includes all paths below it.
 ///
 /// The method alone cannot decide: some reads use POST, and a GET can fetch a backup.
-const READS: [(Method, &str); 12] = [
+const READS: [(Method, &str); 13] = [
     (Method::GET, PAGE),
     (Method::GET, "/v2/keys/"),
     (Method::GET, "/v2/fleet"),
+    (Method::GET, "/v2/fleet/activity"),
     (Method::GET, "/v2/fleet/failures"),
     (Method::GET, "/v2/fleet/services"),
     (Method::GET, "/v2/history"),

@@ -18,6 +18,8 @@ import { showDifference } from './value.js';
  * @property {string} by The caller that the member has verified.
  * @property {string} [claim] The name that the client has given, unverified.
  * @property {string} action
+ * @property {'v2' | 'v3'} [api] It is absent from a record of administration.
+ * @property {number} index The index or the revision just after the change.
  * @property {string} [message]
  * @property {string} [file]
  * @property {number} [undoes]
@@ -89,39 +91,66 @@ export const createAuthor = ({ by, claim }) => element(
 export const describeAction = ({ action, undoes }) => (undoes ? `undo of ${undoes}` : action);
 
 /**
+ * Returns the name of a key. That of a site's file is its source, as in "shop/files/etc/shop.env".
+ * @param {ByteString} key
+ */
+function nameKey(key) {
+  const [, directory, encoded] = /^\/sites\/[^/]+\/services\/([^/]+\/files\/)([^/]+)$/.exec(toBytes(key)) ?? [];
+  if (!directory) return toEscaped(toBytes(key));
+  return toEscaped(directory + encoded.replace(/~([0-9A-F]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))));
+}
+
+/**
+ * Names the first key of a change, and counts the others.
+ * @type {(change: RecordedChange) => HTMLElement | null}
+ */
+export function createKeyNames({ keys: [first], keyCount }) {
+  if (!first) return null;
+
+  const name = element('bdi', { class: 'code' }, nameKey(first.key));
+  return element('span', { class: 'hint' }, name, keyCount > 1 ? ` and ${formatPlural(keyCount - 1, 'more key')}` : null);
+}
+
+/**
  * Creates a change that opens to its diff. With `only`, that key alone is shown, without its name.
  * @type {(change: RecordedChange, only?: KeyDiff) => HTMLDetailsElement}
  */
 export function createRecorded(change, only) {
   const { id, time, message, file } = change;
-  /** @type {(value?: ByteString) => string | undefined} */
-  const display = (value) => (value === undefined ? value : toDisplay(toBytes(value)));
-  const keys = only ? [only] : change.keys.slice(0, KEYS_MAX);
-  const omitted = only ? 0 : change.keyCount - keys.length;
-  const gap = change.isSecret ? 'The values of this change are secret.' : 'Not all values of this change are kept.';
-
   const summary = element(
     'summary',
     {},
     createTime(time),
     ' ',
     createAuthor(change),
-    element('span', { class: 'hint' }, ` change ${id}, ${describeAction(change)} `, file && element('bdi', {}, file)),
+    ' ',
+    element('span', { class: 'hint' }, element('a', { href: `#changes?id=${id}` }, `change ${id}`), `, ${describeAction(change)} `, file && element('bdi', {}, file)),
     ' ',
     element('span', { class: 'outcome' }, describeOutcome(change)),
-    message && element('span', { class: 'message' }, display(message)),
+    message && element('span', { class: 'message' }, toDisplay(fromText(message))),
   );
-  return element(
-    'details',
-    { class: 'recorded', 'data-subject': id },
-    summary,
+  return element('details', { class: 'recorded', 'data-subject': id }, summary, ...createDiff(change, KEYS_MAX, only));
+}
+
+/**
+ * Creates the diff of the first keys of a change, or of the key `only`, and says what is missing.
+ * @type {(change: RecordedChange, keysMax: number, only?: KeyDiff) => (HTMLElement | null)[]}
+ */
+export function createDiff(change, keysMax, only) {
+  /** @type {(value?: ByteString) => string | undefined} */
+  const display = (value) => (value === undefined ? value : toDisplay(toBytes(value)));
+  const keys = only ? [only] : change.keys.slice(0, keysMax);
+  const omitted = only ? 0 : change.keyCount - keys.length;
+  const gap = change.isSecret ? 'The values of this change are secret.' : 'Not all values of this change are kept.';
+
+  return [
     ...keys.flatMap(({ key, before, after }) => [
-      only ? null : element('p', { class: 'code' }, toEscaped(toBytes(key))),
+      only ? null : element('p', { class: 'code', title: toEscaped(toBytes(key)) }, nameKey(key)),
       change.hasValues ? showDifference(display(before), display(after)) : null,
     ]),
     change.hasValues && !change.isPartial ? null : createHint(gap),
-    omitted > 0 ? createHint(`${formatPlural(omitted, 'more key')}: etcdctl history --show ${id}`) : null,
-  );
+    omitted > 0 ? createHint(`${formatPlural(omitted, 'more key')}: etcdctl history --show ${change.id}`) : null,
+  ];
 }
 
 /** The recorded changes of the key in a panel. */

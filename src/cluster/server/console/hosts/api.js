@@ -60,7 +60,7 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {boolean} [isUndoFutile]
  * @property {string} [resumeCommand]
  * @property {import('../outcome.js').Suspect[]} [suspects]
- * @typedef {{hook: string, step: string, reason: string, time: number, output: string | null}} Failure
+ * @typedef {{hook: string, step: string, reason: string, time: number, index: number, output: string | null, isOutputWithheld: boolean}} Failure
  * @typedef {object} Rollout
  * @property {'v2' | 'v3'} api
  * @property {string} key

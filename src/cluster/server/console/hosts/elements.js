@@ -6,9 +6,14 @@ import { element } from '../dom.js';
 /**
  * @typedef {import('./api.js').Level} Level
  * @typedef {Node | string | null} Content
- * @typedef {{list: string, host?: string, before?: string}} Place The list that is shown, the open host, and the ID before which changes are listed.
+ * @typedef {object} Place
+ * @property {string} list
+ * @property {string} [host] The host whose panel is open.
+ * @property {string} [before] The ID before which changes are listed.
+ * @property {string} [id] The ID of the change whose page replaces the list.
  * @typedef {object} Row
  * @property {string} host The host that its first cell links to.
+ * @property {string} [label] The text of that link, if it is not the host's name.
  * @property {Level | 'unknown'} level
  * @property {Content[]} cells The cells after the first.
  * @typedef {{title?: Content[], rows: Row[]}} Group
@@ -54,10 +59,10 @@ export const sortByLevel = (subjects) => ['problem', 'warning', 'ok'].flatMap((l
  */
 export function createTable({ columns, groups }, place) {
   /** @param {Row} row */
-  const createRow = ({ host, level, cells }) => element(
+  const createRow = ({ host, label, level, cells }) => element(
     'tr',
     { 'data-host': host, 'aria-current': host === place.host ? 'true' : null },
-    element('th', { scope: 'row' }, createMark(level, element('a', { href: toHash({ ...place, host }) }, host))),
+    element('th', { scope: 'row' }, createMark(level, element('a', { href: toHash({ ...place, host }) }, label ?? host))),
     ...createCells(columns, cells),
   );
   return element(

@@ -3,6 +3,8 @@
 
 import { element } from '../dom.js';
 
+export const OUTPUT_WITHHELD = 'Its output needs permission: root can read it and, with "show-output: readers", so can those who may read all keys of the hook.';
+
 const ERROR = /error|exception|fatal|panic|emerg|cannot|can't|invalid|denied|no such|no module|not found|fail/i;
 
 /** systemd reports that a service has failed, but not why. */

@@ -7,7 +7,7 @@ import { createLines, createMark } from './elements.js';
 import { createItem, formatSeen } from './lists.js';
 import { createLog } from './log.js';
 import { describeHalt } from './rollouts.js';
-import { nameSteps } from './steps.js';
+import { nameSteps, prefixStep } from './steps.js';
 
 /** @typedef {import('./api.js').Item} Item */
 
@@ -56,7 +56,7 @@ function describeFailure({ hook, step, reason, time, output }, hooks) {
   return element(
     'div',
     { class: 'failure' },
-    `${hook}: ${nameSteps(`at ${formatTime(time * 1000)}, in the step ${step}: ${reason}`, hook, key)}`,
+    `${hook}: ${nameSteps(`at ${formatTime(time * 1000)}, in the step ${prefixStep(step, reason)}`, hook, key)}`,
     output && createLog(output),
   );
 }

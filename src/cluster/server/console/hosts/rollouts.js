@@ -8,8 +8,8 @@ import { formatTime } from '../recorded.js';
 import { fromText } from '../v3/bytes.js';
 import { toHash as toV3Hash } from '../v3/place.js';
 import { createLines, createMark } from './elements.js';
-import { createLog } from './log.js';
-import { nameSteps } from './steps.js';
+import { OUTPUT_WITHHELD, createLog } from './log.js';
+import { nameSteps, prefixStep } from './steps.js';
 import { createAdvice, describeFault, describeWait, listFleetGroups } from './waits.js';
 
 /**
@@ -18,8 +18,6 @@ import { createAdvice, describeFault, describeWait, listFleetGroups } from './wa
  */
 
 const FAILURES = ['failed', 'rejected', 'rolling-back', 'rolled-back'];
-
-const OUTPUT_WITHHELD = 'Its output needs permission: root can read it and, with "show-output: readers", so can those who may read all keys of the hook.';
 
 /** The state of a held hook, which keeps the files of another cluster. */
 const NO_STATE = 'none';
@@ -68,7 +66,8 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
     `, ${formatCount(atOnce)} at once: applied on ${formatCount(applied)} of ${formatPlural(hosts.length, 'host')}`,
     pausedAt ? element('p', {}, createMark('warning', `Paused since ${formatTime(pausedAt * 1000)}, until "etcdctl rollout unpause".`)) : null,
     halt && describeHalt(halt, hook, key),
-    files.length > 1 ? element('p', {}, createMark('warning', 'The hook files of its hosts differ.')) : null,
+    // This need not be a fault, because a hook file may name its own host's paths.
+    files.length > 1 ? element('p', { class: 'hint' }, 'The hook files of its hosts differ.') : null,
     change ? showChange(change, Boolean(halt)) : null,
   ];
   return { title, rows };
@@ -81,19 +80,30 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
  * @param {string} key
  * @returns {HTMLElement}
  */
-export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, isUndoFutile, resumeCommand }, hook, key) {
+export function describeHalt(halt, hook, key) {
+  const { host, index, state, reason, time, step, output, isOutputWithheld, suspects } = halt;
   const when = time ? formatTime(time * 1000) : `index ${index}`;
-  const changes = (suspects ?? []).flatMap((suspect) => (suspect.kind === 'change' ? [Number(suspect.id)] : []));
   return element(
     'div',
     { class: 'halt' },
-    createMark('problem', nameSteps(`Halted by ${host} at ${when}${step ? `, in the step ${step}` : ''}: ${reason}`, hook, key)),
+    createMark('problem', nameSteps(`Halted by ${host} at ${when}${step ? `, in the step ${prefixStep(step, reason)}` : `: ${reason}`}`, hook, key)),
     output && createLog(output),
     isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
     suspects?.length ? element('p', {}, `Suspects: ${describeSuspects(suspects)}`) : null,
-    changes.length > 0 && !isUndoFutile ? createAdvice('To take the change back', `etcdctl undo ${Math.max(...changes)} --wait`) : null,
-    resumeCommand && createAdvice('To try the same values again after a repair', resumeCommand),
+    ...adviseOnHalt(halt),
   );
+}
+
+/**
+ * Creates the commands that end a halt.
+ * @type {(halt: import('./api.js').Halt) => import('./elements.js').Content[]}
+ */
+export function adviseOnHalt({ suspects, isUndoFutile, resumeCommand }) {
+  const changes = (suspects ?? []).flatMap((suspect) => (suspect.kind === 'change' ? [Number(suspect.id)] : []));
+  return [
+    changes.length > 0 && !isUndoFutile ? createAdvice('To take the change back', `etcdctl undo ${Math.max(...changes)} --wait`) : null,
+    resumeCommand ? createAdvice('To try the same values again after a repair', resumeCommand) : null,
+  ];
 }
 
 /** @type {(change: HTMLDetailsElement, isHalted: boolean) => HTMLElement} */

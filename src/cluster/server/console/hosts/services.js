@@ -1,6 +1,7 @@
 // @ts-check
 // The view of the services. The member computes it, so that "etcdctl status SITE" says the same.
 
+import { createChangeLink, linkChanges } from '../change/progress.js';
 import { element, formatCount, formatPlural } from '../dom.js';
 import { createCells, createHead, createMark, sortByLevel, toHash } from './elements.js';
 import { createLog } from './log.js';
@@ -51,7 +52,7 @@ function createFinding({ services, level, text, output, advice }) {
   return element(
     'li',
     { 'data-level': level },
-    createMark(level === 'ok' ? 'unknown' : level, element('strong', {}, services.join(', ')), `: ${text}`),
+    createMark(level === 'ok' ? 'unknown' : level, element('strong', {}, services.join(', ')), ...linkChanges(`: ${text}`)),
     output && createLog(output),
     ...advice.map(({ purpose, command }) => createAdvice(purpose[0].toUpperCase() + purpose.slice(1), command)),
   );
@@ -78,8 +79,7 @@ function createRow(service) {
 
 /** @type {(applied: {change: number, commit: string | null}) => HTMLElement} */
 function createApplied({ change, commit }) {
-  const href = toHash({ list: 'changes', before: String(change + 1) });
-  return element('a', { href }, `change ${change}`, commit && ` (commit ${commit})`);
+  return createChangeLink(change, `change ${change}${commit ? ` (commit ${commit})` : ''}`);
 }
 
 /** @type {(hosts: Service['hosts']) => HTMLElement} */

@@ -2,6 +2,8 @@
 // The Services, Changes and Hosts views: poll the member, and show the list and the host that the URL names, as in "#services?host=w1".
 
 import { ApiError } from '../api.js';
+import { readChange } from '../change/api.js';
+import { createChangePage } from '../change/page.js';
 import { byId, element, setText, showMessage } from '../dom.js';
 import { messageOf } from '../v3/api.js';
 import { readFailures, readFleet, readRollouts, readServices } from './api.js';
@@ -52,6 +54,8 @@ export class HostsView {
   #services = null;
   /** @type {import('./changes.js').ChangeList | null} */
   #changes = null;
+  /** @type {import('../change/api.js').ChangeDetails | null} */
+  #change = null;
   /** @type {import('./api.js').Failure[]} The last failures of the open host. */
   #failures = [];
   #requests = 0;
@@ -70,10 +74,12 @@ export class HostsView {
   constructor(connection) {
     this.#connection = connection;
     this.#filter.addEventListener('input', () => this.#draw());
+    // A folded output has no height, so it can be scrolled only once it is opened.
+    part('table').addEventListener('toggle', scrollLogs, { capture: true });
     part('close').addEventListener('click', () => this.#closePanel());
     part('table').addEventListener('click', ({ target }) => {
       if (target instanceof Element && !target.closest('a') && window.getSelection()?.isCollapsed) {
-        target.closest('[data-host]')?.querySelector('a')?.click();
+        target.closest('tr[data-host], tr[data-change]')?.querySelector('a')?.click();
       }
     });
     document.addEventListener('visibilitychange', () => {
@@ -88,13 +94,15 @@ export class HostsView {
     const [, list, query] = PLACE.exec(window.location.hash) ?? [];
     const previous = this.#place;
     const parameters = new URLSearchParams(query);
-    this.#place = { list, host: parameters.get('host') ?? '', before: parameters.get('before') ?? '' };
-    const isOtherList = list !== previous?.list || this.#place.before !== previous.before;
+    const [host, before, id] = ['host', 'before', 'id'].map((name) => parameters.get(name) ?? '');
+    this.#place = { list, id: list === 'changes' ? id : '', before, host };
+    const isOtherList = list !== previous?.list || before !== previous.before || this.#place.id !== previous.id;
     part('main').hidden = false;
     for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
     if (list !== 'rollouts') this.#overview = null;
     if (list !== 'services') this.#services = null;
-    if (isOtherList) this.#changes = null;
+    if (isOtherList) [this.#changes, this.#change] = [null, null];
+    part('bar').hidden = Boolean(this.#place.id);
     part('lists').hidden = list === 'services' || list === 'changes';
 
     const isOtherHost = this.#place.host !== previous?.host;
@@ -117,7 +125,7 @@ export class HostsView {
   #forget() {
     [this.#fleet, this.#overview] = [null, null];
     this.#services = null;
-    this.#changes = null;
+    [this.#changes, this.#change] = [null, null];
     this.#failures = [];
     this.#requests += 1;
     showMessage(part('notice'), null);
@@ -131,9 +139,11 @@ export class HostsView {
     const needsRollouts = this.#place.list === 'rollouts' || this.#place.host;
     const showsServices = this.#place.list === 'services';
     const showsChanges = this.#place.list === 'changes';
-    const [services, changes, fleet, rollouts, failures] = await Promise.allSettled([
+    const { id, before } = this.#place;
+    const [services, changes, change, fleet, rollouts, failures] = await Promise.allSettled([
       showsServices ? readServices() : null,
-      showsChanges ? readChanges(this.#place.before, this.#changes?.changes ?? []) : null,
+      showsChanges && !id ? readChanges(before, this.#changes?.changes ?? []) : null,
+      id ? readChange(id, this.#change?.change) : null,
       // The reports need root, and the services and the changes do not.
       (showsServices || showsChanges) && !this.#place.host ? null : readFleet(),
       needsRollouts ? readRollouts(this.#overview?.rollouts ?? []) : null,
@@ -144,6 +154,7 @@ export class HostsView {
     this.#timer = setTimeout(() => this.#poll(), INTERVAL);
     this.#services = services.status === 'fulfilled' ? services.value : null;
     this.#changes = changes.status === 'fulfilled' ? changes.value : null;
+    this.#change = change.status === 'fulfilled' ? change.value : null;
     this.#fleet = fleet.status === 'fulfilled' ? fleet.value : null;
     this.#overview = rollouts.status === 'fulfilled' ? rollouts.value : null;
     this.#failures = failures.status === 'fulfilled' ? failures.value : [];
@@ -152,11 +163,12 @@ export class HostsView {
     showMessage(part('notice'), [
       services.status === 'rejected' && explain(services.reason, 'services'),
       changes.status === 'rejected' && explain(changes.reason, 'changes'),
+      change.status === 'rejected' && explain(change.reason, 'changes'),
       fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
       rollouts.status === 'rejected' && this.#place.list === 'rollouts' && explain(rollouts.reason, 'rollouts'),
       unreached && `${this.#fleet?.member} gets no reports from ${unreached}. Workers that report there may be missing or shown as silent.`,
     ].filter(Boolean).join(' '));
-    const main = { services, changes }[this.#place.list] ?? fleet;
+    const main = { services, changes: id ? change : changes }[this.#place.list] ?? fleet;
     if (main.status === 'fulfilled') this.#connection('live');
     else this.#connection(main.reason.status === 401 ? 'denied' : 'interrupted');
     this.#draw();
@@ -184,6 +196,8 @@ export class HostsView {
     let page;
     if (place.list === 'services') {
       page = this.#services && { nodes: createServices(this.#services, wanted), summary: summarizeServices(this.#services) };
+    } else if (place.id) {
+      page = this.#change && createChangePage(this.#change, place);
     } else if (place.list === 'changes') {
       page = this.#changes && createChanges(this.#changes, place, wanted);
     } else {
@@ -227,7 +241,7 @@ export class HostsView {
   }
 
   #listLinks() {
-    return [.../** @type {NodeListOf<HTMLElement>} */ (part('table').querySelectorAll('[data-host] th a, .instances a'))];
+    return [.../** @type {NodeListOf<HTMLElement>} */ (part('table').querySelectorAll(':is([data-host], tr[data-change]) th a, .instances a'))];
   }
 
   /** @param {number} step */
@@ -236,8 +250,11 @@ export class HostsView {
     links[Math.max(0, links.findIndex((link) => link === document.activeElement) + step)]?.focus();
   }
 
+  /** Closes the open host, or else the page of a change. */
   #closePanel() {
-    if (this.#place) window.location.hash = toHash({ list: this.#place.list });
+    if (!this.#place) return;
+    const { list, id, host } = this.#place;
+    window.location.hash = toHash({ list, id: host ? id : '' });
   }
 }
 

@@ -43,6 +43,13 @@ def format_peers(results):
     return table(["store", *WORKS], [[side, *(cell(work, side) for work in WORKS)] for side in sides])
 
 
+def format_results(results, corner):
+    """A row for each title of `results`, and a column for each name that has a value."""
+    names = list(dict.fromkeys(name for values in results.values() for name in values))
+    rows = [[title, *(number(values[name]) if name in values else "–" for name in names)] for title, values in results.items()]
+    return table([corner, *names], rows)
+
+
 def table(head, rows):
     """All columns but the first are aligned to the right. Empty if there are no rows."""
     widths = [max(map(len, column)) for column in zip(head, *rows)]

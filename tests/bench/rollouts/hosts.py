@@ -97,8 +97,10 @@ class Fleet:
     # The CPU time of the hosts of all fleets that have ended.
     spent_cpu_seconds = 0.0
 
-    def __init__(self, image: str) -> None:
+    def __init__(self, image: str, prepare: Callable[[Host], None] = lambda _: None) -> None:
         self.image = image
+        # What is done to each host before it boots.
+        self.prepare = prepare
         self.hosts: list[Host] = []
         # The files that each host gets before it boots, by path.
         self.files: dict[str, str] = {}
@@ -111,6 +113,7 @@ class Fleet:
             (host.disk / "etc/credstore/etcd.peer-secret").unlink()
             for path, text in self.files.items():
                 host.write(path, text)
+            self.prepare(host)
         map_hosts(lambda host: call("host_boot", host.name), hosts)
         return hosts
 

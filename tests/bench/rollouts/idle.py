@@ -1,6 +1,7 @@
 """The cost of idle hosts with eight HTTP checks, in a site and under Consul at the same time."""
 
 import base64
+import contextlib
 import json
 import os
 import shutil
@@ -19,6 +20,7 @@ from .oxetcd import Oxetcd
 PORTS = {f"app{number}": 8000 + number for number in range(8)}
 # The default of a site.
 CHECK_SECONDS = 10 / 3
+SOLE_MEMBER = "sole member"
 
 # The server starts no thread, and appends one byte to a file for each request.
 SERVER = """import socket, sys
@@ -40,17 +42,28 @@ def to_files(name: str) -> dict[str, str]:
     return {f"/srv/{name}.py": SERVER, f"/etc/systemd/system/{name}.service": unit}
 
 
+def copy_programs(host: Host) -> None:
+    """Make the overlay copy our programs to the host's disk in memory, which also has Consul's.
+
+    Some file systems cache a file in large folios, of which the kernel maps more pages at each fault.
+    """
+    for name in "etcd", "etcdctl":
+        with contextlib.suppress(FileNotFoundError):
+            os.utime(host.disk / "usr/bin" / name)
+
+
 def count_checks(host: Host) -> int:
     return sum(len(host.read(f"/srv/{port}.requests") or "") for port in PORTS.values())
 
 
 class IdleSite:
-    """Three members and a worker, each with all services."""
+    """A site whose members and workers each run all services."""
 
-    def __init__(self, tool: Oxetcd) -> None:
+    def __init__(self, tool: Oxetcd, workers: int) -> None:
         self.tool = tool
         tool.prefer_members()
-        self.hosts = [*tool.members, *tool.add_hosts(1)]
+        self.members = tool.members
+        self.hosts = tool.members + (tool.add_hosts(workers) if workers else [])
 
         # These settings only shorten the first apply.
         quick = {"healthy-for": 0, "at-once": "100%"}
@@ -68,20 +81,21 @@ class IdleSite:
 
 
 class IdleConsul:
-    """Three servers and a client, each with all services. They have mutual TLS and encrypted gossip, but no ACLs."""
+    """Servers and clients that each run all services. They have mutual TLS and encrypted gossip, but no ACLs."""
 
-    def __init__(self, hosts: list[Host], program: Path, folder: Path) -> None:
-        self.hosts = hosts
+    def __init__(self, servers: list[Host], clients: list[Host], program: Path, folder: Path) -> None:
+        self.members = servers
+        self.hosts = servers + clients
         self.program = program
         self.folder = folder
         self.gossip_key = base64.b64encode(os.urandom(32)).decode()
 
         for arguments in "ca create", "cert create -server", "cert create -client":
             subprocess.run([program, "tls", *arguments.split()], cwd=folder, capture_output=True, check=True)
-        map_hosts(self.start, hosts)
+        map_hosts(self.start, self.hosts)
 
     def start(self, host: Host) -> None:
-        servers = self.hosts[:-1]
+        servers = self.members
         kind = "server" if host in servers else "client"
         services = [
             {"name": name, "check": {"http": f"http://{host.address}:{port}/", "interval": f"{CHECK_SECONDS:.3f}s"}}
@@ -135,18 +149,19 @@ def is_healthy(side: Side) -> bool:
 
 
 def find_roles(side: Side) -> dict[str, Host]:
-    *members, worker = side.hosts
     leader = side.find_leader()
-    members.remove(leader)
-    return {"worker": worker, "member": members[0], "leader": leader}
+    if len(side.hosts) == 1:
+        return {SOLE_MEMBER: leader}
+    follower = next(member for member in side.members if member is not leader)
+    return {"worker": side.hosts[-1], "member": follower, "leader": leader}
 
 
-def measure_idle(sides: dict[str, Side], settle: float, duration: float) -> dict[tuple[str, str], Usage]:
+def measure_idle(sides: list[tuple[str, Side]], settle: float, duration: float) -> dict[tuple[str, str], Usage]:
     """Return the usage for each tool and role."""
-    wait_for(lambda: all(map(is_healthy, sides.values())), "all instances are healthy", interval=1)
+    wait_for(lambda: all(is_healthy(side) for _, side in sides), "all instances are healthy", interval=1)
     time.sleep(settle)
 
-    hosts = {(name, role): host for name, side in sides.items() for role, host in find_roles(side).items()}
+    hosts = {(name, role): host for name, side in sides for role, host in find_roles(side).items()}
     checks = {host: count_checks(host) for host in hosts.values()}
     before = {host: Sample(host) for host in hosts.values()}
     time.sleep(duration)
@@ -156,9 +171,9 @@ def measure_idle(sides: dict[str, Side], settle: float, duration: float) -> dict
     checks_min = len(PORTS) * int(0.9 * duration / CHECK_SECONDS)
     for host, earlier in checks.items():
         assert count_checks(host) - earlier >= checks_min, f"{host.name} has made fewer than {checks_min} checks"
-    for name, side in sides.items():
+    for name, side in sides:
         assert is_healthy(side), f"{name}: an instance is no longer healthy"
-        assert side.find_leader() is hosts[name, "leader"], f"{name}: the leader has changed"
+        assert all(hosts[name, role] is host for role, host in find_roles(side).items()), f"{name}: the leader has changed"
     return usages
 
 
@@ -167,9 +182,20 @@ def to_rows(name: str, role: str, usage: Usage) -> Iterator[Row]:
         return row[CONSUL]
 
     yield Row(f"{role}: CPU time, s/min", usage.cpu_seconds, read_consul)
-    yield Row(f"{role}: memory, MB", usage.memory_mb)
-    yield Row(f"{role}: traffic, kB/min", usage.traffic_kb, read_consul if role == "worker" else None)
-    yield Row(f"{role}: new processes and threads a minute", usage.started_tasks)
+    yield Row(f"{role}: memory, MB", usage.memory_mb, read_consul)
+    if role != SOLE_MEMBER:
+        yield Row(f"{role}: traffic, kB/min", usage.traffic_kb, read_consul if role == "worker" else None)
     if name == OURS:
         title = f"{role}: announcers that started a process"
         yield Row(title, usage.forking_announcers, lambda *_: 0, is_published=False)
+
+
+def list_parts(usage: Usage) -> Iterator[tuple[str, float]]:
+    """Yield where a host's memory and CPU time go."""
+    for part, size in usage.memory_parts_mb.items():
+        yield f"memory: {part}, MB", size
+    for unit, seconds in usage.unit_seconds.items():
+        yield f"CPU time: {unit}, ms/min", 1000 * seconds
+    yield "CPU time: share of the kernel, %", 100 * usage.kernel_seconds / usage.cpu_seconds
+    yield "wakeups a minute", usage.wakeups
+    yield "new processes and threads a minute", usage.started_tasks

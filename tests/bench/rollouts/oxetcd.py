@@ -1,4 +1,4 @@
-"""A site with three members, set up as in docs/start/first-site.md. It changes no delay and no time limit."""
+"""A site that is set up as in docs/start/first-site.md. It changes no delay and no time limit."""
 
 import json
 import shutil
@@ -30,13 +30,13 @@ LATER_HOLD = 1
 
 
 class Oxetcd(Tool):
-    def __init__(self, fleet: Fleet, folder: Path, programs: Path, *, do_members_serve: bool = False) -> None:
+    def __init__(self, fleet: Fleet, folder: Path, programs: Path, *, members: int = 3, do_members_serve: bool = False) -> None:
         super().__init__(fleet, folder)
         self.site = SiteDirectory(programs, folder)
         self.site.ctl("init", ".")
         shutil.rmtree(self.site.path / "services")
 
-        self.members = fleet.boot("m", 3)
+        self.members = fleet.boot("m", members)
         self.workers: list[Host] = []
 
         # A member runs services only if a group names it when it joins.

@@ -4,6 +4,7 @@ import contextlib
 import os
 import pty
 import re
+import select
 import shutil
 import signal
 import subprocess
@@ -37,6 +38,14 @@ class Laptop(NamespaceHost):
     def start_demo(self, **options):
         options = {"stdout": subprocess.PIPE, "text": True, **options}
         return self.processes.start("demo", *self.as_user, "etcdctl", "demo", **options)
+
+    def start_demo_on_terminal(self):
+        """Return the process, and the other end of its terminal."""
+        keyboard, terminal = pty.openpty()
+        command = ["setsid", "--ctty", *self.as_user, "etcdctl", "demo"]
+        demo = self.processes.start("demo", *command, stdin=terminal, stdout=terminal)
+        os.close(terminal)
+        return demo, keyboard
 
     def list_leftovers(self):
         """Return the user's files and processes."""
@@ -83,21 +92,27 @@ def test_the_demo_ignores_the_etcd_and_the_settings_of_its_host(laptop, processe
     assert sorted(loads[3:6]) == [("n1", "8081"), ("n2", "8081"), ("n3", "8081")]
     canary = loads[6][0]
     assert loads[6:] == [(canary, "oops"), (canary, "8081")]
-    assert "warning" not in printed
+    assert "warning" not in printed and "Press" not in printed
     assert laptop.list_leftovers() == []
 
     laptop.run("rm", "-r", "/etc/etcd")
     assert laptop.run("etcdctl", "ls") == ""
 
 
-def test_on_a_terminal_the_cluster_stays_for_the_suggested_commands(laptop, processes):
-    keyboard, terminal = pty.openpty()
-    command = ["setsid", "--ctty", *laptop.as_user, "etcdctl", "demo"]
-    demo = processes.start("demo", *command, stdin=terminal, stdout=terminal)
-    os.close(terminal)
+def test_on_a_terminal_the_demo_pauses_and_ends_with_what_to_try(laptop):
+    demo, keyboard = laptop.start_demo_on_terminal()
 
     with open(keyboard) as screen:
+        for topic in "== 1.", "== 2.", "hook run", "== 3.", "== 4.", "loads port = oops", "== 5.":
+            assert topic in read_until(screen, "Press Enter")
+            assert not select.select([keyboard], [], [], 0.5)[0], "the demo went on by itself"
+            os.write(keyboard, b"\n")
+
         invitation = read_until(screen, "Press Ctrl-C").split(SUCCESS)[1]
+        assert len(invitation.splitlines()) < 24 and max(map(len, invitation.splitlines())) <= 80
+        guides = re.findall(r"docs/\S+", invitation)
+        assert len(guides) == 3 and all((Path(__file__).parents[2] / guide).is_file() for guide in guides)
+
         with urllib.request.urlopen(re.search(r"http://\S+", invitation)[0], timeout=TIMEOUT) as page:
             assert b"<title>oxetcd</title>" in page.read()
         commands = "\n".join(re.findall(r"^  (.*)", invitation, re.MULTILINE))
@@ -105,6 +120,16 @@ def test_on_a_terminal_the_cluster_stays_for_the_suggested_commands(laptop, proc
 
         os.write(keyboard, b"\x03")
         assert demo.wait(TIMEOUT) == 0
+    assert laptop.list_leftovers() == []
+
+
+def test_ctrl_c_ends_a_pause(laptop):
+    demo, keyboard = laptop.start_demo_on_terminal()
+
+    with open(keyboard) as screen:
+        read_until(screen, "Press Enter")
+        os.write(keyboard, b"\x03")
+        assert demo.wait(TIMEOUT) == 128 + signal.SIGINT
     assert laptop.list_leftovers() == []
 
 

@@ -1,13 +1,14 @@
 //! `etcdctl demo`: shows a rollout, an undo and a failover on three members in a temporary directory.
 //!
-//! `tour` has the steps, `hosts` the members and their hooks, and `sandbox` runs their commands.
+//! `tour` has the steps, `pace` the pauses between them, `hosts` the members and their hooks, and `sandbox` runs their commands.
 
 mod hosts;
+mod pace;
 mod programs;
 mod sandbox;
 mod tour;
 
-use std::io::{self, IsTerminal};
+use std::io;
 
 use clap::{ArgMatches, Command};
 use nix::sys::signal::Signal::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
@@ -27,7 +28,7 @@ pub(crate) fn command() -> Command {
         .after_help(
             "Example: etcdctl demo\n\n\
              It needs no root, systemd or network, and ignores your own cluster and settings. On a terminal, \
-             the cluster stays up until Ctrl-C. The exit status is 5 if a step has an unexpected result.",
+             it waits for Enter between the steps, and the cluster stays up until Ctrl-C. The exit status is 5 if a step has an unexpected result.",
         )
 }
 
@@ -56,8 +57,8 @@ async fn present(programs: &Programs) -> Result<(), DemoError> {
     }
     result?;
 
-    if io::stdin().is_terminal() && io::stdout().is_terminal() {
-        tour::invite(&sandbox, &hosts)?;
+    if pace::has_terminal() {
+        tour::invite(&sandbox, &hosts, programs)?;
         signals.next().await;
     }
     Ok(())

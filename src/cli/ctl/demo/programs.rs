@@ -44,6 +44,15 @@ impl Programs {
         }
         Ok(Self { etcd, etcdctl })
     }
+
+    /// Returns where the manual of these programs is.
+    pub(super) fn locate_manual(&self) -> &'static str {
+        if self.etcdctl.starts_with("/usr/bin") {
+            "/usr/share/doc/oxetcd"
+        } else {
+            "the source directory"
+        }
+    }
 }
 
 /// Returns the command that builds `etcd` beside `etcdctl`, if Cargo has started this process.

@@ -3,6 +3,8 @@
 use serde_json::Value;
 
 use super::hosts::{Host, NAMES};
+use super::pace::pause;
+use super::programs::Programs;
 use super::sandbox::{DemoError, Sandbox, say};
 
 /// The exit status of `etcdctl set --undo-on-failure` after a failed rollout.
@@ -10,25 +12,40 @@ const ROLLOUT_FAILED: i32 = 5;
 
 pub(super) async fn show(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), DemoError> {
     start_members(sandbox, hosts).await?;
+    pause("see a hook").await?;
     start_hooks(sandbox, hosts).await?;
+    pause("change the key").await?;
     set_good_value(sandbox).await?;
+    pause("set a bad value").await?;
     set_bad_value(sandbox).await?;
+    pause("kill the leader").await?;
     kill_leader(sandbox, hosts).await?;
+    pause("see what to do next").await?;
     say("\nAll five steps had the expected result.")
 }
 
-/// Prints the console's address, and commands to try.
-pub(super) fn invite(sandbox: &Sandbox, hosts: &[Host]) -> Result<(), DemoError> {
+/// Prints the console's address, commands to try, and the way to a real host.
+pub(super) fn invite(
+    sandbox: &Sandbox,
+    hosts: &[Host],
+    programs: &Programs,
+) -> Result<(), DemoError> {
     sandbox.write_client()?;
     say(&format!(
-        "\nThe cluster stays up. Its console is at http://{}/mod/dashboard/#changes\n\
+        "\nThe cluster stays up. Its console is at\nhttp://{}/mod/dashboard/#changes\n\
          Try these commands in another terminal:\n\n  \
          cd {}\n  \
          ./etcdctl set /config/app/port 9090 --undo-on-failure\n  \
          cat n?/app.conf\n  \
          ./etcdctl history /config/app\n\n\
+         Next, do the same on your own hosts. The guides are in {}:\n\n\
+         1. Install the package:                    docs/start/install.md\n\
+         2. Set up three hosts by a cloud-config:   docs/start/three-hosts.md\n\
+         3. Change a service safely, with a hook:   docs/run/safe-change.md\n\n\
          Press Ctrl-C to stop the cluster and remove its directory.",
-        hosts[0].client_address, sandbox.directory
+        hosts[0].client_address,
+        sandbox.directory,
+        programs.locate_manual()
     ))
 }
 
@@ -52,6 +69,8 @@ async fn start_members(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), Demo
 async fn start_hooks(sandbox: &Sandbox, hosts: &[Host]) -> Result<(), DemoError> {
     say("\n== 2. On each host, a hook renders a file from a key, and runs a command.\n")?;
     sandbox.run("cat n1/hooks/app.yaml").await?;
+    pause("start this hook on each host").await?;
+
     sandbox.run("etcdctl set /config/app/port 8080").await?;
     for host in hosts {
         host.start_hook(sandbox)?;
@@ -82,6 +101,7 @@ async fn set_bad_value(sandbox: &Sandbox) -> Result<(), DemoError> {
     let set =
         "etcdctl set /config/app/port oops -m 'Make a mistake' --undo-on-failure --timeout 30";
     sandbox.run_expecting(ROLLOUT_FAILED, set).await?;
+    pause("see which hosts have loaded that value").await?;
 
     let log = sandbox.run("cat app.log").await?;
     let bad_loads = log.iter().filter(|line| line.ends_with("oops")).count();

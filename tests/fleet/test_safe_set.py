@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from fixture.fleet import Fleet, connect, request
 from fixture.keys_file import PREFIX
-from fixture.pipeline import Pipeline
+from fixture.pipeline import BALANCER, Pipeline
 from fixture.processes import TIMEOUT, kill_tree, run, wait_for
 
 KEY = f"{PREFIX}/value"
@@ -218,6 +218,21 @@ def test_what_cannot_be_awaited_or_undone_is_refused_before_the_write(programs, 
     assert ctl("get", "/unwatched/a") == "x\n"
     ctl("undo", change)
     ctl("ls", "/unwatched", status=4)
+
+
+@pytest.mark.parametrize(("value", "status", "result"), [("good", 0, "good"), ("bad", 5, "default")])
+def test_a_write_waits_for_a_hook_that_has_just_been_saved(programs, processes, value, status, result):
+    ci, key = Pipeline(programs, processes), f"{PREFIX}/new"
+    hosts = [ci.add_host(name, BALANCER) for name in ("w1", "w2")]
+
+    for host in hosts:
+        template = {"dest": str(host.folder / "new.conf"), "inline": f"{{{{ get('{key}', 'default') }}}}"}
+        hook = {"key": key, "templates": [template], "command": f"! grep -q bad {template['dest']}"}
+        hook |= {"on-failure": "rollback", "rollout": {"at-once": 1}, "healthy-for": 0}
+        host.hook_file.with_name("new.yaml").write_text(json.dumps(hook))
+
+    ci.member.ctl("set", key, value, GUARD, status=status)
+    assert [(host.folder / "new.conf").read_text() for host in hosts] == [result] * 2
 
 
 def test_a_key_above_the_watched_one_is_refused(programs, processes):

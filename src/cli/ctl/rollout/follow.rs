@@ -17,7 +17,7 @@ use super::early_causes::EarlyCauses;
 use super::explain::{RESPONSE_TIMEOUT, describe, indent, to_line};
 use super::followed::FollowedChange;
 use super::hooks::{DETAILED_FAILURES_MAX, detail_hook, summarize_hook};
-use super::progress::WaitProgress;
+use super::progress::{WaitProgress, print_progress};
 use super::selection::RolloutSelection;
 use crate::Exit;
 use crate::session::Session;
@@ -27,6 +27,10 @@ use crate::steps::StepDisplay;
 /// written. It is long enough for a leader election, and for a newly started member to receive its
 /// first host reports.
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
+
+/// The time that hosts get to report a hook whose file has just been saved. A hook service reads such a file once it has
+/// stayed the same between two polls, which takes up to 2 s.
+const NEW_HOOK_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -116,6 +120,7 @@ impl AwaitedHooks {
             prefixes: prefixes.to_vec(),
         };
 
+        let mut has_awaited_new_hooks = false;
         let progress = loop {
             let progress = deadline
                 .retry(session, || session.client.fetch_progress(&query))
@@ -128,13 +133,16 @@ impl AwaitedHooks {
                 break progress;
             }
 
-            if !progress.lacks_reports || deadline.remaining().is_zero() {
-                if is_site {
-                    break progress;
-                }
+            if progress.lacks_reports && !deadline.remaining().is_zero() {
+                sleep(POLL_INTERVAL).await;
+            } else if is_site {
+                break progress;
+            } else if has_awaited_new_hooks {
                 return Err(refuse_unwatched(session, query, &progress).await);
+            } else {
+                await_new_hooks(session).await;
+                has_awaited_new_hooks = true;
             }
-            sleep(POLL_INTERVAL).await;
         };
 
         let mut hooks = Self {
@@ -300,6 +308,17 @@ impl ChangePoller {
         }
         Ok(Some(usual))
     }
+}
+
+/// Gives the hosts time to report a new hook. The first report does not end this wait, because the other hosts may be
+/// loading the same hook, and the command would then not know of them.
+async fn await_new_hooks(session: &Session) {
+    let seconds = NEW_HOOK_DELAY.as_secs();
+    print_progress(
+        session,
+        &format!("no host reports a hook for this change yet; waiting {seconds} s for a new one"),
+    );
+    sleep(NEW_HOOK_DELAY).await;
 }
 
 /// Returns the delay before the next poll. The delay grows with the number of waiting hosts,

@@ -36,6 +36,7 @@ mod founding;
 mod full_disk;
 mod grpc;
 mod healing;
+mod help;
 mod http;
 mod http_proxies;
 mod identity;

@@ -106,7 +106,7 @@ case_flatcar() {
   guide h1 flatcar/status >/dev/null
   guide h1 flatcar/keys >/dev/null
   within 10 host_run h2 'etcdctl get /message | grep -x hello'
-  host_run h1 test -f "$(host_run h1 etcd -h 2>&1 | grep -o '/usr/share/doc/[^ ]*')"
+  host_run h1 test -f "$(host_run h1 etcd --help 2>&1 | grep -o '/usr/share/doc/[^ ]*')"
 }
 
 # Later boots keep the operator's changes, and so does an upgrade from a release that wrote no marker.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 
+use oxetcd_system::config::summary::Summary;
 use oxetcd_system::config::{API_VERSION, help};
 
 use super::addresses::Kind;
@@ -97,6 +98,15 @@ pub fn command() -> Command {
                 .default_value("text")
                 .help("Output format of --validate"),
         ])
+}
+
+/// Returns the output of `-h`.
+pub(super) fn summarize() -> String {
+    // The whole usage names eight sources, in one word that is wider than the screen.
+    let mut command = command()
+        .override_usage("etcd-cloudinit [OPTIONS] <--join FILE|--from-file FILE|--from-...>");
+    command.build();
+    Summary::new(&command).format()
 }
 
 /// Returns the arguments that select the source of the document. The user must give exactly one of

@@ -8,13 +8,13 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 
 use oxetcd_base::yaml::report::{Report, escape_controls};
-use oxetcd_system::config::argv;
+use oxetcd_system::config::{argv, summary};
 use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 use oxetcd_system::host::{exit, stderr, systemd};
 
 use super::addresses::{Addresses, Kind};
 use super::apply::{Error, Host};
-use super::arguments::Options;
+use super::arguments::{Options, summarize};
 use super::boot_document::{self, BootDocument};
 use super::comparison::{self, Comparison, Loss};
 use super::document::describe_document;
@@ -48,6 +48,8 @@ const USAGE: u8 = 2;
 
 /// Runs `etcd-cloudinit`. The first item of `arguments` is the program's name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let arguments = Vec::from_iter(arguments);
+    let wants_summary = summary::is_requested(arguments.clone());
     let mut command = command();
     command.build();
     let arguments = match argv::normalize(&command, arguments) {
@@ -63,6 +65,9 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
             Ok(options) => options.run(),
             Err(error) => fail(&error.to_string(), USAGE),
         },
+        Err(error) if wants_summary && error.kind() == ErrorKind::DisplayHelp => {
+            exit::print(&summarize())
+        }
         Err(error) => {
             let is_help = matches!(
                 error.kind(),

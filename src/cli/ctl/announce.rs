@@ -94,7 +94,7 @@ pub(super) fn command() -> Command {
     Command::new("announce")
         .about("Register a service: keep its key alive while it is running and healthy.")
         .after_help(
-            "Example: etcdctl announce /services/web/$(hostname) 10.0.0.5:80 --ttl 10 --check 'curl -fs localhost'\n\n\
+            "Example: etcdctl announce /services/web/h5 10.0.0.5:80 --check 'curl -fs localhost'\n\n\
              The key is removed when the check fails, the host is drained or a signal ends this command, unless a later \
              announcer has taken it over. It expires after a crash, and is written again after an outage of the cluster. Renewals do not \
              trigger watches. The unit etcd-announce@NAME.service runs this command for NAME.service.",

@@ -22,7 +22,7 @@ pub(crate) fn command() -> Command {
     Command::new("host")
         .about("List and manage the hosts of the cluster.")
         .subcommand_required(true)
-        .after_help("Example: etcdctl host list")
+        .after_help("Examples:\n  etcdctl host list\n  etcdctl host drain w2")
         .subcommands([
             Command::new("list")
                 .about("List the members, standbys and workers with their hooks, services and locks.")

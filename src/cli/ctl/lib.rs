@@ -70,7 +70,7 @@ pub(crate) use global::GlobalOptions;
 pub use terminal::output::Output;
 
 use mode::Mode;
-use oxetcd_system::config::{API_VERSION, argv, help};
+use oxetcd_system::config::{API_VERSION, argv, help, summary};
 use oxetcd_system::host::{client_name, stderr};
 use policy::ChoosePolicy;
 use v3::etcd;
@@ -130,6 +130,15 @@ const GROUPS: &[Group] = &[
         verbs: &[verb("v3", v3::command, v3::run, v3::choose_policy)],
     },
     Group {
+        heading: "Hooks",
+        verbs: &[
+            verb("hook", hook::command, hook::run, policy::hook),
+            verb("rollout", rollout::command, rollout::run, policy::patient),
+            verb("restart", rollout::restart::command, rollout::restart::run, policy::patient),
+            verb("exec-watch", hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
+        ],
+    },
+    Group {
         heading: "Configuration",
         verbs: &[
             verb("init", site::init::command, site::init::run, policy::offline),
@@ -140,15 +149,6 @@ const GROUPS: &[Group] = &[
             verb("apply", site::apply::command, site::apply::run, policy::patient),
             verb("undo", change::undo::command, change::undo::run, policy::patient),
             verb("history", history::command, history::run, policy::request),
-        ],
-    },
-    Group {
-        heading: "Hooks",
-        verbs: &[
-            verb("hook", hook::command, hook::run, policy::hook),
-            verb("rollout", rollout::command, rollout::run, policy::patient),
-            verb("restart", rollout::restart::command, rollout::restart::run, policy::patient),
-            verb("exec-watch", hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
         ],
     },
     Group {
@@ -296,8 +296,8 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
 fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit> {
     flag_name::select(is_etcd);
     let Some((name, inner)) = matches.subcommand() else {
-        return Ok(terminal::output::print_help(
-            &command(mode).render_help().to_string(),
+        return Ok(terminal::output::print(
+            &manual::screens::summarize_program(mode),
         )?);
     };
     if is_etcd {
@@ -401,13 +401,12 @@ impl Parser {
             Err(error) => explain_missing(argv::correct_tip(error, arguments), &command, &words),
         };
 
-        let (name, _) = command_path(&words);
-        let wants_summary = name.is_empty() && arguments.iter().any(|word| word == "-h");
-        if wants_summary && error.kind() == ErrorKind::DisplayHelp {
-            terminal::output::print_help(&manual::screens::format_summary(self.mode))?;
+        if error.kind() == ErrorKind::DisplayHelp && summary::is_requested(arguments.to_vec()) {
+            terminal::output::print(&manual::screens::summarize(self.mode, &words))?;
             return Err(Exit::success());
         }
 
+        let (name, _) = command_path(&words);
         let error = aliases::adapt_suggestions(self.mode, error, name);
         let mut exit = to_exit(self.mode, &error, &words);
         if exit.code == 0 {
@@ -503,7 +502,7 @@ fn groups(mode: Mode) -> Vec<(&'static str, Vec<Command>)> {
         .map(|group| (group.heading, commands(group)))
         .collect();
 
-    let place = if mode == Mode::Etcd { 0 } else { 2 };
+    let place = if mode == Mode::Etcd { 0 } else { 3 };
     groups.insert(place, ("Commands of etcd 3", etcd::commands(mode)));
     groups
 }
@@ -530,11 +529,11 @@ fn command(mode: Mode) -> Command {
             "Command-line client of etcd, the replicated key-value store that is part of the OS. It reads and writes \
              keys, and rolls changes of files and services over your hosts.",
         )
-        .help_template(manual::screens::format_overview(mode, &groups))
+        .help_template(manual::screens::format_overview(&groups))
         .before_help(help::heading(client_name::get()))
         .after_help(format!(
             "Flags take one dash or two, anywhere before --.\n\
-             etcdctl COMMAND --help, or etcdctl help COMMAND, describes a command.\n\n\
+             etcdctl COMMAND --help, or etcdctl help COMMAND, describes a command; -h prints a summary.\n\n\
              {setting}\n\n\
              Exit status:\n  \
              0  Success.\n  \

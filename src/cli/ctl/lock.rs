@@ -32,7 +32,7 @@ pub(super) fn command() -> Command {
         )
         .override_usage("etcdctl with-lock [OPTIONS] KEY -- COMMAND [ARGUMENT]...")
         .after_help(
-            "Example: etcdctl with-lock /locks/backup --ttl 30 -- sh -c 'backup --fence \"$ETCD_LOCK_INDEX\"'\n\n\
+            "Example: etcdctl with-lock /locks/job -- sh -c 'job --fence \"$ETCD_LOCK_INDEX\"'\n\n\
              Signals are passed on to the process group; Ctrl-Z is refused. As the main process of a systemd unit, \
              etcdctl reports whether it waits or holds the lock, and exits with 0 on a stop.\n\n\
              The exit status is that of the command; 128 plus the signal number if a signal ended the command or the wait; \

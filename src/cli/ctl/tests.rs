@@ -67,22 +67,30 @@ fn the_help_lists_each_visible_command_under_its_heading() {
 }
 
 #[test]
-fn the_first_screen_has_the_daily_work() {
-    let etcdctl = command(Mode::Own);
-    let help = etcdctl.clone().term_width(100).render_help().to_string();
-    let screen = help.lines().take(24);
-    let section = screen.skip_while(|line| *line != "Daily work:").skip(1);
+fn the_first_screen_leads_with_keys_and_hooks() {
+    for (mode, write) in [(Mode::Own, "set"), (Mode::Etcd, "put")] {
+        let screen = manual::screens::summarize_program(mode);
+        let rows = screen.lines().filter_map(|line| line.strip_prefix("  "));
+        let usages = Vec::from_iter(rows.filter_map(|row| row.split("  ").next()));
+        assert_eq!(
+            usages[..4],
+            [
+                &format!("{write} KEY VALUE"),
+                "get KEY",
+                "history",
+                "hook new NAME"
+            ]
+        );
+        assert!(screen.contains("cloud-config"), "{screen}");
 
-    let mut names = Vec::new();
-    for row in section.take_while(|line| !line.is_empty()) {
-        names.extend(row.split(' ').nth(2).filter(|name| !name.is_empty()));
-    }
-    assert!(
-        names.starts_with(&["demo", "init", "site", "plan", "apply"]),
-        "{help}"
-    );
-    for name in names {
-        assert!(etcdctl.find_subcommand(name).is_some(), "{name}");
+        let etcdctl = command(mode);
+        for usage in usages {
+            let mut names = usage
+                .split(' ')
+                .filter(|word| word.starts_with(char::is_lowercase));
+            let found = names.try_fold(&etcdctl, |command, name| command.find_subcommand(name));
+            assert!(found.is_some(), "{usage}");
+        }
     }
 }
 

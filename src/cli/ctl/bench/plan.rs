@@ -102,7 +102,7 @@ pub fn command() -> Command {
     Command::new("bench")
         .about("Measure throughput and latency of the cluster.")
         .after_help(
-            "Example: etcdctl -C http://10.0.0.1:4001 bench --workload put --clients 64 --duration 10",
+            "Example: etcdctl bench --workload put --clients 64 --duration 10",
         )
         .args([
             args::plain_option("workload", "KIND", "Requests to send; mixed is nine reads for each write.")

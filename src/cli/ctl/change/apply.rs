@@ -25,8 +25,8 @@ use crate::{Exit, GlobalOptions, args};
 const FILE_HELP: &str = "\
 Examples:
   etcdctl apply
-  sops -d secrets.sops.yaml | etcdctl apply --secrets -
   etcdctl apply keys.yaml -m 'Move to 8081' --undo-on-failure
+  sops -d secrets.sops.yaml | etcdctl apply --secrets -
 
 For a site, it shows the plan and asks on a terminal. --wait and --undo-on-failure are then always on.
 

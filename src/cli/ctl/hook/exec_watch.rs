@@ -41,7 +41,9 @@ pub(crate) fn command() -> Command {
              keys are read and the command runs for the differences (action set or delete).",
         )
         .after_help(
-            "Example: etcdctl exec-watch --recursive --state /var/lib/web.state /services -- \
+            "Examples:\n  \
+             etcdctl exec-watch --initial /color -- printenv ETCD_WATCH_VALUE\n  \
+             etcdctl exec-watch --recursive --state /var/lib/web.state /services -- \
              sh -c 'echo \"$ETCD_WATCH_ACTION $ETCD_WATCH_KEY\"'",
         )
         .args([

@@ -136,6 +136,7 @@ pub(super) fn command() -> Command {
                 .after_help("Example: etcdctl hook list")
                 .args([directory.clone(), state_option()]),
         )
+        .subcommand(hook_status::command().arg(state_option()))
         .subcommand(hook_new::command().arg(directory.clone()))
         .subcommand(
             Command::new("schema")
@@ -168,7 +169,6 @@ pub(super) fn command() -> Command {
         ]))
         .subcommand(hook_accept::command().arg(state_option()))
         .subcommand(hook_retry::command().arg(state_option()))
-        .subcommand(hook_status::command().arg(state_option()))
         .subcommand(hook_metrics::command().arg(state_option()))
 }
 

@@ -34,7 +34,8 @@ pub(crate) fn command() -> Command {
              # Move a value unless it has changed.\n  \
              etcdctl txn <<'END'\n  \
              {\"compare\": [{\"key\": \"/a\", \"value\": \"1\"}],\n   \
-             \"then\": [{\"action\": \"delete\", \"key\": \"/a\"}, {\"action\": \"create\", \"key\": \"/b\", \"value\": \"1\"}],\n   \
+             \"then\": [{\"action\": \"delete\", \"key\": \"/a\"},\n            \
+             {\"action\": \"create\", \"key\": \"/b\", \"value\": \"1\"}],\n   \
              \"else\": [{\"action\": \"get\", \"key\": \"/a\"}]}\n  \
              END\n\
              \n\

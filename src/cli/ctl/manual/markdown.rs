@@ -76,7 +76,13 @@ fn format_command(command: &Command, parent: Option<&Command>) -> String {
         .get_arguments()
         .filter(|argument| argument.get_help_heading() != Some(global::HEADING))
         .filter(|argument| !parent.is_some_and(|parent| is_inherited(argument, parent)));
-    let notes = command.get_after_help().map(ToString::to_string);
+
+    // Leave out the notes that a subcommand repeats.
+    let notes = command.get_after_help().filter(|notes| {
+        let mut subcommands = command.get_subcommands();
+        !subcommands.any(|inner| !inner.is_hide_set() && inner.get_after_help() == Some(notes))
+    });
+    let notes = notes.map(ToString::to_string);
 
     let mut text = format!("\n### {name}\n");
     text += &format_paragraphs(&describe(command));

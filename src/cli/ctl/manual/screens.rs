@@ -1,42 +1,42 @@
 //! The layout of the help screens. Man pages and completions use the definitions without it.
 
+use std::ffi::OsString;
+
 use clap::Command;
 
 use oxetcd_system::config::help;
+use oxetcd_system::config::summary::{self, Summary};
 use oxetcd_system::host::client_name;
 
 use crate::global;
 use crate::mode::Mode;
 
-/// The commands of daily work, each with its usual arguments and its task.
-#[rustfmt::skip]
-const DAILY_WORK: [(&str, &str); 12] = [
-    ("demo", "Watch a rollout on this machine, without root."),
-    ("init DIR", "Start a site: a directory of hosts and their services."),
-    ("site join PACKAGE", "Install or upgrade oxetcd on its hosts, and log in."),
-    ("plan", "Show which files would change, and what would restart."),
-    ("apply", "Make that change host by host, and undo it if it fails."),
-    ("status .|SERVICE", "Show the health of services, and what halts a change."),
-    ("console", "Show the site in your browser."),
-    ("history", "List the changes, with their IDs and authors."),
-    ("undo ID", "Take a change back."),
-    ("restart SERVICE", "Restart a service, one host at a time."),
-    ("host drain HOST", "Take a host out of service; host resume brings it back."),
-    ("doctor", "Find the problems of the cluster and its hosts."),
-];
-
-const V2_WORK: [(&str, &str); 3] = [
-    ("set KEY VALUE", "Write a key."),
-    ("get KEY", "Read a key."),
-    ("ls KEY", "List the keys below a key."),
-];
+const V2_WORK: &str = "\
+Keys:
+  set KEY VALUE      Write a key. With --undo-on-failure, a bad value is undone.
+  get KEY            Read a key. ls lists keys, and watch waits for a change.";
 
 /// The replacement for [`V2_WORK`] where `get` reads v3 keys.
-const V3_WORK: [(&str, &str); 3] = [
-    ("put KEY VALUE", "Write a key."),
-    ("get KEY", "Read a key."),
-    ("del KEY", "Remove a key."),
-];
+const V3_WORK: &str = "\
+Keys:
+  put KEY VALUE      Write a key. With --undo-on-failure, a bad value is undone.
+  get KEY            Read a key. del removes keys, and watch prints each change.";
+
+/// The other commands that a new user needs first.
+const OTHER_WORK: &str = "  \
+  history            List the changes and their authors. undo ID takes one back.
+Hooks, which rewrite files and run commands when keys change:
+  hook new NAME      Create a hook file. hook check finds its mistakes.
+  hook status        Show what the hooks of this host are doing.
+  rollout status     Show which hosts have applied a change, and what halts it.
+The cluster, which etcd-cloudinit sets up from a cloud-config:
+  demo               Try keys and hooks on a temporary cluster, without root.
+  status             Show the members. doctor finds the cluster's problems.
+  console            Show the keys, hosts and changes in your browser.
+Sites, which generate the hooks from a directory of hosts and services:
+  init DIR           Start a site.
+  site join PACKAGE  Install or upgrade oxetcd on its hosts, and log in.
+  apply              Deploy the site host by host. plan shows what would change.";
 
 /// The layout of a command's help. `before-help` holds the examples.
 const COMMAND_TEMPLATE: &str =
@@ -44,38 +44,46 @@ const COMMAND_TEMPLATE: &str =
 
 const GLOBAL_NOTE: &str = "etcdctl --help lists the global options, such as --endpoints.";
 
-/// Returns the text of `etcdctl -h`, which fits a screen of 24 lines and 80 columns.
-pub(crate) fn format_summary(mode: Mode) -> String {
-    let (commands, options) = if mode == Mode::Etcd {
-        ("txn, watch, lease, lock", "--endpoints, --write-out")
+/// Returns the output of `-h` for the command in the normalized `words`.
+pub(crate) fn summarize(mode: Mode, words: &[OsString]) -> String {
+    let etcdctl = crate::command(mode);
+    let subject = summary::find_subject(&etcdctl, words);
+    if std::ptr::eq(subject, &etcdctl) {
+        return summarize_program(mode);
+    }
+
+    let mut summary = Summary::new(&hide_global_flags(subject.clone()));
+    summary.footer = format!(
+        "--help has the details, and {} --help the global options.",
+        client_name::get()
+    );
+    summary.format()
+}
+
+/// Returns the output of `etcdctl -h`. It is written by hand, because even the names of all commands would fill half the screen.
+pub(crate) fn summarize_program(mode: Mode) -> String {
+    let (key_work, commands, options) = if mode == Mode::Etcd {
+        (V3_WORK, "txn, lease, lock", "--endpoints, --write-out")
     } else {
         (
-            "mk, update, rm, mkdir, setdir, updatedir, rmdir, watch, exec-watch",
+            V2_WORK,
+            "mk, update, rm, mkdir, setdir, updatedir, rmdir, exec-watch, v3",
             "--peers, --no-sync, --output",
         )
     };
 
+    let name = client_name::get();
     format!(
-        "{}\nUsage: etcdctl [OPTIONS] COMMAND\n\n{}\
-         For keys: {commands}\n\
+        "{}\nUsage: {name} [OPTIONS] COMMAND\n\n{key_work}\n{OTHER_WORK}\n\n\
+         More for keys: {commands}\n\
          Options: --site, {options}, --debug, --version\n\
-         etcdctl --help lists all commands and options; COMMAND --help describes one.\n",
-        help::heading(client_name::get()),
-        format_daily_work(mode)
+         {name} --help lists all commands and options; COMMAND -h describes one.\n",
+        help::heading(name),
     )
 }
 
-fn format_daily_work(mode: Mode) -> String {
-    let key_work = if mode == Mode::Etcd { V3_WORK } else { V2_WORK };
-    let rows = DAILY_WORK.into_iter().chain(key_work);
-    format_section(
-        "Daily work",
-        rows.map(|(usage, task)| Command::new(usage).about(task)),
-    )
-}
-
-/// Returns the template of the top-level help: the daily work, and then every group of commands.
-pub(crate) fn format_overview(mode: Mode, groups: &[(&str, Vec<Command>)]) -> String {
+/// Returns the template of the top-level help, with every group of commands.
+pub(crate) fn format_overview(groups: &[(&str, Vec<Command>)]) -> String {
     let commands = groups.iter().flat_map(|(_, commands)| commands);
     let names = commands.map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or(0);
@@ -83,7 +91,6 @@ pub(crate) fn format_overview(mode: Mode, groups: &[(&str, Vec<Command>)]) -> St
 
     let mut template =
         String::from("{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n");
-    template += &format_daily_work(mode);
 
     for (heading, commands) in groups {
         let rows = commands.iter().map(|command| {
@@ -129,17 +136,20 @@ pub(crate) fn shorten(mut command: Command) -> Command {
     if !examples.is_empty() {
         command = command.before_help(examples.join("\n\n"));
     }
-    command
+    hide_global_flags(command)
         .help_template(COMMAND_TEMPLATE)
         .after_help(notes)
-        .mut_args(|flag| {
-            if flag.get_help_heading() == Some(global::HEADING) {
-                flag.hide(true)
-            } else {
-                flag
-            }
-        })
         .mut_subcommands(shorten)
+}
+
+fn hide_global_flags(command: Command) -> Command {
+    command.mut_args(|flag| {
+        if flag.get_help_heading() == Some(global::HEADING) {
+            flag.hide(true)
+        } else {
+            flag
+        }
+    })
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub(crate) fn command() -> Command {
             verb(
                 "wait",
                 "Wait until every host that is not drained or silent has applied the present keys and hook file.",
-                "Example: etcdctl set /config/app/port 8081 && etcdctl rollout wait /config/app --timeout 10m\n\
+                "Example: etcdctl rollout wait /config/app --timeout 10m\n\
                  Exits with 5, and names the hosts that lack the change, if it is halted, a host stays faulty or the time is over.",
             )
             .args([key().required(true), timeout_option()]),

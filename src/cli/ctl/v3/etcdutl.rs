@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, Command, CommandFactory, Parser, ValueHint};
 
+use oxetcd_system::config::summary::{self, Summary};
 use oxetcd_system::config::{VERSION, argv};
 use oxetcd_system::host::stderr;
 use oxetcd_system::net::tls::Connector;
@@ -74,6 +75,9 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<(), Exit> {
     let text = error.render().to_string();
     if error.kind() == ErrorKind::MissingSubcommand && arguments.iter().all(|word| word != "--") {
         run(&[arguments, &[OsString::from("--help")][..]].concat())
+    } else if error.kind() == ErrorKind::DisplayHelp && summary::is_requested(arguments.to_vec()) {
+        let subject = summary::find_subject(&command, &words);
+        Ok(output::print(&Summary::new(subject).format())?)
     } else if !error.use_stderr() {
         Ok(output::print(&text)?)
     } else if arguments.iter().any(|word| word == "snapshot") {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use tracing::{error, info};
 
 use oxetcd_system::config::validate::service::{self, DiscoveryAction};
-use oxetcd_system::config::{DiscoveryConfig, TokenStorage, help, list_discovery_paths};
+use oxetcd_system::config::{DiscoveryConfig, TokenStorage, help, list_discovery_paths, summary};
 use oxetcd_system::host::logging::Logging;
 use oxetcd_system::host::owner::switch_to_owner;
 use oxetcd_system::host::{Failure, exit, memory, signals, stderr, systemd};
@@ -30,6 +30,9 @@ pub fn main() -> ExitCode {
     }
 
     match service::read(std::env::args_os().skip(1)) {
+        Ok(DiscoveryAction::Help) if summary::is_requested(std::env::args_os()) => {
+            exit::print(&help::summarize_discovery())
+        }
         Ok(DiscoveryAction::Help) => exit::print(&help::service_help()),
         Ok(DiscoveryAction::Version) => {
             exit::print(&format!("{}\n", help::version("etcd-discovery")))

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use oxetcd_system::config::sources::env;
-use oxetcd_system::config::{Action, help, list_data_paths, read_action};
+use oxetcd_system::config::{Action, help, list_data_paths, read_action, summary};
 use oxetcd_system::host::logging::Logging;
 use oxetcd_system::host::{Failure, exit, memory, stderr, systemd};
 
@@ -30,6 +30,9 @@ pub fn main() -> ExitCode {
 
     let read = move || read_action(std::env::args_os().skip(1), &variables);
     match read() {
+        Ok(Action::Help) if summary::is_requested(std::env::args_os()) => {
+            exit::print(&help::summarize_etcd())
+        }
         Ok(Action::Help) => exit::print(&help::help()),
         Ok(Action::Version) => exit::print(&format!("{}\n", help::version("etcd"))),
         Ok(Action::PrintConfig { text, notes }) => {

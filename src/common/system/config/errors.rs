@@ -146,7 +146,7 @@ fn advise_argument(argument: &str, switch: Option<&str>) -> String {
 fn suggest(meant: Option<String>) -> String {
     match meant {
         Some(meant) => format!("; did you mean {meant}?"),
-        None => String::from("; run with -h for the list of flags"),
+        None => String::from("; run with -help for the list of flags"),
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod origin;
 pub mod roles;
 pub mod sources;
 mod stale;
+pub mod summary;
 pub mod table;
 pub mod validate;
 pub mod values;

@@ -205,7 +205,8 @@ pub(super) fn check_warnings(layer: &Layer, path: &str, line: usize) -> Result<(
     if layer.notes().len() <= WARNINGS_MAX {
         return Ok(());
     }
-    let message = format!("more than {WARNINGS_MAX} unknown options; etcd -h lists the known ones");
+    let message =
+        format!("more than {WARNINGS_MAX} unknown options; etcd -help lists the known ones");
     Err(line_error(path, line, message))
 }
 
@@ -324,7 +325,7 @@ fn check_protection(source: &Source, name: &str, value: &DeValue<'_>) -> Result<
         source: source.clone(),
         value: name.to_owned(),
         what: format!("has {WARNINGS_MAX} or more unknown options"),
-        expected: "the options that -h lists",
+        expected: "the options that -help lists",
     })
 }
 

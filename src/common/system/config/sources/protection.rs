@@ -259,6 +259,6 @@ fn refuse(source: &Source, name: &str, what: String) -> ConfigError {
         source: source.clone(),
         value: name.to_owned(),
         what,
-        expected: "an option that -h lists",
+        expected: "an option that -help lists",
     }
 }

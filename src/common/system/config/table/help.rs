@@ -1,9 +1,10 @@
-//! The output of `-h` and `-version`, and the description of etcd 3's options for the manual.
+//! The output of `-h`, `-help` and `-version`, and the description of etcd 3's options for the manual.
 
 use std::fmt::Write;
 
 use super::etcd3::{self, Outcome};
-use super::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec, Section};
+use super::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionId, OptionSpec, Section};
+use crate::config::summary::{Row, Summary, first_sentence};
 
 /// The version of etcd whose API is served; clients parse it.
 pub const API_VERSION: &str = "0.4.6";
@@ -20,6 +21,21 @@ const WIDTH: usize = 88;
 /// Indentation of descriptions, in columns.
 const INDENT: usize = 8;
 
+const ETCD_INTRODUCTION: &str = "\
+A replicated key-value store that is part of the OS, with etcd's v2 and v3 APIs
+
+Usage:
+  etcd                                  run a single member on loopback
+  etcd -name NAME -peers HOST:PORT,...  join a cluster
+  etcd -dry-run [-help]                 check a switch from this host's etcd 3";
+
+const DISCOVERY_INTRODUCTION: &str = "\
+The discovery service: hosts with the same token form a cluster
+
+Usage:
+  etcd-discovery -addr HOST:PORT -data-dir DIR   store tokens in a directory
+  etcd-discovery -addr HOST:PORT -etcd URL,...   store tokens in an etcd cluster";
+
 /// Returns the output of `-version`: the line of 0.4.6, which scripts parse.
 pub fn version(program: &str) -> String {
     format!("{program} version {API_VERSION}")
@@ -31,16 +47,11 @@ pub fn heading(program: &str) -> String {
     format!("{program} {API_VERSION} (oxetcd {VERSION}){commit}")
 }
 
-/// The output of `etcd -h`: every flag with its variable and its default.
+/// The output of `etcd -help`: every flag with its variable and its default.
 pub fn help() -> String {
-    let mut text = heading("etcd");
+    let mut text = format!("{}\n\n{ETCD_INTRODUCTION}\n\n", heading("etcd"));
     text.push_str(
-        "\n\nA replicated key-value store that is part of the OS, with the v2 and v3 APIs of etcd\n\n\
-         Usage:\n  \
-         etcd                                  run a single member on loopback\n  \
-         etcd -name NAME -peers HOST:PORT,...  join a cluster\n  \
-         etcd -dry-run [-help]                 check a switch from this host's etcd 3\n\n\
-         Flags take one or two dashes; a value follows after a space or =.\n\
+        "Flags take one or two dashes; a value follows after a space or =.\n\
          A flag overrides its variable, and a variable overrides the configuration file.\n\
          The options of etcd 3 work too, such as --listen-client-urls and --config-file;\n\
          /usr/share/doc/oxetcd/docs/reference/options.md lists them.\n",
@@ -65,19 +76,83 @@ pub fn list_etcd3_outcomes() -> Vec<(Vec<&'static str>, &'static str, String)> {
     rows.collect()
 }
 
-/// The output of `etcd-discovery -h`.
+/// The output of `etcd-discovery -help`.
 pub fn service_help() -> String {
-    let mut text = heading("etcd-discovery");
+    let mut text = format!(
+        "{}\n\n{DISCOVERY_INTRODUCTION}\n\n",
+        heading("etcd-discovery")
+    );
     text.push_str(
-        "\n\nThe discovery service: hosts with the same token form a cluster\n\n\
-         Usage:\n  \
-         etcd-discovery -addr HOST:PORT -data-dir DIR   store tokens in a directory\n  \
-         etcd-discovery -addr HOST:PORT -etcd URL,...   store tokens in an etcd cluster\n\n\
-         Flags take one or two dashes; a value follows after a space or =.\n\
+        "Flags take one or two dashes; a value follows after a space or =.\n\
          A flag overrides its variable.\n",
     );
     write_options(&mut text, DISCOVERY_OPTIONS);
     text
+}
+
+/// Returns the output of `etcd -h`.
+pub fn summarize_etcd() -> String {
+    use OptionId::{
+        Addr, BindAddr, Check, ClusterSize, Config, DataDir, Discovery, Name, PeerAddr, Peers,
+        PrintConfig,
+    };
+
+    let usual = [
+        Name,
+        DataDir,
+        Addr,
+        PeerAddr,
+        Peers,
+        Config,
+        BindAddr,
+        ClusterSize,
+        Discovery,
+        Check,
+        PrintConfig,
+    ];
+    summarize("etcd", ETCD_INTRODUCTION, &usual)
+}
+
+/// Returns the output of `etcd-discovery -h`.
+pub fn summarize_discovery() -> String {
+    use OptionId::{
+        ServiceAddr, ServiceBaseUrl, ServiceCertFile, ServiceDataDir, ServiceEtcd, ServiceKeyFile,
+    };
+
+    let usual = [
+        ServiceAddr,
+        ServiceDataDir,
+        ServiceEtcd,
+        ServiceBaseUrl,
+        ServiceCertFile,
+        ServiceKeyFile,
+    ];
+    summarize("etcd-discovery", DISCOVERY_INTRODUCTION, &usual)
+}
+
+/// Summarizes the `usual` options of a program. Even the names of all its options could fill the screen.
+fn summarize(program: &str, introduction: &str, usual: &[OptionId]) -> String {
+    let rows = usual.iter().map(|id| {
+        let option = id.spec();
+        Row {
+            name: option.flag(),
+            label: match option.form {
+                Form::Switch => option.flag(),
+                Form::Value(placeholder) => format!("{} {placeholder}", option.flag()),
+            },
+            help: first_sentence(&describe(option)).to_owned(),
+            is_preferred: false,
+        }
+    });
+
+    let summary = Summary {
+        introduction: vec![format!("{}\n{introduction}", heading(program))],
+        heading: "Usual options",
+        rows: rows.collect(),
+        other_flags: Vec::new(),
+        footer: format!("{program} --help lists all options, with their variables."),
+    };
+    summary.format()
 }
 
 fn write_options(text: &mut String, options: &[OptionSpec]) {
@@ -105,15 +180,21 @@ fn write_option(text: &mut String, option: &OptionSpec) {
     if let Some(variable) = option.variables.first() {
         let _ = write!(text, "  [{variable}]");
     }
-    let mut sentence = String::from(option.help);
+    text.push('\n');
+    write_wrapped(text, &describe(option));
+}
+
+/// Returns the help text of an option, with its default.
+fn describe(option: &OptionSpec) -> String {
     match (option.default, option.form) {
-        (None, _) | (Some("false"), Form::Switch) => {}
+        (None, _) | (Some("false"), Form::Switch) => String::from(option.help),
         (Some(default), Form::Switch | Form::Value(_)) => {
-            sentence = format!("{} (default: {default}).", sentence.trim_end_matches('.'));
+            format!(
+                "{} (default: {default}).",
+                option.help.trim_end_matches('.')
+            )
         }
     }
-    text.push('\n');
-    write_wrapped(text, &sentence);
 }
 
 fn write_wrapped(text: &mut String, sentence: &str) {

@@ -161,7 +161,7 @@ ETCD_OPTIONS = [
     Version = switch(&["version"], &[], Some("false"), Output,
         "Print the version and exit."),
     Help = switch(&["h", "help"], &[], Some("false"), Output,
-        "Print this help and exit."),
+        "Print a summary, or with -help all options, and exit."),
     MaxResultBuffer = value(&["max-result-buffer"], &["ETCD_MAX_RESULT_BUFFER"], "COUNT", None, Ignored,
         "Ignored: queues have fixed limits."),
     CpuProfile = value(&["cpuprofile"], &["ETCD_CPU_PROFILE_FILE"], "FILE", None, Ignored,
@@ -225,6 +225,6 @@ DISCOVERY_OPTIONS = [
     ServiceVersion = switch(&["version"], &[], Some("false"), Output,
         "Print the version and exit."),
     ServiceHelp = switch(&["h", "help"], &[], Some("false"), Output,
-        "Print this help and exit."),
+        "Print a summary, or with -help all options, and exit."),
 ];
 }

@@ -261,7 +261,7 @@ fn an_error_names_its_source_and_the_expected_value() {
     );
     assert_eq!(
         error(&["--qqq=1"]),
-        "unknown flag \"-qqq\"; run with -h for the list of flags"
+        "unknown flag \"-qqq\"; run with -help for the list of flags"
     );
     assert_eq!(
         error(&["-listen-client-urls", "http://a:1"]),
@@ -269,7 +269,7 @@ fn an_error_names_its_source_and_the_expected_value() {
     );
     assert_eq!(
         error(&["serve"]),
-        "unexpected argument \"serve\"; run with -h for the list of flags"
+        "unexpected argument \"serve\"; run with -help for the list of flags"
     );
     assert!(error(&["--"]).contains("unexpected argument"));
 }

@@ -178,7 +178,7 @@ step_console() {
 define book full '' 'python3 chromium mdbook' 'the manual as a book, and its search in Chromium'
 step_book() { counted tests/docs/book --check; }
 
-pytest_tools="$fleet_tools postgresql prometheus faketime dnf rpm createrepo-c"
+pytest_tools="$fleet_tools postgresql prometheus faketime dnf rpm createrepo-c zsh fish"
 
 define v3 full 'root release' "$pytest_tools" 'pytest outside tests/fleet: the v3 API with real clients and under faults'
 step_v3() { run_pytest "$release" v3 faults soak; }

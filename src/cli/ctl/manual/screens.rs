@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Command;
+use clap::builder::StyledStr;
 
 use oxetcd_system::config::help;
 use oxetcd_system::config::summary::{self, Summary};
@@ -52,12 +53,30 @@ pub(crate) fn summarize(mode: Mode, words: &[OsString]) -> String {
         return summarize_program(mode);
     }
 
-    let mut summary = Summary::new(&hide_global_flags(subject.clone()));
+    let mut summary = Summary::new(&adapt_name(hide_global_flags(subject.clone())));
     summary.footer = format!(
         "--help has the details, and {} --help the global options.",
         client_name::get()
     );
     summary.format()
+}
+
+/// Puts the name by which the program was called into a command's texts. After the layout, a longer name would not fit.
+fn adapt_name(command: Command) -> Command {
+    let adapt = |text: Option<&StyledStr>| {
+        let text = text.map(ToString::to_string).unwrap_or_default();
+        client_name::adapt_help(&text).into_owned()
+    };
+
+    let (about, notes) = (adapt(command.get_about()), adapt(command.get_after_help()));
+    command
+        .about(about)
+        .after_help(notes)
+        .mut_args(|argument| {
+            let help = adapt(argument.get_help());
+            argument.help(help)
+        })
+        .mut_subcommands(adapt_name)
 }
 
 /// Returns the output of `etcdctl -h`. It is written by hand, because even the names of all commands would fill half the screen.

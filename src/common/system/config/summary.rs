@@ -9,7 +9,6 @@ use clap::builder::StyledStr;
 use clap::{Arg, Command};
 
 use super::argv;
-use crate::host::client_name;
 
 /// The size of the screen. Its 24th line is left for the shell's prompt.
 const LINES_MAX: usize = 23;
@@ -190,10 +189,8 @@ pub fn first_sentence(text: &str) -> &str {
     text.find(". ").map_or(text, |end| &text[..=end])
 }
 
-/// Returns a help text, with the name by which the program was called.
-pub fn to_text(text: Option<&StyledStr>) -> String {
-    let text = text.map(ToString::to_string).unwrap_or_default();
-    client_name::adapt_help(&text).into_owned()
+fn to_text(text: Option<&StyledStr>) -> String {
+    text.map(ToString::to_string).unwrap_or_default()
 }
 
 fn has_word(text: &str, wanted: &str) -> bool {

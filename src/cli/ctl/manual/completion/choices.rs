@@ -4,6 +4,7 @@ use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command, ValueHint};
 
 use oxetcd_system::config::{argv, summary};
+use oxetcd_system::host::client_name;
 
 pub(super) enum Choices {
     /// Words, each with its description, which may be empty.
@@ -134,7 +135,8 @@ fn list_values(argument: &Arg) -> Choices {
 }
 
 fn describe(help: Option<&StyledStr>) -> String {
-    summary::first_sentence(&summary::to_text(help)).replace(['\n', '\t'], " ")
+    let help = help.map(ToString::to_string).unwrap_or_default();
+    summary::first_sentence(&client_name::adapt_help(&help)).replace(['\n', '\t'], " ")
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ import pytest
 from fixture.hooks import HookHost
 from fixture.processes import list_tree, run, wait_for
 from fixture.runaways import CONSTANTS, DOUBLED_LIST, DOUBLED_TEXT, ENDLESS
+from fixture.sites import SiteDirectory
 
 MEMORY_CAP = ["prlimit", f"--data={128 << 20}"]
 TEMPLATE_KEY = "/config/app/value"
@@ -224,3 +225,20 @@ def test_a_preview_of_a_long_changed_file_takes_bounded_cpu_time(host):
     diff = run("prlimit", "--cpu=15", *host.etcdctl, "hook", "run", "--once", "--dir", host.hook_file.parent, "app")
 
     assert diff.splitlines()[3:] == ["-old"] * count + ["+new"] * count
+
+
+def test_a_site_refuses_a_runaway_template_once_for_all_hosts(programs, tmp_path):
+    site = SiteDirectory(programs, tmp_path)
+    groups = {"web": {"hosts": ["h1", "h2", "h3"], "services": ["app"]}}
+    site.write("site.yaml", {"name": "production", "members": {"h1": "10.0.0.1"}, "groups": groups})
+    site.write("services/app/service.yaml", {})
+    site.write("services/app/files/srv/doubled.j2", DOUBLED_TEXT)
+    site.write("services/app/files/srv/other.j2", "{% if inventory_hostname == 'h3' %}{{ missing }}{% endif %}")
+
+    output = run(*MEMORY_CAP, site.etcdctl, "render", site.path, status=1)
+
+    (runaway,) = [line for line in output.splitlines() if "doubled.j2" in line]
+    assert "the template needs too much memory" in runaway
+    assert runaway.endswith("(on h1)")
+    (other,) = [line for line in output.splitlines() if "other.j2" in line]
+    assert "(on h3)" in other

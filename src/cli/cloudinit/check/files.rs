@@ -45,6 +45,7 @@ pub(super) fn check(
     report: &mut Report,
 ) -> Vec<File> {
     let mut files: Vec<File> = Vec::new();
+    let mut paths = BTreeSet::new();
     for entry in &document.write_files {
         let Some(path) = path(entry, report) else {
             continue;
@@ -55,7 +56,10 @@ pub(super) fn check(
             mode: mode(entry, report).unwrap_or(MODE),
             owner: owner(entry, document, accounts, new_groups, report),
         };
-        files.retain(|other| other.path != file.path);
+        let is_repeated = !paths.insert(file.path.clone());
+        if is_repeated {
+            files.retain(|other| other.path != file.path);
+        }
         files.push(file);
     }
 

@@ -35,9 +35,8 @@ pub(super) fn check(
     let mut write = to_files(document.hooks.as_ref()?, report);
     let paths = document.list_paths();
     let paths: BTreeSet<String> = paths.map(|path| paths::clean(&path.value)).collect();
-    let is_written = |name: &str| {
-        write.iter().any(|hook| hook.name == name) || paths.contains(&paths::hook(name))
-    };
+    let names = BTreeSet::from_iter(write.iter().map(|hook| hook.name.as_str()));
+    let is_written = |name: &str| names.contains(name) || paths.contains(&paths::hook(name));
 
     let mut remove = Vec::new();
     for (name, content) in &host.recorded {

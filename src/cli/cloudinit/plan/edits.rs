@@ -1,7 +1,7 @@
 //! Keeps `etcd-cloudinit` from silently overwriting hook files and templates that were edited on
 //! the host.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use fancy_regex::{Regex, escape};
@@ -31,6 +31,12 @@ impl Plan {
             serde_json::from_str(&read_file(FILE_RECORD).unwrap_or_default()).unwrap_or_default();
         let mut record = earlier.clone();
 
+        let listed = BTreeSet::from_iter(checked.files.iter().map(|file| file.path.as_str()));
+        let templates = list_templates(checked, hooks);
+        let recorded = hooks.recorded.iter();
+        let generated =
+            BTreeMap::from_iter(recorded.map(|(name, content)| (paths::hook(name), content)));
+
         for step in std::mem::take(&mut self.steps) {
             let Step::Write(mut file) = step else {
                 self.steps.push(step);
@@ -38,9 +44,9 @@ impl Plan {
             };
 
             let path = file.path.clone();
-            let is_listed = checked.files.iter().any(|listed| listed.path == path);
+            let is_listed = listed.contains(path.as_str());
             let is_protected =
-                path.starts_with(HOOK_DIRECTORY) || is_listed && is_template(&path, checked, hooks);
+                path.starts_with(HOOK_DIRECTORY) || is_listed && templates.contains(&path);
             // A file that is only appended to keeps its edits.
             if !is_protected || extended.contains(&path) {
                 self.steps.push(Step::Write(file));
@@ -53,13 +59,9 @@ impl Plan {
                 record.insert(path.clone(), new.to_owned());
             }
 
-            let generated = hooks
-                .recorded
-                .iter()
-                .find(|(name, _)| paths::hook(name) == path);
             // The content that an earlier run recorded for this file. Releases older than 0.3.0
             // recorded nothing for `write_files` entries.
-            let written = generated.map(|(_, content)| content).or(earlier.get(&path));
+            let written = generated.get(&path).copied().or(earlier.get(&path));
             let existing = read_file(&path);
             match existing.as_deref().map(strip_header) {
                 None => {}
@@ -100,8 +102,8 @@ impl Plan {
     }
 }
 
-/// Returns whether any hook, in the document or already on the host, uses `path` as a template's `source` file.
-fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
+/// Lists the `source` files of the templates of all hooks, in the document or already on the host.
+fn list_templates(checked: &Checked, host: &HostHooks) -> BTreeSet<String> {
     let generated = checked.hooks.iter().flat_map(|hooks| &hooks.write);
     let listed = checked
         .files
@@ -111,15 +113,16 @@ fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
         .chain(listed.map(|file| file.content.as_slice()))
         .chain(host.files.values().flatten().map(String::as_bytes));
 
-    let mut hooks = texts.filter_map(|text| serde_yaml::from_slice::<serde_yaml::Value>(text).ok());
-    hooks.any(|hook| {
+    let mut sources = BTreeSet::new();
+    for hook in texts.filter_map(|text| serde_yaml::from_slice::<serde_yaml::Value>(text).ok()) {
         let lists = [hook["templates"].as_sequence(), hook["files"].as_sequence()];
         let templates = lists.into_iter().flatten().flatten();
-        let mut sources = templates.filter_map(|template| template["source"].as_str());
-        sources.any(|source| {
-            paths::clean(&Path::new(HOOK_DIRECTORY).join(source).to_string_lossy()) == path
-        })
-    })
+        for source in templates.filter_map(|template| template["source"].as_str()) {
+            let path = Path::new(HOOK_DIRECTORY).join(source);
+            sources.insert(paths::clean(&path.to_string_lossy()));
+        }
+    }
+    sources
 }
 
 /// Returns whether two texts differ at most in the addresses of this host, which may change from boot to boot.

@@ -2,6 +2,8 @@
 //!
 //! Reading one is an error, but `default` and `is defined` hide that, and the file then lacks a part.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use oxetcd_template::site::{SiteVars, Uses, is_reserved};
 use oxetcd_template::source::{KEYWORDS, Tag, list_tags};
 
@@ -48,6 +50,8 @@ pub(crate) fn check(
     }
 
     let tags = list_tags(text);
+    let optional = list_optional(&tags);
+    let indexes = locate_indexes(&tags);
     for name in &uses.words {
         let is_built_in = is_reserved(name) || PROVIDED.contains(&name.as_str());
         if is_built_in || is_defined(vars, name) || vars.secrets.contains(name) {
@@ -58,9 +62,8 @@ pub(crate) fn check(
         let is_never_assigned = uses.reads.contains(name);
         let line = if name == ITEM {
             find_free_item(&tags)
-        } else if is_never_assigned && !is_optional(&tags, name) {
-            let found = tags.iter().find(|tag| is_index(tag, name));
-            found.map(|tag| tag.line)
+        } else if is_never_assigned && !optional.contains(name.as_str()) {
+            indexes.get(name.as_str()).copied()
         } else {
             None
         };
@@ -116,19 +119,39 @@ fn reads_item(expression: &[&str]) -> bool {
     })
 }
 
-/// Returns whether a template expects that `name` may be undefined, because it tests the name or gives it a default.
-fn is_optional(tags: &[Tag<'_>], name: &str) -> bool {
-    let mut mentions = tags.iter().flat_map(|tag| split_at_name(&tag.tokens, name));
-    mentions.any(|(_, after)| GUARDS.iter().any(|guard| after.starts_with(guard)))
+/// Lists the names that a template expects may be undefined, because it tests them or gives them a default.
+fn list_optional<'a>(tags: &[Tag<'a>]) -> BTreeSet<&'a str> {
+    let mut names = BTreeSet::new();
+    for Tag { tokens, .. } in tags {
+        for (at, name) in tokens.iter().enumerate() {
+            let after = &tokens[at + 1..];
+            if GUARDS.iter().any(|guard| after.starts_with(guard)) {
+                names.insert(*name);
+            }
+        }
+    }
+    names
 }
 
-/// Returns whether a tag looks something up by `name`, as in `ports[name]` or `ports.get(name)`.
-fn is_index(tag: &Tag<'_>, name: &str) -> bool {
+/// Returns the first line in which each name looks something up, as in `ports[name]` or `ports.get(name)`.
+fn locate_indexes<'a>(tags: &[Tag<'a>]) -> BTreeMap<&'a str, usize> {
     let ends_operand = |letter: char| letter.is_alphanumeric() || "_])".contains(letter);
-    split_at_name(&tag.tokens, name).any(|(before, _)| match before {
-        [.., subject, "["] => subject.ends_with(ends_operand) && !KEYWORDS.contains(subject),
-        _ => before.ends_with(&[".", "get", "("]),
-    })
+
+    let mut lines = BTreeMap::new();
+    for Tag { tokens, line, .. } in tags {
+        for (at, name) in tokens.iter().enumerate() {
+            let is_index = match &tokens[..at] {
+                [.., subject, "["] => {
+                    subject.ends_with(ends_operand) && !KEYWORDS.contains(subject)
+                }
+                before => before.ends_with(&[".", "get", "("]),
+            };
+            if is_index {
+                lines.entry(*name).or_insert(*line);
+            }
+        }
+    }
+    lines
 }
 
 /// Returns the tokens before and after each occurrence of `name`.

@@ -2,12 +2,14 @@
 //!
 //! - `table` has one row for each check.
 //! - `policy` drops the diagnostics that `allow` exempts.
+//! - `mentions` finds a name in the site's texts.
 //! - Each other module finds one family of mistakes in the sources. The checks of rendered files are in `content`.
 
 pub(crate) mod conflicts;
 pub(crate) mod folding;
 pub(crate) mod hidden_hooks;
 pub(crate) mod loops;
+pub(crate) mod mentions;
 pub(crate) mod mounts;
 mod policy;
 pub(crate) mod siblings;

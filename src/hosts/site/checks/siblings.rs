@@ -13,6 +13,10 @@ use crate::diagnostic::findings::Findings;
 use crate::inventory::Inventory;
 use crate::inventory::variables::{GroupValue, Variables, strip_extension};
 use crate::load::sources::Sources;
+use crate::settings::document::read_pairs;
+
+/// The file and the line of each variable, by its group, whether it is in the site file, and its name.
+type Places<'a> = BTreeMap<(String, bool, String), (&'a str, usize)>;
 
 /// A value that replaces that of an unrelated group.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -48,16 +52,21 @@ pub(crate) fn check(
         }
     }
 
+    if conflicts.is_empty() {
+        return;
+    }
+
+    let places = locate_values(sources, mappings);
     for (conflict, hosts) in conflicts {
-        let (file, line) = conflict
-            .locate(sources, mappings)
-            .unwrap_or((&sources.site_file, 1));
         let Conflict {
             name,
             winner,
+            is_inline,
             loser,
-            ..
         } = conflict;
+        let place = places.get(&(winner.to_owned(), is_inline, name.to_owned()));
+        let (file, line) = place.copied().unwrap_or((&sources.site_file, 1));
+
         let message = format!(
             "this {name} of the group {winner} replaces that of {loser} on {}, although neither group contains the other; \
              put the exception into a child group or into host_vars",
@@ -85,32 +94,31 @@ fn find_conflict<'a>(
     })
 }
 
-impl Conflict<'_> {
-    /// Returns the file and the line of the winning value.
-    fn locate<'s>(
-        &self,
-        sources: &'s Sources,
-        mappings: &[(&'s str, Node)],
-    ) -> Option<(&'s str, usize)> {
-        let find_name = |mapping: &Node| {
-            let entries = mapping.quiet_entries();
-            let entry = entries.iter().rfind(|entry| entry.written == self.name)?;
-            Some(entry.position.line)
-        };
-
-        if self.is_inline {
-            let file = sources.site_file.as_str();
-            let (root, _) = read_first(&sources.files.get(file)?.to_lossy_text()).ok()?;
-            let vars = root.get("groups")?.get(self.winner)?.get("vars")?;
-            return Some((file, find_name(vars)?));
+/// Finds the last definition of each variable of each group.
+fn locate_values<'s>(sources: &'s Sources, mappings: &[(&'s str, Node)]) -> Places<'s> {
+    let mut places = Places::new();
+    let mut add = |file: &'s str, group: &str, is_inline: bool, mapping: &Node| {
+        for entry in mapping.quiet_entries() {
+            let variable = (group.to_owned(), is_inline, entry.written.to_owned());
+            places.insert(variable, (file, entry.position.line));
         }
+    };
 
-        mappings.iter().rev().find_map(|(file, mapping)| {
-            let entry = file.strip_prefix("group_vars/")?.split('/').next()?;
-            if strip_extension(entry) != self.winner {
-                return None;
+    if let Some(source) = sources.files.get(&sources.site_file)
+        && let Ok((root, _)) = read_first(&source.to_lossy_text())
+    {
+        for (key, section) in read_pairs(&root, "groups") {
+            if let Some((group, vars)) = key.scalar().zip(section.get("vars")) {
+                add(&sources.site_file, group, true, vars);
             }
-            Some((*file, find_name(mapping)?))
-        })
+        }
     }
+
+    for (file, mapping) in mappings {
+        if let Some(path) = file.strip_prefix("group_vars/") {
+            let entry = path.split('/').next().unwrap_or(path);
+            add(file, strip_extension(entry), false, mapping);
+        }
+    }
+    places
 }

@@ -10,43 +10,85 @@ use oxetcd_base::yaml::typed::{Typed, read_value};
 use oxetcd_template::site::is_reserved;
 
 use super::Check;
+use super::mentions::Mentions;
 use crate::diagnostic::findings::Findings;
-use crate::diagnostic::spelling::is_misspelling;
+use crate::diagnostic::spelling::KnownNames;
 use crate::diagnostic::undefined::UnusedVariable;
 use crate::load::sources::Sources;
 use crate::settings::GROUP;
 
-/// One mapping of variables.
-struct Definitions<'a> {
-    sources: &'a Sources,
-    file: &'a str,
-    mapping: &'a Node,
-    /// All mappings of the site.
-    mappings: &'a [(&'a str, Node)],
-    /// The names that any template or setting of the site can reach.
-    used: &'a BTreeSet<&'a str>,
+/// The facts about a site that the checks of all its mappings share.
+struct Site<'a> {
+    site_file: &'a str,
+    mentions: &'a Mentions<'a>,
+    /// The names that any template or setting can reach.
+    used: KnownNames<'a>,
+    /// The number of mappings that define each name.
+    definition_counts: BTreeMap<&'a str, usize>,
 }
+
+/// One mapping of variables.
+struct Definitions<'a, 's> {
+    site: &'a Site<'s>,
+    file: &'a str,
+    /// The lines of `file`.
+    lines: &'a [&'a str],
+    mapping: &'a Node,
+    last_pairs: LastPairs<'a>,
+}
+
+/// The last key and value that a mapping has for each name.
+type LastPairs<'a> = BTreeMap<&'a str, &'a (Node, Node)>;
 
 /// Checks all definitions, and returns the unused ones.
 pub(crate) fn check(
     sources: &Sources,
+    mentions: &Mentions<'_>,
     mappings: &[(&str, Node)],
     used: &BTreeSet<&str>,
     findings: &mut Findings,
 ) -> Vec<UnusedVariable> {
+    let mut site = Site {
+        site_file: &sources.site_file,
+        mentions,
+        used: KnownNames::new(used),
+        definition_counts: BTreeMap::new(),
+    };
+    for (_, mapping) in mappings {
+        for name in list_last_pairs(mapping).into_keys() {
+            *site.definition_counts.entry(name).or_default() += 1;
+        }
+    }
+
     let mut unused = Vec::new();
-    for (file, mapping) in mappings {
-        let definitions = Definitions {
-            sources,
-            file,
-            mapping,
-            mappings,
-            used,
-        };
-        definitions.check(findings, &mut unused);
-        definitions.check_numbers(findings);
+    for of_one_file in mappings.chunk_by(|(file, _), (next, _)| file == next) {
+        let (file, _) = of_one_file[0];
+        let text = sources.read_text(file, &mut Findings::default());
+        let lines = Vec::from_iter(text.iter().flat_map(|text| text.lines()));
+
+        for (_, mapping) in of_one_file {
+            let definitions = Definitions {
+                site: &site,
+                file,
+                lines: &lines,
+                mapping,
+                last_pairs: list_last_pairs(mapping),
+            };
+            definitions.check(findings, &mut unused);
+            definitions.check_numbers(findings);
+        }
     }
     unused
+}
+
+fn list_last_pairs(mapping: &Node) -> LastPairs<'_> {
+    let mut last_pairs = LastPairs::new();
+    for pair @ (key, _) in mapping.pairs() {
+        if let Some(name) = key.scalar() {
+            last_pairs.insert(name, pair);
+        }
+    }
+    last_pairs
 }
 
 /// Returns whether YAML reads this unquoted text as a number with other digits, as with `1.10` and `0640`.
@@ -81,7 +123,7 @@ fn find_altered_number(text: &str) -> Option<String> {
     (printed != text).then_some(printed)
 }
 
-impl Definitions<'_> {
+impl Definitions<'_, '_> {
     fn check(&self, findings: &mut Findings, unused: &mut Vec<UnusedVariable>) {
         for (key, value) in self.mapping.pairs() {
             if key.plain() == Some("<<") {
@@ -90,7 +132,7 @@ impl Definitions<'_> {
             let name = key.scalar().unwrap_or_default();
             let line = key.position.line;
 
-            if self.used.contains(name) {
+            if self.site.used.contains(name) {
                 self.check_value(name, line, value, findings);
                 continue;
             }
@@ -124,11 +166,11 @@ impl Definitions<'_> {
         let mut pending = Vec::new();
         for (name, value) in values {
             let has_own_check = self
-                .mapping
+                .last_pairs
                 .get(name)
-                .and_then(Node::plain)
+                .and_then(|(_, last)| last.plain())
                 .is_some_and(loses_digits);
-            if self.used.contains(name) && !has_own_check {
+            if self.site.used.contains(name) && !has_own_check {
                 pending.push(value);
             }
         }
@@ -172,11 +214,7 @@ impl Definitions<'_> {
             self.check_empty(name, line, findings);
         }
 
-        if let Some((last_key, last)) = self
-            .mapping
-            .pairs()
-            .iter()
-            .rfind(|(key, _)| key.scalar() == Some(name))
+        if let Some((last_key, last)) = self.last_pairs.get(name)
             && last.scalar() != value.scalar()
             && !self.is_defaults()
         {
@@ -192,11 +230,7 @@ impl Definitions<'_> {
 
     /// Reports a null that is not written out. In variable files, that is also a usual way to turn something off.
     fn check_empty(&self, name: &str, line: usize, findings: &mut Findings) {
-        let text = self
-            .sources
-            .read_text(self.file, findings)
-            .unwrap_or_default();
-        let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+        let written = self.lines.get(line.saturating_sub(1)).unwrap_or(&"");
         if written.to_lowercase().contains("null") || written.contains(['~', '*']) {
             return;
         }
@@ -219,8 +253,7 @@ impl Definitions<'_> {
         }
         let remedy = self.guess_intent(name)?;
 
-        // Test this last, because it searches all files of the site.
-        if self.used.contains("hostvars") && self.sources.count_mentions(name) > 1 {
+        if self.site.used.contains("hostvars") && self.site.mentions.count(name) > 1 {
             return None;
         }
         Some(remedy)
@@ -244,7 +277,7 @@ impl Definitions<'_> {
             return Some(String::from("write `name: value`"));
         }
 
-        let meant = self.used.iter().find(|meant| is_misspelling(name, meant))?;
+        let meant = self.site.used.find_meant(name).pop_first()?;
 
         // Leave an undefined name to the rendering, because the template may be the one that is misspelled.
         if !self.has_fallback(meant) {
@@ -252,8 +285,8 @@ impl Definitions<'_> {
         }
 
         // A name is deliberate if it stands beside the similar one, or also occurs elsewhere.
-        let is_built_in = is_reserved(meant) || *meant == "backends";
-        if is_built_in || self.mapping.get(meant).is_some() || self.sources.count_mentions(name) > 1
+        let is_built_in = is_reserved(meant) || meant == "backends";
+        if is_built_in || self.last_pairs.contains_key(meant) || self.site.mentions.count(name) > 1
         {
             return None;
         }
@@ -269,37 +302,28 @@ impl Definitions<'_> {
         }
 
         // A playbook may read the variable files, but nothing else reads the site file.
-        let may_replace = |meant: &&str| {
-            is_misspelling(name, meant)
-                && self.mapping.get(meant).is_none()
-                && self.has_fallback(meant)
-        };
-        if !self.is_site_file() && !self.used.iter().any(may_replace) {
+        let may_replace =
+            |meant: &str| !self.last_pairs.contains_key(meant) && self.has_fallback(meant);
+        if !self.is_site_file() && !self.site.used.find_meant(name).into_iter().any(may_replace) {
             return false;
         }
 
-        let definitions = self
-            .mappings
-            .iter()
-            .filter(|(_, mapping)| mapping.get(name).is_some());
-        self.sources.count_mentions(name) <= definitions.count()
+        let definitions = self.site.definition_counts.get(name).unwrap_or(&0);
+        self.site.mentions.count(name) <= *definitions
     }
 
     /// Returns whether templates can render without this mapping's value for `name`.
     fn has_fallback(&self, name: &str) -> bool {
-        let is_defined = self
-            .mappings
-            .iter()
-            .any(|(_, mapping)| mapping.get(name).is_some());
+        let is_defined = self.site.definition_counts.contains_key(name);
         let optional_uses = [" | default", "|default", " | d", "|d", " is defined"];
         is_defined
             || optional_uses
                 .iter()
-                .any(|ending| self.sources.count_mentions(&format!("{name}{ending}")) > 0)
+                .any(|ending| self.site.mentions.count(&format!("{name}{ending}")) > 0)
     }
 
     fn is_site_file(&self) -> bool {
-        self.file == self.sources.site_file
+        self.file == self.site.site_file
     }
 
     fn is_defaults(&self) -> bool {

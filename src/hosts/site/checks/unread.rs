@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use super::mentions::Mentions;
 use super::{Check, Extent};
 use crate::content::{
     advise_boot_link, find_unit_type, is_crontab, is_oneshot, strip_unit_directory,
 };
 use crate::diagnostic::findings::Findings;
 use crate::diagnostic::spelling::count_mentions;
-use crate::load::sources::Sources;
 use crate::service::paths::Content;
 use crate::service::{Service, links};
 use crate::settings::Kind;
@@ -30,7 +30,7 @@ const CONF_DIRECTORIES: [&str; 7] = [
 const WRONG_ROOTS: [&str; 6] = ["files", "templates", "ect", "nginx", "systemd", "~"];
 
 pub(crate) fn check(
-    sources: &Sources,
+    mentions: &Mentions<'_>,
     services: &BTreeMap<&str, Service<'_>>,
     findings: &mut Findings,
 ) {
@@ -41,13 +41,13 @@ pub(crate) fn check(
         let text = str::from_utf8(&source.bytes).unwrap_or_default();
 
         let reason = match strip_unit_directory(dest) {
-            Some(name) => check_unit(name, text, sources, services),
-            None => check_place(dest, text, sources),
+            Some(name) => check_unit(name, text, mentions, services),
+            None => check_place(dest, text, mentions),
         };
 
         // The mention of a path such as /index.html is more likely part of a URL.
         let is_at_root = dest.rfind('/') == Some(0);
-        let is_kept = || path.has_entry || (!is_at_root && sources.count_mentions(dest) > 0);
+        let is_kept = || path.has_entry || (!is_at_root && mentions.count(dest) > 0);
 
         // Keep a crontab only if the missing line end is plain to see, which it is not after a tag.
         if is_crontab(dest) && !text.ends_with(['\n', '}']) && is_kept() {
@@ -68,7 +68,7 @@ pub(crate) fn check(
 }
 
 /// Returns why a file outside the directories of units has no effect.
-fn check_place(dest: &str, text: &str, sources: &Sources) -> Option<String> {
+fn check_place(dest: &str, text: &str, mentions: &Mentions<'_>) -> Option<String> {
     let (directory, name) = dest.rsplit_once('/')?;
     let root = dest.split('/').nth(1)?;
     let is_unit =
@@ -78,9 +78,7 @@ fn check_place(dest: &str, text: &str, sources: &Sources) -> Option<String> {
     // A configuration may include further files by a relative path or by a pattern.
     let is_included = || {
         let parent = directory.rsplit('/').next().unwrap_or_default();
-        sources.count_mentions(&format!("{parent}/{name}"))
-            + sources.count_mentions(&format!("{parent}/*"))
-            > 0
+        mentions.count(&format!("{parent}/{name}")) + mentions.count(&format!("{parent}/*")) > 0
     };
 
     let reason = if directory.is_empty() || WRONG_ROOTS.contains(&root) {
@@ -116,7 +114,7 @@ fn has_only_comments(text: &str) -> bool {
 fn check_unit(
     name: &str,
     text: &str,
-    sources: &Sources,
+    mentions: &Mentions<'_>,
     services: &BTreeMap<&str, Service<'_>>,
 ) -> Option<String> {
     if name.contains(".wants/") || name.contains(".requires/") {
@@ -143,7 +141,7 @@ fn check_unit(
         !name.contains(['/', '@']) && text.lines().any(|line| line.starts_with("WantedBy="));
     if !needs_enabling
         || services.values().any(|service| may_start(service, name))
-        || sources.count_mentions(name) > 0
+        || mentions.count(name) > 0
     {
         return None;
     }

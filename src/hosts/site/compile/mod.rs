@@ -17,6 +17,7 @@ use oxetcd_template::engine::IN_VARIABLE;
 use oxetcd_template::sandbox::Batch;
 
 use crate::checks::hidden_hooks::{self, HiddenHook};
+use crate::checks::mentions::Mentions;
 use crate::checks::{Check, Policy, Release, conflicts, folding, mounts, siblings, slips, unread};
 use crate::diagnostic::Diagnostic;
 use crate::diagnostic::findings::Findings;
@@ -92,10 +93,11 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     }
     findings.check()?;
 
+    let mentions = Mentions::new(sources);
     let variables = Variables::read(sources, &inventory, &others, &mut findings);
     check_names(&inventory, &others, &services, &mut findings);
     if services.values().all(|service| service.secrets.is_empty()) {
-        refuse_encrypted(sources, &mut findings);
+        refuse_encrypted(sources, &mentions, &mut findings);
     }
     findings.check()?;
 
@@ -115,6 +117,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     let mappings = read_mappings(sources);
     let unused = slips::check(
         sources,
+        &mentions,
         &mappings,
         &used.map(String::as_str).collect(),
         &mut findings,
@@ -127,7 +130,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         &resolved,
         &mut findings,
     );
-    unread::check(sources, &services, &mut findings);
+    unread::check(&mentions, &services, &mut findings);
     findings.check()?;
 
     check_listed(&inventory, &others, &services, &mut findings);

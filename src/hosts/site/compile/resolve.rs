@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_fleet::rollout::MinHealthy;
 use oxetcd_template::engine::RenderError;
-use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan};
+use oxetcd_template::site::{SiteVars, VarValue, evaluate, scan, scan_all};
 
 use super::health;
 use super::values::Values;
@@ -128,16 +128,24 @@ fn scan_templates<'a>(
     vars: &SiteVars,
     findings: &mut Findings,
 ) -> Usage<'a> {
-    let mut usage = Usage::default();
+    let mut templates = Vec::new();
     for (dest, path) in &service.paths {
-        let Content::File {
+        if let Content::File {
             template: Some(text),
             ..
         } = path.content
-        else {
-            continue;
-        };
-        let uses = match scan(&path.file, text, vars) {
+        {
+            templates.push((dest, path, text));
+        }
+    }
+    let texts = templates
+        .iter()
+        .map(|(_, path, text)| (path.file.as_str(), *text));
+    let results = scan_all(&Vec::from_iter(texts), vars);
+
+    let mut usage = Usage::default();
+    for ((dest, path, text), result) in templates.into_iter().zip(results) {
+        let uses = match result {
             Ok(uses) => uses,
             Err(error) => {
                 let reason = strip_place(&path.file, &error);
@@ -246,10 +254,13 @@ fn scan_settings(
     vars: &SiteVars,
     findings: &mut Findings,
 ) -> Option<BTreeSet<String>> {
+    let templates = || fields.iter().filter(|field| field.is_template);
+    let texts = Vec::from_iter(templates().map(|field| (field.name, field.text.as_str())));
+
     let mut words = BTreeSet::new();
-    for field in fields.iter().filter(|field| field.is_template) {
+    for (field, result) in templates().zip(scan_all(&texts, vars)) {
         let name = field.name;
-        let uses = match scan(name, &field.text, vars) {
+        let uses = match result {
             Ok(uses) => uses,
             Err(error) => {
                 return findings.reject(

@@ -1,8 +1,8 @@
 //! Checks that a unit starts at boot, and says how to start one there without listing it.
 
-use std::path::Path;
+use std::collections::BTreeMap;
 
-use oxetcd_base::util::unit_file::{Directive, list_directives, list_lines};
+use oxetcd_base::util::unit_file::{list_directives, list_lines};
 
 use super::unit_file::strip_unit_directory;
 use super::unit_kind::to_unit_name;
@@ -19,43 +19,68 @@ const STARTERS: [&str; 7] = [
     "Also", "BindsTo", "Requires", "Service", "Unit", "Upholds", "Wants",
 ];
 
-/// Warns if the service ships the unit `name`, and nothing in `files` would start it after a reboot.
-pub(super) fn check<'a>(
-    name: &str,
-    listed: &[ListedUnit<'_>],
-    files: &'a [HostFile<'a>],
-) -> Option<Problem<'a>> {
-    let mut main = None;
-    let mut remedy = format!("add [Install] with WantedBy={DEFAULT_TARGET}");
+/// The system units in the files of a host.
+#[derive(Default)]
+pub(super) struct ShippedUnits<'a> {
+    /// The files that define or extend each unit.
+    files: BTreeMap<String, Vec<&'a HostFile<'a>>>,
+    /// The units that name each unit in one of [`STARTERS`].
+    starters: BTreeMap<String, Vec<String>>,
+    /// The units of [`TRIGGERS`], by the stem of their names.
+    triggers: BTreeMap<String, Vec<String>>,
+}
 
-    for file in files {
-        let Some(unit) = find_unit(file) else {
-            continue;
-        };
+impl<'a> ShippedUnits<'a> {
+    pub(super) fn new(files: &'a [HostFile<'a>]) -> Self {
+        let mut units = Self::default();
+        for file in files {
+            let Some(unit) = find_unit(file) else {
+                continue;
+            };
 
-        if unit == name {
-            if may_have_install(file.text) {
-                return None;
+            let mut settings = list_directives(file.text);
+            settings.retain(|setting| STARTERS.contains(&setting.name.as_str()));
+            let values = settings.iter().map(|setting| &setting.value);
+            for started in values.flat_map(|value| value.split_whitespace()) {
+                let starters = units.starters.entry(started.to_owned()).or_default();
+                starters.push(unit.clone());
             }
-            if !file.dest.ends_with(".conf") {
-                main = Some(file);
+
+            if is_trigger(&unit) {
+                let triggers = units.triggers.entry(to_stem(&unit).to_owned()).or_default();
+                triggers.push(unit.clone());
             }
-        } else if can_start(&unit, file.text, name) {
+            units.files.entry(unit).or_default().push(file);
+        }
+        units
+    }
+
+    /// Warns if the service ships the unit `name`, and none of its files would start that unit after a reboot.
+    pub(super) fn check(&self, name: &str, listed: &[ListedUnit<'_>]) -> Option<Problem<'a>> {
+        let files = self.files.get(name)?;
+        let main = *files.iter().rfind(|file| !file.dest.ends_with(".conf"))?;
+        if files.iter().any(|file| may_have_install(file.text)) {
+            return None;
+        }
+
+        let mut remedy = format!("add [Install] with WantedBy={DEFAULT_TARGET}");
+        let starters = [self.starters.get(name), self.triggers.get(to_stem(name))];
+        let starters = starters.into_iter().flatten().flatten();
+        for unit in starters.filter(|unit| *unit != name) {
             // A host enables only the listed units.
             let is_listed = listed.iter().any(|entry| entry.name == unit);
-            if is_listed || !is_trigger(&unit) {
+            if is_listed || !is_trigger(unit) {
                 return None;
             }
             remedy = format!("list {unit} in `restart` or `reload` too");
         }
-    }
 
-    let main = main?;
-    let message = format!(
-        "the unit starts after a reboot only if another unit wants it; {remedy}, \
-         or add `allow: [missing-install]` to service.yaml"
-    );
-    Some(main.report(Check::MissingInstall, main.text.lines().count(), message))
+        let message = format!(
+            "the unit starts after a reboot only if another unit wants it; {remedy}, \
+             or add `allow: [missing-install]` to service.yaml"
+        );
+        Some(main.report(Check::MissingInstall, main.text.lines().count(), message))
+    }
 }
 
 /// Returns whether a unit's command is meant to end.
@@ -102,14 +127,8 @@ fn may_have_install(text: &str) -> bool {
     lines.any(|line| line.section == "Install" || line.text.starts_with(PLACEHOLDER))
 }
 
-/// Returns whether `unit`, of which `text` is a file, starts the unit `name`.
-fn can_start(unit: &str, text: &str, name: &str) -> bool {
-    let has_same_stem = Path::new(unit).file_stem() == Path::new(name).file_stem();
-    let starts = |setting: &Directive| {
-        let mut units = setting.value.split_whitespace();
-        STARTERS.contains(&setting.name.as_str()) && units.any(|other| other == name)
-    };
-    (has_same_stem && is_trigger(unit)) || list_directives(text).iter().any(starts)
+fn to_stem(unit: &str) -> &str {
+    unit.rsplit_once('.').map_or(unit, |(stem, _)| stem)
 }
 
 fn is_trigger(unit: &str) -> bool {

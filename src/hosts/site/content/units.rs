@@ -24,6 +24,7 @@ pub(super) fn check<'a>(
     }
 
     // Check only the units that are certain to be started. Another one may be a mask, or be completed elsewhere.
+    let shipped = boot::ShippedUnits::new(files);
     for entry in listed {
         if entry.name.ends_with(".service")
             && let Some(unit) = Unit::assemble(entry.name, unit_files)
@@ -31,7 +32,7 @@ pub(super) fn check<'a>(
             problems.extend(unit.check_start(entry.name));
             problems.extend(unit.check_reload(*entry));
         }
-        problems.extend(boot::check(entry.name, listed, files));
+        problems.extend(shipped.check(entry.name, listed));
     }
     problems.extend(check_evidence(listed, unit_files));
     problems

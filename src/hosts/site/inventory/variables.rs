@@ -11,6 +11,7 @@ use oxetcd_template::site::{Layer, SiteVars, TargetVars, VarValue, is_reserved, 
 use super::ansible_config;
 use super::{ALL, Inventory};
 use crate::checks::Check;
+use crate::checks::mentions::Mentions;
 use crate::diagnostic::findings::Findings;
 use crate::load::sources::{Sources, is_ignored};
 use crate::settings::document::read_pairs;
@@ -260,9 +261,13 @@ pub(crate) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
 
 /// Refuses each encrypted variable file that no comment names. The caller has found no service with `secrets`,
 /// so no value of such a file can reach a host, and a default would take its place.
-pub(crate) fn refuse_encrypted(sources: &Sources, findings: &mut Findings) {
+pub(crate) fn refuse_encrypted(
+    sources: &Sources,
+    mentions: &Mentions<'_>,
+    findings: &mut Findings,
+) {
     for file in list_files(sources) {
-        if is_encrypted(&sources.files[file].to_lossy_text()) && sources.count_mentions(file) == 0 {
+        if is_encrypted(&sources.files[file].to_lossy_text()) && mentions.count(file) == 0 {
             let message = format!(
                 "the file is encrypted, and no service has `secrets`; list its names there, and pipe its content to --secrets. \
                  If no service needs it, name {file} in a comment"

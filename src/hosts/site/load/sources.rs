@@ -6,7 +6,6 @@ use oxetcd_base::util::ciphertext::is_from_git_crypt;
 use oxetcd_base::util::user_file;
 
 use crate::diagnostic::findings::Findings;
-use crate::diagnostic::spelling::count_mentions;
 
 /// The default name of the site file.
 pub const SITE_FILE: &str = "site.yaml";
@@ -62,17 +61,14 @@ impl Sources {
             .collect()
     }
 
-    /// Counts how often the text files and the targets of kept links contain a name or a path.
-    pub(crate) fn count_mentions(&self, name: &str) -> usize {
+    /// Lists the content of each text file, and the target of each kept link.
+    pub(crate) fn list_texts(&self) -> impl Iterator<Item = String> {
         let texts = self
             .files
             .values()
             .filter_map(|file| user_file::decode(file.bytes.clone()).ok());
         let kept = self.links.values().filter(|link| link.is_kept);
-        texts
-            .chain(kept.map(|link| link.target.clone()))
-            .map(|text| count_mentions(&text, name))
-            .sum()
+        texts.chain(kept.map(|link| link.target.clone()))
     }
 
     /// Returns the text of a file of settings, with LF line ends and without a byte order mark.

@@ -20,11 +20,12 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::engine::Options;
 use oxetcd_template::host::HostFacts;
 use oxetcd_template::sandbox::{Batch, Job, JobTemplate, Task};
-use oxetcd_template::site::{Backend, SiteInput, SiteVars, Uses, VarValue, scan};
+use oxetcd_template::site::{Backend, SiteInput, SiteVars, Uses, VarValue, scan, scan_all};
 use oxetcd_template::source::list_tags;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
+use super::runaways::Runaways;
 use super::template_inputs::TemplateInputs;
 use super::version::{Fault, Keys, ServiceVersion};
 use crate::content::{Marks, TagSyntax};
@@ -41,6 +42,7 @@ pub(super) struct Renderer<'a> {
     /// The keys, with a placeholder for each secret whose value is unknown.
     tree: Arc<Tree>,
     secrecy: Option<Secrecy>,
+    runaways: Runaways,
 }
 
 /// The further inputs of a service with secrets.
@@ -119,10 +121,12 @@ impl<'a> Renderer<'a> {
             input,
             tree,
             secrecy,
+            runaways: Runaways::default(),
         })
     }
 
     /// Renders the paths of a host, or returns the fault of each template that fails.
+    /// The fault of a runaway template is returned only for the first host, so the list may be empty.
     pub(super) fn render(
         &self,
         target: &str,
@@ -149,6 +153,7 @@ impl<'a> Renderer<'a> {
             texts.push(result.unwrap_or_default());
         }
         if !errors.is_empty() {
+            self.runaways.report_once(&mut errors);
             return Err(errors);
         }
         warnings.retain(|warning| !self.lacks_secret(&warning.key));
@@ -313,15 +318,15 @@ impl<'a> Renderer<'a> {
         tree: &Arc<Tree>,
         warnings: &mut Vec<Fault>,
     ) -> Vec<Result<String, Fault>> {
-        let error = match self.batch.run(job, tree) {
+        let message = match self.runaways.run(self.batch, job, tree) {
             Ok(rendering) => {
                 warnings.extend(rendering.warnings.iter().map(|text| self.to_warning(text)));
                 return rendering.texts.into_iter().map(Ok).collect();
             }
-            Err(error) => error,
+            Err(message) => message,
         };
         if let [template] = job.templates.as_slice() {
-            return vec![Err(Fault::new(&template.name, &error.to_string()))];
+            return vec![Err(Fault::new(&template.name, &message))];
         }
 
         // Run the templates singly, because a job ends at its first failure.
@@ -450,16 +455,22 @@ impl Secrecy {
             masked.insert(key, placeholder.to_json().into());
         }
 
-        let mut uses = BTreeMap::new();
-        for template in hook
+        let templates: Vec<JobTemplate> = hook
             .templates
             .iter()
             .filter(|template| template.syntax == Syntax::Ansible)
-        {
-            let JobTemplate { name, text, .. } = read_template(service, hook, template)?;
-            let found =
-                scan(&name, &text, &vars).map_err(|error| Fault::new(&name, &error.to_string()))?;
-            uses.insert(name, found);
+            .map(|template| read_template(service, hook, template))
+            .collect::<Result<_, _>>()?;
+        let texts = Vec::from_iter(
+            templates
+                .iter()
+                .map(|template| (template.name.as_str(), template.text.as_str())),
+        );
+
+        let mut uses = BTreeMap::new();
+        for (&(name, _), result) in texts.iter().zip(scan_all(&texts, &vars)) {
+            let found = result.map_err(|error| Fault::new(name, &error.to_string()))?;
+            uses.insert(name.to_owned(), found);
         }
 
         Ok(Self {

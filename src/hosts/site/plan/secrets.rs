@@ -10,7 +10,7 @@ use oxetcd_template::site::{SiteVars, VarValue};
 use oxetcd_template::source::{Tag, list_tags};
 
 use super::version::Keys;
-use crate::diagnostic::spelling::is_misspelling;
+use crate::diagnostic::spelling::KnownNames;
 use crate::supplied::Misreading;
 use crate::{Check, Compiled, Diagnostic, Place, SuppliedSecrets};
 
@@ -63,15 +63,16 @@ pub(super) fn check(
 ) -> Vec<Diagnostic> {
     let used = BTreeSet::from_iter(list_used(compiled).into_iter().map(|(_, name)| name));
     let mut findings = check_spelling(compiled, stored, supplied, &used);
+    let known = KnownNames::new(&used);
 
     for (name, value) in &supplied.values {
         let is_used = used.contains(name.as_str());
-        let mut others = supplied
+        let others = supplied
             .values
             .keys()
             .map(String::as_str)
             .chain(used.iter().copied());
-        if is_used && let Some(other) = others.find(|other| has_tag_with(value, other)) {
+        if is_used && let Some(other) = find_printed_name(value, others) {
             let message = format!(
                 "the secret {name} has a tag that names the secret {other}, but a secret is never evaluated; \
                  write the whole value, or combine the secrets in a variable"
@@ -81,9 +82,8 @@ pub(super) fn check(
         }
 
         // Refuse a misspelled name, because the secret would keep its old value after a rotation.
-        let is_meant =
-            |listed: &&str| !supplied.values.contains_key(*listed) && is_misspelling(name, listed);
-        if !is_used && let Some(meant) = used.iter().copied().find(is_meant) {
+        let is_missing = |listed: &&str| !supplied.values.contains_key(*listed);
+        if !is_used && let Some(meant) = known.find_meant(name).into_iter().find(is_missing) {
             let message = format!(
                 "the supplied secrets have {name}, but not {meant}; correct the name, or supply both"
             );
@@ -171,14 +171,19 @@ fn check_spelling(
     findings
 }
 
-/// Returns whether a text in `value` has a tag of Jinja with the word `name`.
-fn has_tag_with(value: &VarValue, name: &str) -> bool {
-    let mut texts = value
-        .list_scalars()
-        .into_iter()
-        .filter_map(VarValue::to_text);
-    let prints_name = |tag: &Tag<'_>| !tag.is_statement && tag.count_word(name) > 0;
-    texts.any(|text| list_tags(&text).iter().any(prints_name))
+/// Returns the first of `names` that a tag in `value` would print.
+fn find_printed_name<'a>(
+    value: &VarValue,
+    mut names: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    let scalars = value.list_scalars().into_iter();
+    let texts = Vec::from_iter(scalars.filter_map(VarValue::to_text));
+    let mut tags: Vec<Tag<'_>> = texts.iter().flat_map(|text| list_tags(text)).collect();
+    tags.retain(|tag| !tag.is_statement);
+    if tags.is_empty() {
+        return None;
+    }
+    names.find(|name| tags.iter().any(|tag| tag.count_word(name) > 0))
 }
 
 /// Lists each stored service with each of its secrets.

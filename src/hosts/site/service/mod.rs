@@ -267,9 +267,15 @@ impl<'s> Service<'s> {
 
     /// Refuses a unit whose name nearly matches a unit file of the service.
     fn check_unit_name(&self, field: &Field, findings: &mut Findings) {
-        if field.text.contains(['.', '@', '{']) {
+        let own_path = self
+            .paths
+            .get(&format!("/etc/systemd/system/{}.service", field.text));
+        let has_own_file =
+            own_path.is_some_and(|path| matches!(path.content, Content::File { .. }));
+        if has_own_file || field.text.contains(['.', '@', '{']) {
             return;
         }
+
         let files = self
             .paths
             .iter()
@@ -280,9 +286,7 @@ impl<'s> Service<'s> {
         });
 
         let written = &field.text;
-        if let Some(meant) = nearest(written, units)
-            && meant != written
-        {
+        if let Some(meant) = nearest(written, units) {
             let message = format!(
                 "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
             );

@@ -11,7 +11,7 @@ mod vars;
 #[cfg(test)]
 mod tests;
 
-pub use queries::{evaluate, scan};
+pub use queries::{evaluate, scan, scan_all};
 pub use value::{Layer, VarValue, read_layer};
 pub(crate) use vars::EvaluateError;
 pub use vars::{Backend, SiteInput, SiteVars, TargetVars, Uses, is_reserved, to_backend};

@@ -240,3 +240,19 @@ fn format_1_has_only_the_reachable_variables() {
     assert_eq!(SiteVars::from_json(stored.as_bytes()), Ok(vars));
     assert!(SiteVars::from_json(stored.replacen('1', "2", 1).as_bytes()).is_err());
 }
+
+#[test]
+fn a_failed_scan_leaves_the_other_templates_their_results() {
+    let vars = to_vars("");
+    let list_reads = |templates: &[(&str, &str)]| {
+        let results = scan_all(templates, &vars).into_iter();
+        Vec::from_iter(results.map(|uses| Some(String::from_iter(uses.ok()?.reads))))
+    };
+    let [first, last] = ["one", "two"].map(|name| Some(name.to_owned()));
+
+    let valid = [("a", "{{ one }}"), ("b", "{{ two }}")];
+    assert_eq!(list_reads(&valid), [first.clone(), last.clone()]);
+
+    let with_mistake = [valid[0], ("c", "{{ one | nofilter }}"), valid[1]];
+    assert_eq!(list_reads(&with_mistake), [first, None, last]);
+}

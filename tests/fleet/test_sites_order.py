@@ -78,8 +78,11 @@ def test_a_service_begins_after_the_named_one_and_is_undone_before_it(site, jour
 def test_an_undo_does_not_wait_for_a_service_that_needs_it(site, journal, tmp_path):
     password = tmp_path / "password"
     site.write_service("db", {"/srv/db.j2": "{{ version }}\n"}, check=f"cp /srv/db {password}")
-    fails_on_w2 = "test {{ inventory_hostname }}$(cat /srv/app) != w2two"
-    write_logged(site, journal, "app", after=["db"], check=fails_on_w2, health=f"cmp /srv/app {password}")
+    # The host w2 needs the password only from its failed turn on. If it were down before, the change would not be blamed.
+    tried = tmp_path / "tried"
+    fails_on_w2 = f"test {{{{ inventory_hostname }}}}$(cat /srv/app) != w2two || ! touch {tried}"
+    health = f"test {{{{ inventory_hostname }}}} = w2 -a ! -e {tried} || cmp /srv/app {password}"
+    write_logged(site, journal, "app", after=["db"], check=fails_on_w2, health=health)
     site.place(db=[DB], app=[DB, APP])
     site.apply()
 

@@ -51,8 +51,13 @@ case_quick_start() {
 scenario_quick_start_public() {
   local own port
   own=$(host_address h1)
-  host_run h1 "sed -i '/bind-addr/d; s/^\( *\)name: .hostname/&\n\1v3-addr: $own:2379\n\1metrics-addr: 0.0.0.0:2381/' /root/user-data.yaml
-    etcd-cloudinit --join /root/user-data.yaml 2>&1; systemctl start etcd" >/dev/null
+  host_run h1 "sed -i 's/^\( *\)name: .hostname/&\n\1v3-addr: $own:2379\n\1metrics-addr: 0.0.0.0:2381/' /root/user-data.yaml
+    sed '/bind-addr/d' /root/user-data.yaml >/root/open.yaml"
+  says "$(print_failure 1 host_run h1 etcd-cloudinit --join /root/open.yaml)" 'the document leaves out bind-addr'
+
+  # A boot makes no comparison with the host.
+  host_run h1 "sed '1,/content: |/d; s/^      //' /root/open.yaml >/etc/credstore/etcd.cloud-config
+    systemctl restart etcd-cloudinit; systemctl start etcd"
   for port in 2379 2381 4001 7001; do
     within 20 has_warned h1 "$PUBLIC_ADDRESS:$port"
     accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is closed"

@@ -311,7 +311,8 @@ scenario_hooks_environment() {
 scenario_hooks_new() {
   local mistake
   hooks_start_unit fresh 'grep port /etc/fresh.conf'
-  hooks_run 'etcdctl hook new fresh' >/dev/null
+  says "$(print_failure 1 hooks_run 'etcdctl hook new fresh')" 'would run the example at once, and restart fresh.service'
+  hooks_run 'etcdctl hook new fresh --dir /root/drafts; mv /root/drafts/* /etc/etcd/hooks.d' >/dev/null
   is '' hooks_run 'etcdctl hook check fresh 2>&1'
   hooks_wait_for fresh 'start port = 8080'
   hooks_set /config/fresh/port 81

@@ -156,6 +156,6 @@ scenario_ports_lost_address() {
   ports_apply wildcard
 
   host_run h1 ip address del "$address/24" dev eth0
-  within 10 host_run h1 'journalctl -q -u etcd-announce@production.wildcard | grep "9005: Network is unreachable"'
+  within 10 host_run h1 'journalctl -q -u etcd-announce@production.wildcard | grep "9005: cannot connect: Network is unreachable"'
   host_run h1 ip address add "$address/24" dev eth0
 }

@@ -129,14 +129,15 @@ ssh_call_v3() {
 # The site opens the v3 address, and admits a client that the cluster has forgotten.
 scenario_ssh_client() {
   local before host put='-d {\"key\":\"L3NlcnZpY2UvYQ==\"}'
-  echo 'clients: {db: {write: [/service/*]}}' >>"$(shop_path site.yaml)"
+  # Keep the groups at the end of the file, where the later scenarios add theirs.
+  shop_edit site.yaml '/^groups:/i clients: {db: {write: [/service/*]}}'
   shop_run 'etcdctl site login --accept-client db; etcdctl host add db --role production.client.db --dir ~/db
     install -D -m 644 ~/db/etcd.cert clients/db.cert' >/dev/null
   shop_edit site.yaml '/^clients:/s,]},]\, certificate: clients/db.cert},'
   ssh_check_no_change
 
   # Neither a taken port nor a refused client lets a member restart.
-  echo 'v3-port: 22' >>"$(shop_path site.yaml)"
+  shop_edit site.yaml '/^groups:/i v3-port: 22'
   shop_run 'etcdctl host forget db; etcdctl role grant production.client.db --path /other --read' >/dev/null
   before=$(ssh_print_state h1 h2 h3)
   says "$(ssh_join 4 --accept-client db)" 'no host was changed' '^h1: (sshd|systemd) listens at port 22' '^client db: the role .* already exists'
@@ -156,7 +157,7 @@ scenario_ssh_client() {
   # An omission closes nothing.
   shop_edit site.yaml /^v3-port:/d
   says "$(ssh_join 0)" '^h1 +unchanged' '^warning: h1: its cloud-config has v3-addr'
-  echo 'v3-port: 2379' >>"$(shop_path site.yaml)"
+  shop_edit site.yaml '/^groups:/i v3-port: 2379'
 }
 
 scenario_ssh_rebuilt_hosts() {

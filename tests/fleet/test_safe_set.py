@@ -231,7 +231,9 @@ def test_a_write_waits_for_a_hook_that_has_just_been_saved(programs, processes, 
         hook |= {"on-failure": "rollback", "rollout": {"at-once": 1}, "healthy-for": 0}
         host.hook_file.with_name("new.yaml").write_text(json.dumps(hook))
 
-    ci.member.ctl("set", key, value, GUARD, status=status)
+    said = ci.member.ctl("set", key, value, GUARD, status=status)
+    # The checks before the write must be repeated if they have missed the hook.
+    assert ("for a new one" in said) == ("comparing the value again" in said)
     assert [(host.folder / "new.conf").read_text() for host in hosts] == [result] * 2
 
 

@@ -178,7 +178,7 @@ async fn apply(
 }
 
 /// Compares the file with the keys, checks the difference, and writes it. Returns `None` if the
-/// comparison must be repeated, because the job has waited in the queue or another job went first.
+/// comparison must be repeated, because the job has waited for a new hook or in the queue, or another job went first.
 async fn try_write(
     session: &Session,
     flags: &JobFlags,
@@ -201,6 +201,9 @@ async fn try_write(
     if flags.change.wait {
         let roots = wanted.list_roots();
         let hooks = find_hooks(session, wanted.api, &roots).await?;
+        if hooks.are_new {
+            return Ok(None);
+        }
         if let (Some(_), [key]) = (wanted.single_key(), roots.as_slice()) {
             refuse_key_above_hooks(key, &hooks)?;
         }

@@ -55,6 +55,8 @@ pub(crate) struct AwaitedHooks {
     pub(crate) start: ChangeProgress,
     /// Whether these are a site's services. There may then be none, because a change creates and retires them.
     pub(crate) is_site: bool,
+    /// Whether the hooks appeared only while this command waited for them, so that its earlier checks have missed them.
+    pub(crate) are_new: bool,
 }
 
 /// The last state of one change, and the progress lines that were printed for it.
@@ -75,6 +77,7 @@ impl AwaitedHooks {
             groups: Vec::new(),
             start: ChangeProgress::default(),
             is_site: false,
+            are_new: false,
         }
     }
 
@@ -156,6 +159,7 @@ impl AwaitedHooks {
             groups: Vec::new(),
             start: progress,
             is_site,
+            are_new: has_awaited_new_hooks,
         };
         let selected = hooks.fetch_selected(session, &deadline).await?.rollouts;
         hooks.groups = selected.into_iter().map(|rollout| rollout.group).collect();

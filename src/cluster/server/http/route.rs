@@ -321,14 +321,10 @@ impl Route<'_> {
         })
     }
 
-    /// Returns whether this endpoint only reads, and takes `POST` for the sake of a body. The queue of changes is not one of
-    /// these, because a request can take a place in it.
-    pub(super) fn is_query(self) -> bool {
-        matches!(
-            self,
-            Self::Records(RecordRoute::Query | RecordRoute::Progress)
-                | Self::History(HistoryRoute::Diff)
-        )
+    /// Returns whether a read-only console may `POST` to this endpoint, which takes that method only for the sake of a body.
+    /// The query for rollouts is not one of these, because it can ask hosts to reread their keys.
+    pub(super) fn is_console_query(self) -> bool {
+        matches!(self, Self::Records(RecordRoute::Progress))
     }
 
     /// Returns whether the commands of a request need its author. Writes of keys find theirs only if they are tracked.

@@ -70,8 +70,8 @@ pub(crate) fn check<B>(
         return Ok(());
     }
 
-    // A read-only console sends queries too. With TLS, the browser has verified the page's name against our certificate,
-    // so DNS rebinding cannot have produced that name.
+    // A read-only console sends a query too. With TLS, the browser has verified the page's name against our certificate.
+    // A page that claims TLS on a plain port cannot read the response, which then has another origin.
     if is_own
         && is_query(request)
         && let Some(host) = host
@@ -86,13 +86,13 @@ pub(crate) fn check<B>(
     Err(Invalid::Denied(Denied::Origin(origin.into_owned())))
 }
 
-/// Returns whether a request is a `POST` that only reads.
+/// Returns whether a request is a `POST` with which the console only reads.
 fn is_query<B>(request: &Request<B>) -> bool {
     // Resolve the path as the router does, so that both mean the same endpoint.
     let Ok(path) = route::clean(request.uri().path()) else {
         return false;
     };
-    request.method() == Method::POST && route::client(&path).is_some_and(Route::is_query)
+    request.method() == Method::POST && route::client(&path).is_some_and(Route::is_console_query)
 }
 
 /// Returns the host that a request is for; only HTTP/1.0 allows none.
@@ -269,33 +269,28 @@ mod tests {
     #[test]
     fn only_a_page_of_this_host_sends_queries() {
         let (own, rebound) = ("10.0.0.1:4001", "rebound.example:4001");
-        for path in [
-            "/v2/rollouts/progress",
-            "/v2/rollouts/query",
-            "/v2/history/diff",
+        let path = "/v2/rollouts/progress";
+        for (host, origin) in [
+            (own, "http://10.0.0.1:4001"),
+            ("etcd.example:4001", "http://etcd.example:4001"),
+            ("certified.example:4001", "https://certified.example:4001"),
         ] {
-            for (host, origin) in [
-                (own, "http://10.0.0.1:4001"),
-                ("etcd.example:4001", "http://etcd.example:4001"),
-                ("certified.example:4001", "https://certified.example:4001"),
-            ] {
-                assert_eq!(post(path, host, origin), Ok(()), "{path} from {origin}");
-            }
-
-            for origin in [
-                "http://other.example",
-                "https://other.example",
-                "http://10.0.0.1:8080",
-                "null",
-            ] {
-                let denied = Denied::Origin(origin.to_owned());
-                assert_eq!(post(path, own, origin), Err(Invalid::Denied(denied)));
-            }
-
-            let denied = Denied::Host("rebound.example".to_owned());
-            let result = post(path, rebound, "http://rebound.example:4001");
-            assert_eq!(result, Err(Invalid::Denied(denied)));
+            assert_eq!(post(path, host, origin), Ok(()), "{path} from {origin}");
         }
+
+        for origin in [
+            "http://other.example",
+            "https://other.example",
+            "http://10.0.0.1:8080",
+            "null",
+        ] {
+            let denied = Denied::Origin(origin.to_owned());
+            assert_eq!(post(path, own, origin), Err(Invalid::Denied(denied)));
+        }
+
+        let denied = Denied::Host("rebound.example".to_owned());
+        let result = post(path, rebound, "http://rebound.example:4001");
+        assert_eq!(result, Err(Invalid::Denied(denied)));
     }
 
     #[test]
@@ -305,6 +300,7 @@ mod tests {
             "/v2/rollouts/progress/../pause",
             "/v2/rollouts/progress/%2e%2e/restart",
             "/v2/rollouts/progress/%zz",
+            "/v2/rollouts/query",
             "/v2/rollouts/resume",
             "/v2/history/apply",
             "/v2/history/undo",

@@ -42,7 +42,7 @@ impl Program {
         let fits = short.lines().count() <= 23 && short.lines().all(|line| line.len() <= 80);
         assert!(fits, "{} {command:?}:\n{short}", self.name);
         assert!(
-            short.contains("Usage:") && short.contains("--help"),
+            short.contains(&format!("Usage: {} ", self.name)) && short.contains("--help"),
             "{short}"
         );
         [short, long]

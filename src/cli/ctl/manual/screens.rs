@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Command;
-use clap::builder::StyledStr;
+use clap::builder::{Resettable, StyledStr};
 
 use oxetcd_system::config::help;
 use oxetcd_system::config::summary::{self, Summary};
@@ -69,7 +69,10 @@ fn adapt_name(command: Command) -> Command {
     };
 
     let (about, notes) = (adapt(command.get_about()), adapt(command.get_after_help()));
+    let usage = command.get_overridden_usage();
+    let usage = usage.map(|usage| StyledStr::from(adapt(Some(usage))));
     command
+        .override_usage(Resettable::from(usage))
         .about(about)
         .after_help(notes)
         .mut_args(|argument| {

@@ -41,10 +41,10 @@ impl Program {
         let [short, long] = ["-h", "--help"].map(|flag| self.run(&[command, &[flag]].concat()));
         let fits = short.lines().count() <= 23 && short.lines().all(|line| line.len() <= 80);
         assert!(fits, "{} {command:?}:\n{short}", self.name);
-        assert!(
-            short.contains(&format!("Usage: {} ", self.name)) && short.contains("--help"),
-            "{short}"
-        );
+
+        let (_, usage) = short.split_once("Usage:").expect("a usage line");
+        assert_eq!(usage.split_whitespace().next(), Some(self.name), "{short}");
+        assert!(short.contains("--help"), "{short}");
         [short, long]
     }
 

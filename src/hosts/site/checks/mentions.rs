@@ -1,7 +1,7 @@
 //! Counts how often a site mentions a name or a path. Checks take a mention as a sign that the name is deliberate.
 
 use std::cell::OnceCell;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use crate::diagnostic::spelling::{count_mentions, is_mention_at, is_name_letter};
 use crate::load::sources::Sources;
@@ -16,7 +16,7 @@ struct Index {
     /// All texts, each followed by a NUL.
     text: String,
     /// The offsets of each word in `text`.
-    offsets: HashMap<String, Vec<usize>>,
+    offsets: BTreeMap<String, Vec<usize>>,
 }
 
 impl<'a> Mentions<'a> {
@@ -40,7 +40,7 @@ impl Index {
     fn new(texts: impl Iterator<Item = String>) -> Self {
         let text: String = texts.map(|text| text + "\0").collect();
 
-        let mut offsets: HashMap<&str, Vec<usize>> = HashMap::new();
+        let mut offsets: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
         for (offset, word) in list_words(&text) {
             offsets.entry(word).or_default().push(offset);
         }

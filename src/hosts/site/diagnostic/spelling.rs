@@ -1,7 +1,7 @@
 //! Decides whether a name is a typing error. The rule is stricter than that for suggestions, because it refuses sites.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The length from which one edit rarely gives another word.
 const LETTERS_MIN: usize = 5;
@@ -15,7 +15,7 @@ const INDEXED_LETTERS_MAX: usize = 64;
 pub(crate) struct KnownNames<'a> {
     names: &'a BTreeSet<&'a str>,
     /// The names that have each result of [`list_variants`]. It is built by the first search.
-    by_variant: OnceCell<HashMap<String, Vec<&'a str>>>,
+    by_variant: OnceCell<BTreeMap<String, Vec<&'a str>>>,
 }
 
 impl<'a> KnownNames<'a> {
@@ -33,7 +33,7 @@ impl<'a> KnownNames<'a> {
     /// Returns the names of which `written` is a misspelling.
     pub(crate) fn find_meant(&self, written: &str) -> BTreeSet<&'a str> {
         let by_variant = self.by_variant.get_or_init(|| {
-            let mut index: HashMap<String, Vec<&str>> = HashMap::new();
+            let mut index: BTreeMap<String, Vec<&str>> = BTreeMap::new();
             for name in self.names {
                 for variant in list_variants(name) {
                     index.entry(variant).or_default().push(name);

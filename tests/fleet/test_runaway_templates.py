@@ -232,13 +232,12 @@ def test_a_site_refuses_a_runaway_template_once_for_all_hosts(programs, tmp_path
     groups = {"web": {"hosts": ["h1", "h2", "h3"], "services": ["app"]}}
     site.write("site.yaml", {"name": "production", "members": {"h1": "10.0.0.1"}, "groups": groups})
     site.write("services/app/service.yaml", {})
-    site.write("services/app/files/srv/doubled.j2", DOUBLED_TEXT)
-    site.write("services/app/files/srv/other.j2", "{% if inventory_hostname == 'h3' %}{{ missing }}{% endif %}")
+    site.write("services/app/files/srv/doubled.j2", "{% if inventory_hostname != 'h1' %}" + DOUBLED_TEXT + "{% endif %}")
+    site.write("services/app/files/srv/other.j2", "{{ {}.missing }}")
 
     output = run(*MEMORY_CAP, site.etcdctl, "render", site.path, status=1)
 
     (runaway,) = [line for line in output.splitlines() if "doubled.j2" in line]
     assert "the template needs too much memory" in runaway
-    assert runaway.endswith("(on h1)")
-    (other,) = [line for line in output.splitlines() if "other.j2" in line]
-    assert "(on h3)" in other
+    assert runaway.endswith("(on h2)")
+    assert "other.j2" in output

@@ -8,7 +8,6 @@
 //! - `releases` names the hosts that are too old for a setting.
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
-//! - `runaways` spares the further hosts a template that has exceeded a limit.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
 //! - `delivery` checks that secrets reach their programs unaltered, and stay private.
 //! - `survey` renders services whether or not they change.
@@ -40,7 +39,6 @@ mod order;
 mod planner;
 mod releases;
 mod rendering;
-mod runaways;
 mod secret_faults;
 mod secret_files;
 mod secrets;

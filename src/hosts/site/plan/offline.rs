@@ -82,6 +82,9 @@ fn render_services(
                 Ok(rendering) => rendering,
                 Err(errors) => {
                     faults.add(target, &errors);
+                    if renderer.has_runaway() {
+                        break;
+                    }
                     continue;
                 }
             };

@@ -413,6 +413,10 @@ impl Planner<'_> {
         host: &str,
         target: &str,
     ) -> Option<HostRendering<'r>> {
+        if renderer.has_runaway() {
+            return None;
+        }
+
         match renderer.render(target, self.to_facts(host)) {
             Ok(rendering) => {
                 inspect(

@@ -3,6 +3,7 @@
 //! A service with secrets is rendered twice. The real secrets decide whether a file changes, and the checks
 //! read the rendering with placeholders. Single files can be rendered again: with masks for a diff, or with a [`Probe`].
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,13 +20,12 @@ use oxetcd_hookfile::site::to_site_input;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::engine::Options;
 use oxetcd_template::host::HostFacts;
-use oxetcd_template::sandbox::{Batch, Job, JobTemplate, Task};
+use oxetcd_template::sandbox::{Batch, Job, JobTemplate, SandboxError, Task};
 use oxetcd_template::site::{Backend, SiteInput, SiteVars, Uses, VarValue, scan, scan_all};
 use oxetcd_template::source::list_tags;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
 
-use super::runaways::Runaways;
 use super::template_inputs::TemplateInputs;
 use super::version::{Fault, Keys, ServiceVersion};
 use crate::content::{Marks, TagSyntax};
@@ -42,7 +42,7 @@ pub(super) struct Renderer<'a> {
     /// The keys, with a placeholder for each secret whose value is unknown.
     tree: Arc<Tree>,
     secrecy: Option<Secrecy>,
-    runaways: Runaways,
+    has_runaway: Cell<bool>,
 }
 
 /// The further inputs of a service with secrets.
@@ -121,12 +121,17 @@ impl<'a> Renderer<'a> {
             input,
             tree,
             secrecy,
-            runaways: Runaways::default(),
+            has_runaway: Cell::new(false),
         })
     }
 
+    /// Returns whether a rendering has failed because a template has exceeded a limit. A caller that refuses the service
+    /// for that error should skip the further hosts, each of which could spend the whole limit again.
+    pub(super) fn has_runaway(&self) -> bool {
+        self.has_runaway.get()
+    }
+
     /// Renders the paths of a host, or returns the fault of each template that fails.
-    /// The fault of a runaway template is returned only for the first host, so the list may be empty.
     pub(super) fn render(
         &self,
         target: &str,
@@ -152,8 +157,10 @@ impl<'a> Renderer<'a> {
             }
             texts.push(result.unwrap_or_default());
         }
+        if errors.iter().any(|error| error.is_runaway) {
+            self.has_runaway.set(true);
+        }
         if !errors.is_empty() {
-            self.runaways.report_once(&mut errors);
             return Err(errors);
         }
         warnings.retain(|warning| !self.lacks_secret(&warning.key));
@@ -318,15 +325,18 @@ impl<'a> Renderer<'a> {
         tree: &Arc<Tree>,
         warnings: &mut Vec<Fault>,
     ) -> Vec<Result<String, Fault>> {
-        let message = match self.runaways.run(self.batch, job, tree) {
+        let error = match self.batch.run(job, tree) {
             Ok(rendering) => {
                 warnings.extend(rendering.warnings.iter().map(|text| self.to_warning(text)));
                 return rendering.texts.into_iter().map(Ok).collect();
             }
-            Err(message) => message,
+            Err(error) => error,
         };
         if let [template] = job.templates.as_slice() {
-            return vec![Err(Fault::new(&template.name, &message))];
+            return vec![Err(Fault {
+                is_runaway: matches!(error, SandboxError::Runaway(..)),
+                ..Fault::new(&template.name, &error.to_string())
+            })];
         }
 
         // Run the templates singly, because a job ends at its first failure.

@@ -51,6 +51,8 @@ pub(super) struct Fault {
     pub(super) line: usize,
     pub(super) check: Option<Check>,
     pub(super) message: String,
+    /// Whether a template has exceeded a limit of the sandbox.
+    pub(super) is_runaway: bool,
 }
 
 impl SiteVersion {
@@ -169,6 +171,7 @@ impl ServiceVersion {
             line: problem.find_source_line(&String::from_utf8_lossy(source)),
             check: Some(problem.check),
             message: problem.message.clone(),
+            is_runaway: false,
         })
     }
 
@@ -255,6 +258,7 @@ impl Fault {
             key: key.to_owned(),
             line,
             check: None,
+            is_runaway: false,
             message: reason.trim_start().to_owned(),
         }
     }

@@ -316,7 +316,7 @@ impl World {
             let history = &self.judge.instances[id];
             let was_known = grant.was_down
                 && self.hooks[hook].instance == Some(id)
-                && history.healthy.end < grant.time;
+                && history.healthy.end.max(history.seen_working_at) < grant.time;
             let is_recent = |end: Millis| end + self.detection_delay(id) >= grant.first_time;
             !was_known
                 && (is_recent(history.own_fault.end.max(history.failed_start_at))

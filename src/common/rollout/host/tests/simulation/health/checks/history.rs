@@ -18,6 +18,11 @@ pub(super) struct Period {
 pub(super) struct InstanceHistory {
     /// It worked, its host reached the cluster, and it was announced or was the replica of an announced primary.
     pub(super) healthy: Period,
+    /// It worked, whether or not it was announced.
+    working: Period,
+    /// The last time at which it was announced after a step in which it had worked. Unlike `healthy`, this includes a
+    /// recovery that has lasted for less than a step.
+    pub(super) seen_working_at: Millis,
     /// It failed because of its host, its files or an operator.
     pub(super) own_fault: Period,
     /// It failed for any reason.
@@ -153,7 +158,8 @@ impl World {
         let is_announced = self.instances[announcing].deadline.is_some()
             && self.instances[announcing].announcer.has_written
             && self.is_connected(self.instances[announcing].host);
-        let is_healthy = instance.is_working && is_connected && is_announced;
+        let is_working = instance.is_working;
+        let is_healthy = is_working && is_connected && is_announced;
 
         let has_own_fault = self.has_own_fault(id)
             || self.judge.instances[id].is_stopped
@@ -174,6 +180,10 @@ impl World {
             }
             history.unnoticed_until = now + delay;
         }
+        if is_announced && is_connected && history.working.end + STEP == now {
+            history.seen_working_at = now;
+        }
+        history.working.record(is_working, now);
         history.healthy.record(is_healthy, now);
         history.own_fault.record(has_own_fault, now);
         history.fault.record(has_fault, now);

@@ -27,7 +27,15 @@ pub(super) fn note_request(state: &mut FleetState, host: &str, group: &Group, wa
     let has_failed =
         participant.failure().is_some() || matches!(attempt.state, ParticipantState::Unable { .. });
     let is_retry = has_failed && attempt.view.is_like(wanted);
-    if !is_retry && participant.wanted().is_none() && !participant.has_turn() {
+
+    // The last host of a change waits without a doubt, so it joins anew if it asks for other files. Its further
+    // requests must not prolong that doubt.
+    let rollout = &state.rollouts[group];
+    let is_last = rollout.primary_doubted_at.is_none() && !has_rivals(rollout);
+    let joins_queue = participant
+        .wanted()
+        .is_none_or(|earlier| is_last && earlier.content != wanted.content);
+    if !is_retry && joins_queue && !participant.has_turn() {
         doubt(state, group);
     }
 }

@@ -35,7 +35,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["switchover during a turn", "wait: primary goes last"],
     },
     PinnedSeed {
-        seed: 7_488,
+        seed: 1_126,
         case: "an edit ends the retry of a rollback after a cancelled change",
         situations: &["cancelled change after a failed rollback"],
     },
@@ -51,6 +51,16 @@ const PINNED: &[PinnedSeed] = &[
         seed: 10_848,
         case: "an undo reaches only the primary during a pause",
         situations: &["judged: turn during a pause", "judged: turn of the primary"],
+    },
+    PinnedSeed {
+        seed: 31_797,
+        case: "a host that was down comes back for less than a step",
+        situations: &["judged: halt of a good change"],
+    },
+    PinnedSeed {
+        seed: 35_695,
+        case: "the last waiting host becomes the primary just before another change",
+        situations: &["switchover during a turn", "wait: primary goes last"],
     },
 ];
 

@@ -31,10 +31,10 @@ pub(super) fn note_request(state: &mut FleetState, host: &str, group: &Group, wa
     // The last host of a change waits without a doubt, so it joins anew if it asks for other files. Its further
     // requests must not prolong that doubt.
     let rollout = &state.rollouts[group];
-    let is_last = rollout.primary_doubted_at.is_none() && !has_rivals(rollout);
+    let is_last = || rollout.primary_doubted_at.is_none() && !has_rivals(rollout);
     let joins_queue = participant
         .wanted()
-        .is_none_or(|earlier| is_last && earlier.content != wanted.content);
+        .is_none_or(|earlier| earlier.content != wanted.content && is_last());
     if !is_retry && joins_queue && !participant.has_turn() {
         doubt(state, group);
     }

@@ -34,7 +34,7 @@ pub struct Job {
 }
 
 /// The operation to perform on each template of a job.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub enum Task {
     #[default]
     Render,

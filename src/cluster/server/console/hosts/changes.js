@@ -29,7 +29,7 @@ const HOOKS_MAX = 3;
 const PROMINENT = ['failed', 'unable', 'rolling-back', 'changing', 'observing', 'silent'];
 
 /**
- * Reads the latest changes, or those before an ID. The progress of a finished change are taken from `known`.
+ * Reads the latest changes, or those before an ID. The progress of a finished change is taken from `known`.
  * @type {(before: string | undefined, known: Change[]) => Promise<ChangeList>}
  */
 export async function readChanges(before, known) {

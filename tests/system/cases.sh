@@ -687,14 +687,14 @@ case_readme() {
   mkdir "$(host_disk h2)/root/packaging"
   ln -s /usr/bin/true "$(host_disk h2)/root/packaging/build"
   host_run h2 "set -e; cd /root; export PAGER=cat; $(print_block README.md "etcd as a system service" 1)
-    $(print_block docs/start/install.md "Install on Debian, Ubuntu or another Linux" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
+    $(print_block docs/start/install.md "Install on Debian or Ubuntu, or from the RPM" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
     { cat "$HOSTS_STATE/h2/apt" >&2; fail "not installed"; }
   within 20 is_active h2 etcd
   # The first member, then this one.
   install h1
   print_peers_config 1 >"$(host_disk h1)/etc/default/etcd"
   host_run h1 systemctl restart etcd
-  host_run h2 "set -e; $(print_block docs/start/install.md "Install on Debian, Ubuntu or another Linux" 2)"
+  host_run h2 "set -e; $(print_block docs/start/install.md "Install on Debian or Ubuntu, or from the RPM" 2)"
   within 30 has_voters h2 2
   is "h1 n2" print_names h2
   within 10 host_run h2 'systemctl status etcd | grep -q "follower of h1\|leader of 2"'
@@ -703,7 +703,7 @@ case_readme() {
   for unit in $(print_section docs/operate/systemctl.md "The systemd units" | sed -n 's/^| \(.*\) | .*/\1/p' | grep -o '`[^`]*`' | tr -d '`'); do
     host_run h2 "systemctl cat ${unit/NAME/x}" >/dev/null || fail "no $unit"
   done
-  for path in $({ print_section docs/start/install.md "Install on Debian, Ubuntu or another Linux"; cat docs/operate/systemctl.md; } | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
+  for path in $({ print_section docs/start/install.md "Install on Debian or Ubuntu, or from the RPM"; cat docs/operate/systemctl.md; } | grep -oE '/(etc|var)/[a-z./-]+[a-z]' | sort -u); do
     case $path in /var/lib/cloud/*) ;; *) host_run h2 test -e "$path" || fail "no $path" ;; esac
   done
   printf 'key: /a\ncommand: touch /run/seen\n' >"$(host_disk h2)/etc/etcd/hooks.d/x.yaml"

@@ -71,6 +71,11 @@ def measure_few(tool: Tool, size: Size) -> Iterator[Row]:
     yield Row(f"one value on {size.hosts} hosts, one at a time, s", tool.time_good_change(shop))
     yield Row("the fixed waits of those turns, s", tool.sum_fixed_waits(shop))
 
+    shop = tool.set_up(Shop(backends, balancer, has_holds=False))
+    title = f"one value on {size.hosts} hosts with `healthy-for: 0`, s"
+    yield Row(title, tool.time_good_change(shop), lambda row, _: row.get(ANSIBLE, math.inf))
+    yield Row("the fixed waits without holds, s", tool.sum_fixed_waits(shop))
+
 
 def measure_batches(tool: Tool, size: Size) -> Iterator[Row]:
     balancer, *backends = tool.add_hosts(1 + size.hosts)

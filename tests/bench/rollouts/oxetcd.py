@@ -106,6 +106,9 @@ class Oxetcd(Tool):
 
     def write_shop(self, shop: Shop, version: str) -> None:
         settings = {"restart": "shop"} | ({} if shop.at_once == "1" else {"at-once": shop.at_once})
+        if not shop.has_holds:
+            settings["healthy-for"] = 0
+
         groups = {}
         if shop.balancer:
             settings |= {"port": 8000, "health": "/"}
@@ -118,7 +121,8 @@ class Oxetcd(Tool):
 
     def sum_fixed_waits(self, shop: Shop) -> float:
         rounds = shop.count_rounds()
-        return super().sum_fixed_waits(shop) + rounds * STOP_DELAY + FIRST_HOLD + (rounds - 1) * LATER_HOLD
+        holds = FIRST_HOLD + (rounds - 1) * LATER_HOLD if shop.has_holds else 0
+        return super().sum_fixed_waits(shop) + rounds * STOP_DELAY + holds
 
     def install(self, shop: Shop) -> None:
         self.write_shop(shop, self.version)

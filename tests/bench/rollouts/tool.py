@@ -45,6 +45,8 @@ class Shop:
     backends: list[Host]
     balancer: Host | None
     at_once: str = "1"
+    # Whether a site keeps its default holds, or sets `healthy-for: 0`. The playbook never holds a host.
+    has_holds: bool = True
 
     def count_rounds(self) -> int:
         """Return the number of batches, of which the first has one host."""

@@ -13,6 +13,9 @@ use super::Core;
 use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::consensus::settings::HEARTBEAT_TICKS;
 
+/// The shortest election timeout after the leader has refused a connection. It covers one heartbeat that comes late.
+const REFUSED_TIMEOUT_TICKS: usize = 2 * HEARTBEAT_TICKS as usize;
+
 impl Core {
     /// Campaigns at once if this member is the only voter: waiting for an election timeout is not necessary.
     pub fn campaign_if_alone(&mut self) {
@@ -90,9 +93,26 @@ impl Core {
             // Discard the Raft ticks that are due, because a message from the leader restarts the
             // election timeout anyway.
             self.ticked_until = now;
+            self.has_lost_leader_link = false;
         } else {
             self.pass_time(now);
         }
+    }
+
+    /// Records a failure of the link to the leader. The second in a row shortens the election timeout.
+    ///
+    /// If the leader's process has ended, its kernel closes the link and then refuses a new one. A slow link causes
+    /// no failure, and a connection that a firewall resets causes only one. The timeout keeps its random part, and
+    /// the leader's next message restores it in full.
+    pub(super) fn suspect_leader(&mut self) {
+        if self.has_lost_leader_link {
+            let raft = &mut self.raft.raft;
+            let skipped = raft
+                .election_timeout()
+                .saturating_sub(REFUSED_TIMEOUT_TICKS);
+            raft.election_elapsed = raft.election_elapsed.max(skipped);
+        }
+        self.has_lost_leader_link = true;
     }
 
     /// Returns whether to pass a vote request to the raft crate. Returns false only if the request

@@ -559,3 +559,96 @@ fn only_the_retention_of_the_leader_counts_and_members_do_not_diverge() {
         assert_eq!(all, [(keeper != 0, hash); 3]);
     }
 }
+
+/// Returns a cluster whose followers campaign after 210 ms and 390 ms, with a heartbeat interval of 50 ms.
+fn start_with_known_timeouts() -> Cluster {
+    let mut cluster = Cluster::new(3);
+    // The timeouts of a new cluster are 200 to 400 ms, and each tick is a millisecond.
+    cluster.cores[1]
+        .raft
+        .raft
+        .set_randomized_election_timeout(210);
+    cluster.cores[2]
+        .raft
+        .raft
+        .set_randomized_election_timeout(390);
+    cluster
+}
+
+/// Lets time pass without the first member, and returns the milliseconds until the second one leads.
+fn time_failover(mut cluster: Cluster) -> u128 {
+    cluster.cores.remove(0);
+    while !cluster.cores[0].leads() {
+        cluster.now += Duration::from_millis(1);
+        assert!(cluster.now < NOW * 2, "no member has become the leader");
+
+        for core in &mut cluster.cores {
+            core.pass_time(cluster.now);
+        }
+        for sender in [0, 1, 0, 1] {
+            let mut messages = finish_work_at(&mut cluster.cores[sender], cluster.now);
+            messages.retain(|message| message.to.get() != 1);
+            cluster.deliver(messages, 3);
+        }
+    }
+    (cluster.now - NOW).as_millis()
+}
+
+/// Tells these followers that their link to the member with this index has failed.
+fn fail_links(cluster: &mut Cluster, followers: &[usize], to: usize) {
+    let member = cluster.cores[to].settings.member;
+    for follower in followers {
+        cluster.cores[*follower].unreachable(member);
+    }
+}
+
+#[test]
+fn a_leader_that_refuses_connections_is_replaced_after_two_heartbeat_intervals() {
+    let mut cluster = start_with_known_timeouts();
+    for _ in 0..5 {
+        fail_links(&mut cluster, &[1, 2], 0);
+    }
+    assert_eq!(time_failover(cluster), 110);
+}
+
+#[test]
+fn a_connection_that_is_reset_keeps_the_election_timeout() {
+    let mut cluster = start_with_known_timeouts();
+    fail_links(&mut cluster, &[1, 2], 0);
+    cluster.cores[0].raft.ping();
+    cluster.run(3);
+    fail_links(&mut cluster, &[1, 2], 0);
+    assert_eq!(time_failover(cluster), 210);
+}
+
+#[test]
+fn a_heartbeat_restores_the_election_timeout() {
+    let mut cluster = start_with_known_timeouts();
+    for _ in 0..2 {
+        fail_links(&mut cluster, &[1, 2], 0);
+    }
+    cluster.cores[0].raft.ping();
+    cluster.run(3);
+    assert_eq!(time_failover(cluster), 210);
+}
+
+#[test]
+fn a_minority_that_cannot_reach_the_leader_wins_no_early_election() {
+    let mut cluster = start_with_known_timeouts();
+    for _ in 0..2 {
+        fail_links(&mut cluster, &[1], 0);
+        fail_links(&mut cluster, &[2], 1);
+    }
+
+    let leader = cluster.cores[0].settings.member;
+    for millis in 1..200 {
+        cluster.now = NOW + Duration::from_millis(millis);
+        for follower in [1, 2] {
+            cluster.cores[follower].pass_time(cluster.now);
+        }
+        cluster.run(3);
+    }
+    assert_eq!(cluster.cores[1].raft.raft.state, StateRole::PreCandidate);
+    assert_eq!(cluster.cores[2].leader(), Some(leader));
+    assert!(cluster.cores[0].leads());
+}

@@ -77,16 +77,31 @@ def test_a_link_hides_no_lost_write(site):
 @needs_loop_device
 @pytest.mark.parametrize(("step", "status"), [("prepare", 0), ("after-start", FAILED)])
 def test_the_sync_of_another_program_hides_no_lost_write(site, processes, step, status):
-    site.host.run("sh", "-ec", THIN_VOLUME, "/opt")
+    # The disk of the hooks' state stays open, like that of the root.
+    disk = "/var/lib/etcd-hooks"
+    kill_tree(site.host.process)
+    site.host.run("sh", "-ec", THIN_VOLUME, disk)
+    site.host.process = processes.start("w1-hooks", *site.host.enter, "etcdctl", "hook", "run", "--all")
 
     # The volume works again before the step ends, so the repetition of `prepare` passes.
-    command = f"{to_lost_write('/opt')}; sync -f /opt || true; mount -o remount,size=64m /run/store; sync -f /opt || true"
+    command = f"{to_lost_write(disk)}; sync -f {disk} || true; mount -o remount,size=64m /run/store; sync -f {disk} || true"
     site.write_service("web", {}, restart="web", **{step: command})
     site.ctl("apply", ".", status=status)
 
     log = processes.read_log("w1-hooks")
-    assert "cannot write /opt" in log
+    assert f"cannot write {disk}" in log
     assert log.count("running prepare") == (2 if step == "prepare" else 0)
+
+
+@needs_loop_device
+@pytest.mark.parametrize("step", ["prepare", "before-start", "after-start"])
+def test_a_script_can_unmount_disks(site, step):
+    site.host.run("sh", "-ec", THIN_VOLUME, "/opt")
+    site.host.run("sh", "-ec", "mkdir /run/data; mount --bind /opt /run/data; echo umount /opt /run/data >/run/detach")
+
+    site.write_service("web", {}, restart="web", **{step: "sh /run/detach"})
+    assert site.apply() == {"w1": "changed"}
+    assert "loop" not in site.host.run("sh", "-c", "findmnt -n /opt; findmnt -n /run/data; true")
 
 
 @needs_loop_device

@@ -146,7 +146,7 @@ scenario_units_direct_restart() { # optional
   units_apply 0 '' 1 >/dev/null
 }
 
-# The sync keeps the disk of /srv open during a turn, which must not make its mount busy.
+# The sync of a turn must not make the mount of /srv busy.
 scenario_units_disk() { # optional
   local image=$HOSTS_STATE/h1/srv.image device
   truncate --size=32M "$image"

@@ -12,7 +12,6 @@ use oxetcd_fleet::report::TurnStep;
 
 use super::ApplyError;
 use crate::health::TcpCheck;
-use crate::hook::install::durability::UnmountGuard;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::{self, CommandSpec, Input, Outcome};
@@ -111,12 +110,7 @@ impl CommandRunner {
 
     /// Stops, restarts or reloads `unit`, with enough time for its own limits.
     pub(crate) async fn control(&self, verb: &str, unit: &str) -> Result<(), ApplyError> {
-        let states = UnitState::read_all(&[unit]).await.unwrap_or_default();
-        let limit = add_own_limits(Some(TIMEOUT), &states);
-
-        let _unmounting = UnmountGuard::for_units(&states).await;
-        self.run_call(to_systemctl(&[verb, "--", unit], limit))
-            .await
+        self.run_call(to_unit_call(verb, &[unit]).await).await
     }
 
     pub(crate) async fn run_call(&self, call: CommandSpec) -> Result<(), ApplyError> {

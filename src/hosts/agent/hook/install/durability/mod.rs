@@ -5,22 +5,24 @@
 //!
 //! Linux reports a failed write once to each descriptor that was open at the time. A descriptor that is
 //! opened later gets the error only if nobody has seen it, however old it is. So a step begins with a
-//! sync that clears the old errors, and ends with one through the same descriptor, which `descriptors` keeps.
+//! sync that clears the old errors, and ends with one through the same descriptor.
+//!
+//! An open descriptor makes a mount busy, though, and any command or unit may unmount a disk. So only
+//! the permanent file systems stay open. For the others, `failures` has the errors that other hooks have seen.
 
-mod descriptors;
+mod failures;
 mod mounts;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use futures_util::future::join_all;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, syncfs};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -29,16 +31,17 @@ use tokio::time::timeout;
 use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::schema::directory::PrintLine;
 
-use self::descriptors::KeptDirectory;
-pub(crate) use self::descriptors::UnmountGuard;
 use self::mounts::FileSystem;
 use crate::hook::output::WriteError;
 use crate::hook::plan::state::StatePlan;
 
 const MOUNT_TABLE: &str = "/proc/self/mountinfo";
 
-/// The directories in which packages and commands normally write.
-const USUAL_DIRECTORIES: [&str; 5] = ["/", "/opt", "/srv", "/usr", "/var/lib"];
+/// The directories that a running host cannot unmount.
+const PERMANENT_DIRECTORIES: [&str; 2] = ["/", "/usr"];
+
+/// The other directories in which packages and commands normally write.
+const USUAL_DIRECTORIES: [&str; 3] = ["/opt", "/srv", "/var/lib"];
 
 /// The longest wait for a sync whose failure is only a warning. A disk that looks local may be a lost
 /// network volume, as with iSCSI.
@@ -48,21 +51,11 @@ const OPTIONAL_SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 type OverdueSyncs = BTreeMap<String, JoinHandle<()>>;
 static OVERDUE: Mutex<OverdueSyncs> = Mutex::new(BTreeMap::new());
 
-/// A step whose writes are synced.
-#[derive(Clone, Copy)]
-pub(crate) struct SyncedStep {
-    /// Whether the step is a turn, which may stop units, and not a command that prepares one.
-    pub(crate) is_turn: bool,
-    /// Whether the step carries on earlier work, as a repetition or a rollback does. It then begins
-    /// without a sync, because an unseen error may be its own, and a rollback must not wait for disks.
-    pub(crate) is_continued: bool,
-}
-
 /// The writes of one step, from [`Self::begin`] to [`Self::sync`].
 pub(crate) struct StepWrites {
-    /// The file systems that the hook is known to use, by device. Others are not kept open, because
-    /// their errors fail no step, and a command may want to unmount them.
-    kept: BTreeMap<String, Arc<KeptDirectory>>,
+    /// The permanent file systems, by device.
+    kept: BTreeMap<String, OwnedFd>,
+    began: Instant,
 }
 
 /// An open file system, and the result of its sync, if it had one.
@@ -72,25 +65,34 @@ struct Synced {
     result: io::Result<()>,
 }
 
-/// The call that a thread makes on a file system once it is open.
-type Flush = fn(&OwnedFd) -> io::Result<()>;
+/// The work that a thread does on a file system.
+enum Task {
+    /// Opens it without a sync.
+    Open,
+    /// Syncs the writes that precede a step.
+    SyncBefore,
+    /// Syncs the writes of the step that `began`, through `kept` if the step has kept it open.
+    SyncAfter {
+        began: Instant,
+        kept: Option<OwnedFd>,
+    },
+}
 
 impl StepWrites {
-    /// Opens the file systems, and syncs the writes of others, whose errors are only warnings.
-    pub(crate) async fn begin(step: SyncedStep, plan: Arc<StatePlan>, print: PrintLine) -> Self {
+    /// Syncs the writes of others, whose errors are only warnings, and opens the permanent file systems.
+    ///
+    /// A step that `is_continued` carries on earlier work, as a repetition or a rollback does. It begins
+    /// without a sync, because an unseen error may be its own, and a rollback must not wait for disks.
+    pub(crate) async fn begin(is_continued: bool, plan: Arc<StatePlan>, print: PrintLine) -> Self {
         // Leave any obstacle to the sync after the step, which meets it again if it lasts.
         let local = list_local(&plan).await.unwrap_or_default();
         let syncs = local.iter().map(async |disk| {
-            if step.is_continued && !disk.is_used {
-                return None;
-            }
-
-            let flush: Flush = if step.is_continued {
-                |_| Ok(())
-            } else {
-                sync_file_system
+            let task = match (is_continued, disk.is_permanent) {
+                (false, _) => Task::SyncBefore,
+                (true, true) => Task::Open,
+                (true, false) => return None,
             };
-            let synced = sync_in_thread(disk, None, flush, false).await.ok()??;
+            let synced = run_in_thread(disk, task, false).await.ok()??;
             if let Err(error) = synced.result {
                 let warning = format!(
                     "warning: an earlier write to {} has failed: {error}; check that disk",
@@ -99,22 +101,16 @@ impl StepWrites {
                 print(Some(&plan.name), &warning);
             }
 
-            if !disk.is_used {
+            if !disk.is_permanent {
                 return None;
             }
-            let directory = KeptDirectory::keep(&synced.mount_point, synced.descriptor, step)?;
-            Some((disk.device.clone(), directory))
+            Some((disk.device.clone(), synced.descriptor))
         });
 
         let kept = join_all(syncs).await.into_iter().flatten().collect();
-        Self { kept }
-    }
-
-    /// Closes the file systems if `command` speaks of unmounting, which an open descriptor would make fail.
-    pub(crate) fn release_for(&mut self, command: &[OsString]) {
-        let mut words = command.iter().map(|word| word.to_string_lossy());
-        if words.any(|word| word.contains("umount") || word.contains(".mount")) {
-            self.kept.clear();
+        Self {
+            kept,
+            began: Instant::now(),
         }
     }
 
@@ -125,17 +121,21 @@ impl StepWrites {
     /// The sync has failed for a usual directory, the hook's state or one of its files. Any other
     /// failure is only a warning, so that an unrelated disk cannot block every change.
     pub(crate) async fn sync(
-        self,
+        mut self,
         plan: Arc<StatePlan>,
         print: PrintLine,
     ) -> Result<(), WriteError> {
         // List the file systems again, because the step may have added a mount or a link.
         let local = list_local(&plan).await?;
-        let syncs = local.iter().map(async |disk| {
-            let kept = self.kept.get(&disk.device);
-            let descriptor = kept.and_then(|directory| directory.take());
-            let synced = sync_in_thread(disk, descriptor, sync_file_system, disk.is_used).await?;
-            synced.map_or(Ok(()), |synced| synced.result)
+        let syncs = local.iter().map(|disk| {
+            let task = Task::SyncAfter {
+                began: self.began,
+                kept: self.kept.remove(&disk.device),
+            };
+            async move {
+                let synced = run_in_thread(disk, task, disk.is_used).await?;
+                synced.map_or(Ok(()), |synced| synced.result)
+            }
         });
         let results = join_all(syncs).await;
 
@@ -158,8 +158,9 @@ impl StepWrites {
 }
 
 async fn list_local(plan: &StatePlan) -> Result<Vec<FileSystem>, WriteError> {
+    let mut permanent = Vec::from(PERMANENT_DIRECTORIES.map(PathBuf::from));
+    permanent.push(plan.state.clone());
     let mut used = Vec::from(USUAL_DIRECTORIES.map(PathBuf::from));
-    used.push(plan.state.clone());
     used.extend(plan.hook.list_dests().map(Path::to_owned));
 
     let mounts = read_table(MOUNT_TABLE)?;
@@ -168,7 +169,8 @@ async fn list_local(plan: &StatePlan) -> Result<Vec<FileSystem>, WriteError> {
 
     // Use a thread, because reading a link may wait for a disk.
     let read_link = |path: &Path| fs::read_link(path).ok();
-    let selecting = spawn_blocking(move || mounts::select_local(&mounts, &types, &used, read_link));
+    let selecting =
+        spawn_blocking(move || mounts::select_local(&mounts, &types, &permanent, &used, read_link));
     let selected = selecting.await.map_err(io::Error::other);
     selected.map_err(|error| WriteError::reading(Path::new(MOUNT_TABLE), error))
 }
@@ -178,12 +180,10 @@ fn read_table(path: &str) -> Result<String, WriteError> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Syncs a file system through `kept`, or else through a new descriptor. Returns `None` if no mount
-/// point of it is an accessible directory.
-async fn sync_in_thread(
+/// Runs `task` for a file system. Returns `None` if no mount point of it is an accessible directory.
+async fn run_in_thread(
     file_system: &FileSystem,
-    kept: Option<OwnedFd>,
-    flush: Flush,
+    task: Task,
     is_required: bool,
 ) -> io::Result<Option<Synced>> {
     let limit = if is_required {
@@ -196,9 +196,9 @@ async fn sync_in_thread(
 
     // Avoid the runtime's pool, whose shutdown would wait for a stuck thread.
     let (sender, receiver) = oneshot::channel();
-    let mount_points = file_system.mount_points.clone();
+    let disk = file_system.clone();
     let thread = thread::Builder::new().spawn(move || {
-        let _ = sender.send(sync_through(&mount_points, kept, flush));
+        let _ = sender.send(run(&disk, task));
     })?;
 
     let Ok(received) = timeout(limit, receiver).await else {
@@ -215,24 +215,31 @@ fn lock_overdue() -> MutexGuard<'static, OverdueSyncs> {
     overdue
 }
 
-fn sync_file_system(descriptor: &OwnedFd) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(descriptor)?)
-}
-
-fn sync_through(
-    mount_points: &[PathBuf],
-    kept: Option<OwnedFd>,
-    flush: Flush,
-) -> io::Result<Option<Synced>> {
+fn run(disk: &FileSystem, task: Task) -> io::Result<Option<Synced>> {
+    let needs_sync = !matches!(task, Task::Open);
+    let (began, kept) = match task {
+        Task::Open | Task::SyncBefore => (None, None),
+        Task::SyncAfter { began, kept } => (Some(began), kept),
+    };
     let opened = match kept {
-        Some(descriptor) => Some((&mount_points[0], descriptor)),
-        None => open_first(mount_points)?,
+        Some(descriptor) => Some((&disk.mount_points[0], descriptor)),
+        None => open_first(&disk.mount_points)?,
+    };
+    let Some((mount_point, descriptor)) = opened else {
+        return Ok(None);
     };
 
-    Ok(opened.map(|(mount_point, descriptor)| Synced {
+    let result = if !needs_sync {
+        Ok(())
+    } else if disk.is_permanent {
+        syncfs(&descriptor).map_err(io::Error::from)
+    } else {
+        failures::share(&disk.device, began, || syncfs(&descriptor))
+    };
+    Ok(Some(Synced {
         mount_point: mount_point.clone(),
-        result: flush(&descriptor),
         descriptor,
+        result,
     }))
 }
 

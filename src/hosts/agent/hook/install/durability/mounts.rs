@@ -14,6 +14,7 @@ const VIRTUAL_TYPES: [&str; 4] = ["autofs", "overlay", "ramfs", "tmpfs"];
 /// The number of links that Linux follows in one path.
 const LINKS_MAX: usize = 40;
 
+#[derive(Clone)]
 pub(super) struct FileSystem {
     /// The device's number, as `MAJOR:MINOR`.
     pub(super) device: String,
@@ -21,6 +22,8 @@ pub(super) struct FileSystem {
     pub(super) mount_points: Vec<PathBuf>,
     /// Whether it holds a path that the hook is known to use.
     pub(super) is_used: bool,
+    /// Whether its first mount point holds a path that nobody unmounts. It is then used too.
+    pub(super) is_permanent: bool,
 }
 
 /// One line of `/proc/self/mountinfo`: proc(5).
@@ -37,6 +40,7 @@ struct Mount<'t> {
 pub(super) fn select_local(
     mountinfo: &str,
     types: &str,
+    permanent: &[PathBuf],
     used: &[PathBuf],
     read_link: impl Fn(&Path) -> Option<PathBuf>,
 ) -> Vec<FileSystem> {
@@ -55,9 +59,13 @@ pub(super) fn select_local(
     };
 
     // Count the directory of each path too, because the hook may write a link there.
-    let paths = used.iter().flat_map(|path| path.ancestors().take(2));
-    let used_mounts = paths.filter_map(|path| find_mount(&mounts, &resolve(path, read_local_link)));
-    let used_devices = Vec::from_iter(used_mounts.map(|mount| mount.device));
+    let find_holder = |path: &Path| find_mount(&mounts, &resolve(path, read_local_link));
+    let paths = permanent
+        .iter()
+        .chain(used)
+        .flat_map(|path| path.ancestors().take(2));
+    let used_devices = Vec::from_iter(paths.filter_map(find_holder).map(|mount| mount.device));
+    let permanent_mounts = Vec::from_iter(permanent.iter().filter_map(|path| find_holder(path)));
 
     let mut selected: Vec<FileSystem> = Vec::new();
     for mount in local {
@@ -66,15 +74,24 @@ pub(super) fn select_local(
             continue;
         }
 
+        let is_permanent = permanent_mounts
+            .iter()
+            .any(|other| std::ptr::eq(*other, mount));
         match selected
             .iter_mut()
             .find(|known| known.device == mount.device)
         {
+            // Open the permanent mount, because a bind mount of the same device may be unmounted.
+            Some(known) if is_permanent && !known.is_permanent => {
+                known.mount_points.insert(0, mount.path.clone());
+                known.is_permanent = true;
+            }
             Some(known) => known.mount_points.push(mount.path.clone()),
             None => selected.push(FileSystem {
                 device: mount.device.to_owned(),
                 mount_points: vec![mount.path.clone()],
                 is_used: used_devices.contains(&mount.device),
+                is_permanent,
             }),
         }
     }
@@ -169,7 +186,7 @@ mod tests {
 11 1 8:5 / /shared rw - gfs2 /dev/sda5 rw";
         let types = "\text4\n\tvfat\n\tsquashfs\n\tgfs2\nnodev\tnfs4\nnodev\tzfs\n";
 
-        let selected = select_local(mountinfo, types, &["/srv/my data/a".into()], |_| None);
+        let selected = select_local(mountinfo, types, &[], &["/srv/my data/a".into()], |_| None);
         let found = selected
             .iter()
             .map(|disk| (disk.mount_points[0].clone(), disk.is_used));
@@ -182,6 +199,26 @@ mod tests {
         assert_eq!(
             Vec::from_iter(found),
             expected.map(|(path, is_used)| (PathBuf::from(path), is_used))
+        );
+    }
+
+    #[test]
+    fn only_the_mount_of_a_permanent_path_is_permanent() {
+        let mountinfo = "1 2 8:1 /data /srv rw - ext4 /dev/sda1 rw
+2 0 8:1 / / rw - ext4 /dev/sda1 rw
+3 2 8:2 / /opt rw - ext4 /dev/sda2 rw";
+
+        let selected = select_local(mountinfo, "", &["/usr".into()], &["/opt".into()], |_| None);
+        let found = selected.iter().map(|disk| {
+            (
+                disk.mount_points[0].to_str(),
+                disk.is_used,
+                disk.is_permanent,
+            )
+        });
+        assert_eq!(
+            Vec::from_iter(found),
+            [(Some("/"), true, true), (Some("/opt"), true, false)]
         );
     }
 
@@ -216,7 +253,7 @@ mod tests {
             ("/automounted/file", false),
             ("/loop/file", false),
         ] {
-            let selected = select_local(mountinfo, "", &[path.into()], read_link);
+            let selected = select_local(mountinfo, "", &[], &[path.into()], read_link);
             assert_eq!(selected[1].is_used, uses_data, "{path}");
         }
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use oxetcd_fleet::rollout::advice::quote;
 
 use crate::hook::install::deploy::runner::{CommandRunner, add_own_limits, to_systemctl};
-use crate::hook::install::durability::UnmountGuard;
 use crate::hook::install::units::find_units;
 use crate::hook::install::units::plan::{Call, UnitVerb};
 use crate::hook::plan::units::UnitChange;
@@ -53,19 +52,9 @@ pub(crate) async fn activate(
             let follows = names.iter().any(|name| unit.follows.contains(name));
             *verb != UnitVerb::Enable && (follows || names.contains(&unit.name))
         });
-        let limit = add_own_limits(timeout, involved.clone());
+        let limit = add_own_limits(timeout, involved);
 
-        // systemd restarts a unit that cannot reload.
-        let cannot_reload = involved.clone().any(|unit| !unit.can_reload);
-        let may_stop = matches!(verb, UnitVerb::Stop | UnitVerb::Restart)
-            || (*verb == UnitVerb::Reload && cannot_reload);
-        let unmounting = if may_stop {
-            Some(UnmountGuard::for_units(involved).await)
-        } else {
-            None
-        };
         let result = runner.run(to_systemctl(&arguments, limit)).await;
-        drop(unmounting);
         if !change.is_hand_written {
             result?;
             continue;

@@ -11,7 +11,7 @@ use oxetcd_hookfile::wanted::Rendered;
 use oxetcd_rollout::host::preparation::{HookEdit, PrepareNeed};
 
 use crate::hook::install::deploy::{Applier, ApplyError, request_or_postpone};
-use crate::hook::install::durability::{StepWrites, SyncedStep};
+use crate::hook::install::durability::StepWrites;
 use crate::hook::install::setup::system_files::to_sysusers_command;
 use crate::hook::install::writable::find_read_only;
 use crate::hook::output::WriteError;
@@ -143,12 +143,8 @@ impl Preparer<'_> {
         runner.output.take();
         let unit = unconfined::choose_unit(&plan.name, &plan.state);
 
-        let step = SyncedStep {
-            is_turn: false,
-            is_continued: self.applier.record.has_unsynced_command,
-        };
-        let mut writes = self.begin_writes(step).await?;
-        writes.release_for(&spec.words);
+        let is_continued = self.applier.record.has_unsynced_command;
+        let writes = self.begin_writes(is_continued).await?;
 
         // Go on if the note cannot be saved, because the command may be what frees the disk.
         self.applier.record.has_unsynced_command = true;
@@ -198,11 +194,9 @@ impl Preparer<'_> {
     ) -> Result<(), ApplyError> {
         if writes.is_none() && self.applier.plan.hook.site.is_some() {
             let record = &self.applier.record;
-            let step = SyncedStep {
-                is_turn: true,
-                is_continued: is_return || record.is_command_pending || record.has_unsynced_command,
-            };
-            *writes = Some(self.begin_writes(step).await?);
+            let is_continued =
+                is_return || record.is_command_pending || record.has_unsynced_command;
+            *writes = Some(self.begin_writes(is_continued).await?);
         }
         Ok(())
     }
@@ -215,8 +209,12 @@ impl Preparer<'_> {
         }
     }
 
-    async fn begin_writes(&mut self, step: SyncedStep) -> Result<StepWrites, ApplyError> {
-        let beginning = StepWrites::begin(step, Arc::clone(&self.applier.plan), self.applier.print);
+    async fn begin_writes(&mut self, is_continued: bool) -> Result<StepWrites, ApplyError> {
+        let beginning = StepWrites::begin(
+            is_continued,
+            Arc::clone(&self.applier.plan),
+            self.applier.print,
+        );
         self.wait_for_disks(beginning).await
     }
 

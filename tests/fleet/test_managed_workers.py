@@ -1,10 +1,12 @@
 """Managed TLS: an enrolled worker with another token or another name. Needs root."""
 
+import signal
 import subprocess
 
 import pytest
-from fixture.fleet import Fleet, connect, request
-from fixture.processes import TIMEOUT, run, wait_for
+from fixture.fleet import Fleet, connect, request, send
+from fixture.gateway import encode
+from fixture.processes import TIMEOUT, kill_tree, run, wait_for
 
 
 @pytest.fixture
@@ -112,3 +114,21 @@ def test_revoking_the_token_of_a_running_worker_and_forgetting_it_are_warned_of(
 
     fleet.add_client("ann", "reader")
     assert fleet.read_warnings("host", "forget", "ann") == ""
+
+
+def test_a_v3_watch_is_resumed_unless_its_worker_was_revoked(fleet, worker, token):
+    member, revoked = fleet.members[0], fleet.start_worker("w2", token).wait_until_served()
+    creation = {"create_request": {"key": encode("/config/a")}}
+    with send(worker.as_root(), "POST", "/v3/watch", creation) as resumed, send(revoked.as_root(), "POST", "/v3/watch", creation) as ended:
+        assert b'"created":true' in resumed.readline() and b'"created":true' in ended.readline()
+
+        # The worker loses its connection first, so no member ends the watch for it.
+        revoked.process.send_signal(signal.SIGSTOP)
+        kill_tree(member.process)
+        fleet.start_member(member).wait_until_served()
+        member.ctl("host", "revoke", "w2")
+        revoked.process.send_signal(signal.SIGCONT)
+
+        member.ctl("v3", "put", "/config/a", "1")
+        assert b"the host w2 was revoked" in ended.read()
+        assert b'"events"' in resumed.readline()

@@ -24,6 +24,7 @@ use oxetcd_system::net::{ConnectOptions, ProxyRule, http, open_duplex};
 use super::channels::Channel;
 use super::connection::{Connection, Exclusive, Transport};
 use super::messages::{SendError, make_get, read_short};
+use crate::http::reply::is_host_refusal;
 
 /// The number of idle connections of HTTP/1 that are kept; further ones are closed.
 const IDLE_MAX: usize = 64;
@@ -76,6 +77,19 @@ struct Attempt {
     started: Instant,
     /// Whether the host has accepted HTTP/2.
     result: Arc<SetOnce<Result<bool, Arc<io::Error>>>>,
+}
+
+/// A member's reason for not admitting this host, such as its revocation.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct HostRefused(String);
+
+impl HostRefused {
+    /// Finds the refusal in an error of [`Dialer::share`].
+    pub(super) fn find(error: &io::Error) -> Option<&Self> {
+        let shared = error.get_ref()?.downcast_ref::<Arc<io::Error>>()?;
+        shared.get_ref()?.downcast_ref()
+    }
 }
 
 impl Dialer {
@@ -382,6 +396,9 @@ fn read_cluster(response: &Response<Bytes>) -> io::Result<Option<String>> {
             message: Some(why), ..
         }) = serde_json::from_slice(response.body())
     {
+        if is_host_refusal(response.status()) {
+            return Err(io::Error::other(HostRefused(why)));
+        }
         return Err(io::Error::other(why));
     }
     if !response.status().is_success() {

@@ -126,6 +126,11 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
     whole(status, JSON, json::encode(&verdict))
 }
 
+/// Returns whether a status refuses the calling host itself. Others, as for too many connections, may pass by themselves.
+pub(in crate::http) fn is_host_refusal(status: StatusCode) -> bool {
+    matches!(status, StatusCode::FORBIDDEN | StatusCode::GONE)
+}
+
 /// Refuses a caller whose certificate was made from a dropped secret.
 pub(in crate::http) fn dropped_secret() -> Reply {
     message(StatusCode::GONE, HostRefusal::DroppedSecret)

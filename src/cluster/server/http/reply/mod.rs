@@ -29,8 +29,8 @@ pub(super) use errors::{
 pub(super) use malformed::{BadHead, bad_head, malformed};
 pub(super) use messages::{
     bad_gateway, busy_passwords_message, denied_message, dropped_secret, forbidden_message,
-    invalid_message, refused_access, refused_history, refused_host, refused_member,
-    refused_member_change, refused_message, refused_record, v2_disabled,
+    invalid_message, is_host_refusal, refused_access, refused_history, refused_host,
+    refused_member, refused_member_change, refused_message, refused_record, v2_disabled,
 };
 
 /// A response.

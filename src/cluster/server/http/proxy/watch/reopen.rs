@@ -19,6 +19,7 @@ use super::open_queue;
 use super::state::{SeenPut, refuse_other_history};
 use crate::grpc::{Format, Messages, Method, PREFIX_BYTES};
 use crate::http::proxy::channels::Channel;
+use crate::http::proxy::dialer::HostRefused;
 use crate::http::proxy::exchange::exchange;
 use crate::http::proxy::forward::HEAD_TIMEOUTS;
 use crate::http::proxy::messages::{make_get, read_short};
@@ -73,7 +74,7 @@ impl WatchCall {
     /// # Errors
     ///
     /// `Unavailable` if no member works in time, the cluster has another history, or the member
-    /// refuses the client. That is the code after which etcd's clients open a new stream.
+    /// refuses the client or this host. That is the code after which etcd's clients open a new stream.
     pub(super) async fn reopen(&self, last_put: Option<&SeenPut>) -> Result<MemberStream, Status> {
         let time_limit = self.upstream.time_limit;
         let retrying = async {
@@ -106,15 +107,21 @@ impl WatchCall {
         }
         let member = route.members.first().ok_or(ReopenError::Transient)?;
 
+        // One reinstalled or lagging host ends no stream, as long as the proxy finds another member.
+        let end_unless_routed = |status| match route.fault {
+            Some(_) => ReopenError::Final(status),
+            None => ReopenError::Transient,
+        };
+
         let opening = async {
-            let channel = self.upstream.dialer.share(member).await;
-            let channel = channel.ok().flatten().ok_or(ReopenError::Transient)?;
+            let shared = self.upstream.dialer.share(member).await;
+            if let Some(refusal) = shared.as_ref().err().and_then(HostRefused::find) {
+                return Err(end_unless_routed(Status::unavailable(refusal.to_string())));
+            }
+
+            let channel = shared.ok().flatten().ok_or(ReopenError::Transient)?;
             if channel.cluster != self.cluster {
-                // One reinstalled host ends no stream, as long as the proxy finds another member.
-                return Err(match route.fault {
-                    Some(_) => ReopenError::Final(refuse_other_history()),
-                    None => ReopenError::Transient,
-                });
+                return Err(end_unless_routed(refuse_other_history()));
             }
 
             catch_up(&channel).await?;

@@ -419,6 +419,25 @@ fn a_new_primary_check_restarts_nothing_and_orders_only_later_changes() {
 }
 
 #[test]
+fn a_new_primary_check_with_a_secret_header_is_warned_of() {
+    let mut fleet = Fleet::new();
+    for name in ["w1", "w2", "w3"] {
+        fleet.host(name).schema = 4;
+    }
+    let primary = "primary: {path: /primary, headers: {X-Token: '{{ password }}'}}";
+    fleet.write(
+        SHOP,
+        &format!("restart: shop\nport: 80\nsecrets: [password]\n{primary}\n"),
+    );
+
+    let waits = fleet.plan().waits;
+    assert!(
+        waits[0].contains("may take the hosts in any order"),
+        "{waits:?}"
+    );
+}
+
+#[test]
 fn a_removed_unit_is_stopped_and_an_edited_health_check_is_named() {
     let mut fleet = Fleet::new();
     let absent = "files: {/etc/systemd/system/old.service: {absent: true}}";

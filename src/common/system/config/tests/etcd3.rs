@@ -274,6 +274,24 @@ fn each_refusal_names_its_option_and_the_cause() {
 }
 
 #[test]
+fn v2_stays_on_with_a_warning_although_it_is_deprecated() {
+    for (options, has_v2, has_warning) in [
+        ("--enable-v2 --v2-deprecation=write-only", true, true),
+        ("--enable-v2 --v2-deprecation=gone", true, true),
+        ("--enable-v2 --v2-deprecation=not-yet", true, false),
+        ("--v2-deprecation=write-only", false, false),
+    ] {
+        let (config, notes) = read(&format!("{URLS} {options}"), &[]).expect(options);
+        assert_eq!(config.etcd3.has_v2, has_v2, "{options}");
+        assert_eq!(
+            notes.contains("contradicts enable-v2"),
+            has_warning,
+            "{options}"
+        );
+    }
+}
+
+#[test]
 fn a_misspelled_name_never_founds_a_cluster() {
     assert_eq!(
         config("ETCD_INITIAL_CLUSTR=a ETCD_CONFIGFILE=y")

@@ -237,6 +237,20 @@ def test_a_write_waits_for_a_hook_that_has_just_been_saved(programs, processes, 
     assert [(host.folder / "new.conf").read_text() for host in hosts] == [result] * 2
 
 
+def test_rollout_wait_waits_for_a_hook_that_has_just_been_saved(programs, processes):
+    ci, key = Pipeline(programs, processes), f"{PREFIX}/new"
+    host = ci.add_host("w1", BALANCER)
+    ci.member.ctl("set", key, "good")
+    assert "for a new one" not in ci.member.ctl("rollout", "wait", key, "--timeout", "1", status=4)
+    assert "for a new one" in ci.member.ctl("rollout", "wait", key, status=4)
+
+    template = {"dest": str(host.folder / "new.conf"), "inline": f"{{{{ get('{key}') }}}}"}
+    hook = {"key": key, "templates": [template], "rollout": {"at-once": 1}, "healthy-for": 0}
+    host.hook_file.with_name("new.yaml").write_text(json.dumps(hook))
+    ci.member.ctl("rollout", "wait", key)
+    assert (host.folder / "new.conf").read_text() == "good"
+
+
 def test_a_key_above_the_watched_one_is_refused(programs, processes):
     ci, key = Pipeline(programs, processes), "/above/app/port"
     ci.member.ctl("role", "grant", "worker", "--path", key, "--read")

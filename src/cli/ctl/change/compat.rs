@@ -99,7 +99,8 @@ impl UnguardedChange<'_> {
             report.add_change("undo", &change, Some(id))?;
             let deadline = WaitDeadline::new(self.limit);
             let first = self.hooks.fetch_selected(session, &deadline).await?;
-            let waited = await_keys(session, self.hooks, first, self.limit).await?;
+            let waited =
+                await_keys(session, self.hooks, first, WaitDeadline::new(self.limit)).await?;
             let json = waited.to_json(session).await;
             report.add("undoWait", &waited.format_hosts(), json)?;
             waited.to_result()

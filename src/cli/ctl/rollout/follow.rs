@@ -30,7 +30,7 @@ const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The time that hosts get to report a hook whose file has just been saved. A hook service reads such a file once it has
 /// stayed the same between two polls, which takes up to 2 s.
-const NEW_HOOK_DELAY: Duration = Duration::from_secs(5);
+pub(super) const NEW_HOOK_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -316,11 +316,11 @@ impl ChangePoller {
 
 /// Gives the hosts time to report a new hook. The first report does not end this wait, because the other hosts may be
 /// loading the same hook, and the command would then not know of them.
-async fn await_new_hooks(session: &Session) {
+pub(super) async fn await_new_hooks(session: &Session) {
     let seconds = NEW_HOOK_DELAY.as_secs();
     print_progress(
         session,
-        &format!("no host reports a hook for this change yet; waiting {seconds} s for a new one"),
+        &format!("no host reports a hook for these keys yet; waiting {seconds} s for a new one"),
     );
     sleep(NEW_HOOK_DELAY).await;
 }

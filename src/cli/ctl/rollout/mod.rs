@@ -25,6 +25,7 @@ use clap::{Arg, ArgMatches, Command};
 
 use oxetcd_base::api::Api;
 use oxetcd_client::RecordError;
+use oxetcd_fleet::rollout::Overview;
 
 pub(crate) use self::applied_file::{AppliedFile, fetch_queue, name_input};
 pub(crate) use self::deadline::WaitDeadline;
@@ -126,7 +127,6 @@ fn timeout_option() -> Arg {
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let (verb, matches) = args::subcommand(matches)?;
-    let selection = RolloutSelection::read(matches);
 
     // For `rollout wait`, `--timeout` limits the whole wait. Remove it from the session options, so
     // that it does not also apply to each request.
@@ -137,14 +137,22 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         None
     };
 
-    session::run(&global, async |session| {
-        let overview = session.client.fetch_rollouts().await?;
-        let selection = selection.resolve_service(global.site.as_deref(), &overview);
+    let select = |overview: Overview| {
+        let selection =
+            RolloutSelection::read(matches).resolve_service(global.site.as_deref(), &overview);
         let overview = selection.filter(overview)?;
+        Ok((selection, overview))
+    };
+
+    session::run(&global, async |session| {
+        if verb == "wait" {
+            return wait::run(session, select, limit).await;
+        }
+
+        let (selection, overview) = select(session.client.fetch_rollouts().await?)?;
         let host = || args::text(matches, "host").unwrap_or_default();
 
         match verb {
-            "wait" => wait::run(session, selection, overview, limit).await,
             "pause" | "unpause" => operator::set_pause(session, overview, verb == "pause").await,
             "resume" => operator::resume(session, overview).await,
             "release" if overview.has_shared_queue && selection.is_all() => {

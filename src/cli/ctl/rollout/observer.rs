@@ -314,18 +314,18 @@ impl<'a> Observer<'a> {
     }
 }
 
-/// Waits until the hosts in `first` have applied the present keys and hook files, or cannot do so within `limit`.
+/// Waits until the hosts in `first` have applied the present keys and hook files, or cannot do so before `deadline`.
 pub(crate) async fn await_keys(
     session: &Session,
     hooks: &AwaitedHooks,
     first: Overview,
-    limit: Option<Duration>,
+    deadline: WaitDeadline,
 ) -> Result<KeysReport, Exit> {
     let job = Job {
         goal: Goal::Rollouts,
         ..Job::default()
     };
-    let mut observer = Observer::new(session, hooks, None, job, WaitDeadline::new(limit));
+    let mut observer = Observer::new(session, hooks, None, job, deadline);
     let poller = KeysPoller::begin(session, hooks, first, observer.deadline.clone());
     observer.keys_poller = Some(poller.await?);
 

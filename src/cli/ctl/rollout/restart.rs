@@ -14,7 +14,7 @@ use oxetcd_rollout::verdict::ChangeFault;
 use super::explain::{describe, to_line};
 use super::operator::explain_refusal;
 use super::selection::RolloutSelection;
-use super::{AwaitedHooks, KeysReport, await_keys, timeout_option};
+use super::{AwaitedHooks, KeysReport, WaitDeadline, await_keys, timeout_option};
 use crate::session::{self, Session};
 use crate::site_names::{find_service, name_keys_of};
 use crate::steps::{StepDisplay, show_output_option};
@@ -134,7 +134,12 @@ async fn wait(
         prefixes: std::slice::from_ref(&group.key),
     };
     display
-        .during(await_keys(session, &hooks, overview, limit))
+        .during(await_keys(
+            session,
+            &hooks,
+            overview,
+            WaitDeadline::new(limit),
+        ))
         .await
 }
 

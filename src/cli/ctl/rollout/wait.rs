@@ -7,27 +7,35 @@ use oxetcd_fleet::rollout::{ListedRollout, Overview};
 use oxetcd_system::host::stderr;
 use oxetcd_template::watched::subject::Subject;
 
+use super::deadline::WaitDeadline;
 use super::explain::{describe, to_line};
-use super::follow::AwaitedHooks;
+use super::follow::{AwaitedHooks, NEW_HOOK_DELAY, await_new_hooks};
 use super::observer::await_keys;
 use super::progress::open_live_lines;
 use super::selection::RolloutSelection;
 use crate::Exit;
 use crate::session::Session;
 
-/// Runs `etcdctl rollout wait` for the selected rollouts.
+/// Runs `etcdctl rollout wait` for the rollouts that `select` finds among all.
 pub(super) async fn run(
     session: &Session,
-    selection: RolloutSelection,
-    overview: Overview,
+    select: impl Fn(Overview) -> Result<(RolloutSelection, Overview), Exit>,
     limit: Option<Duration>,
 ) -> Result<(), Exit> {
+    let deadline = WaitDeadline::new(limit);
+    let mut selected = select(session.client.fetch_rollouts().await?);
+    if selected.is_err() && deadline.remaining() > NEW_HOOK_DELAY {
+        await_new_hooks(session).await;
+        selected = select(session.client.fetch_rollouts().await?);
+    }
+    let (selection, overview) = selected?;
+
     check_keyspace(session, &selection, &overview).await?;
     warn_of_unfollowed(session, &selection, &overview).await;
 
     let hooks = AwaitedHooks::new(selection, &overview);
     let live = open_live_lines(session);
-    let report = Box::pin(await_keys(session, &hooks, overview, limit)).await?;
+    let report = Box::pin(await_keys(session, &hooks, overview, deadline)).await?;
     drop(live);
     report.print(session).await
 }

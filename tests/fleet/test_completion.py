@@ -94,3 +94,10 @@ def test_a_short_script_completes_commands_flags_values_and_files(shell):
 
     shell.execute("export ETCDCTL_DEFAULT_API=3")
     assert shell.complete("elec") == "elect"
+
+
+@pytest.mark.parametrize("shell", [("bash", "etcdctl")], indirect=True, ids="-".join)
+@pytest.mark.parametrize("variables", ["ETCDCTL_TIMEOUT=never", "ETCDCTL_DEFAULT_API=4", "ETCDCTL_DEFAULT_API=3 ETCDCTL_DEBUG=maybe"])
+def test_an_invalid_variable_does_not_break_completion(shell, variables):
+    shell.execute(f"export {variables}")
+    assert shell.complete("hoo") == "hook"

@@ -228,6 +228,8 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     } else if matches!(&arguments[..], [_, verb] if verb == demo::NAME) {
         // Read none of the user's settings, so that an invalid one cannot stop the demo.
         demo::start()
+    } else if let Some(words) = manual::completion::find_query(&arguments) {
+        manual::completion::answer_query(words)
     } else {
         Mode::read().and_then(|mode| {
             execute(mode, &arguments).or_else(|exit| api_fallback::retry(mode, &arguments, exit))

@@ -12,11 +12,9 @@ use clap_complete::Shell;
 
 use oxetcd_system::host::client_name;
 
+use crate::mode::Mode;
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, args};
-
-/// The hidden switch with which a script asks for choices.
-const QUERY: &str = "for";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -29,25 +27,19 @@ pub(crate) fn command() -> Command {
              etcdctl completion zsh > /usr/share/zsh/vendor-completions/_{name}\n  \
              etcdctl completion fish > ~/.config/fish/completions/{name}.fish",
         ))
-        .args([
+        .arg(
             args::required("shell", "SHELL", "Shell to print the script for.")
                 .value_parser(value_parser!(Shell)),
-            args::switch(QUERY, "").hide(true),
-            args::command().requires(QUERY).hide(true),
-        ])
+        )
 }
 
-/// Prints the completion script, or the response to its query.
+/// Prints the completion script.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some(&shell) = matches.get_one::<Shell>("shell") else {
         return Err(Exit::usage("completion: expected the name of a shell"));
     };
 
-    let text = if matches.get_flag(QUERY) {
-        let to_text = |word: &OsString| word.to_string_lossy().into_owned();
-        let words = Vec::from_iter(args::read_command(matches).iter().map(to_text));
-        choices::find(&crate::command(global.mode), &words).format()
-    } else if let Some(script) = find_script(shell) {
+    let text = if let Some(script) = find_script(shell) {
         script.replace("etcdctl", client_name::get())
     } else {
         let (mut command, mut script) = (crate::command(global.mode), Vec::new());
@@ -55,6 +47,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         String::from_utf8_lossy(&script).into_owned()
     };
     Ok(output::print(&text)?)
+}
+
+/// Returns the words to complete, if `arguments` are the query of a script.
+pub(crate) fn find_query(arguments: &[OsString]) -> Option<&[OsString]> {
+    let ([_, verb, _, switch, separator], words) = arguments.split_first_chunk()?;
+    (verb == "completion" && switch == "--for" && separator == "--").then_some(words)
+}
+
+/// Prints the choices for the last of `words`. No invalid setting stops it, because the scripts cannot show an error.
+pub(crate) fn answer_query(words: &[OsString]) -> Result<(), Exit> {
+    let root = crate::command(Mode::read().unwrap_or(Mode::Own));
+    let words = Vec::from_iter(words.iter().map(|word| word.to_string_lossy().into_owned()));
+    Ok(output::print(&choices::find(&root, &words).format())?)
 }
 
 fn find_script(shell: Shell) -> Option<&'static str> {

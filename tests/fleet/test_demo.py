@@ -92,6 +92,8 @@ def test_the_demo_ignores_the_etcd_and_the_settings_of_its_host(laptop, processe
     assert sorted(loads[3:6]) == [("n1", "8081"), ("n2", "8081"), ("n3", "8081")]
     canary = loads[6][0]
     assert loads[6:] == [(canary, "oops"), (canary, "8081")]
+    members = re.findall(r"^  (?:NAME|n\d)  +\w.*", printed, re.MULTILINE)
+    assert len(members) == 8 and max(map(len, members)) <= 80, members
     assert "warning" not in printed and "Press" not in printed
     assert laptop.list_leftovers() == []
 

@@ -26,7 +26,10 @@ files:
       port = {{ get('/config/app/port') }}
 # On a real host, you would write `restart: app`, and verify with a request.
 command: echo "$(date +%T) NAME loads $(cat NAME/app.conf)" >>app.log
-verify: grep -Eqsx 'port = [0-9]+' NAME/app.conf
+verify: |
+  grep -Eqsx 'port = [0-9]+' NAME/app.conf && exit
+  echo 'the port is not a number'
+  exit 1
 verify-timeout: 2
 healthy-for: 1
 on-failure: rollback

@@ -10,6 +10,9 @@ use super::sandbox::{DemoError, Sandbox, say};
 /// The exit status of `etcdctl set --undo-on-failure` after a failed rollout.
 const ROLLOUT_FAILED: i32 = 5;
 
+/// The command that shows each member's name, state and client URL. The whole table would wrap at 80 columns.
+const LIST_MEMBERS: &str = "etcdctl member list | cut -c -40";
+
 pub(super) async fn show(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), DemoError> {
     start_members(sandbox, hosts).await?;
     pause("see a hook").await?;
@@ -62,7 +65,7 @@ async fn start_members(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), Demo
     }
 
     wait_for_voters(sandbox).await?;
-    sandbox.run("etcdctl status").await?;
+    sandbox.run(LIST_MEMBERS).await?;
     Ok(())
 }
 
@@ -124,7 +127,7 @@ async fn kill_leader(sandbox: &Sandbox, hosts: &mut [Host]) -> Result<(), DemoEr
     let leader = &mut hosts[wait_for_voters(sandbox).await?];
     leader.kill_member(sandbox).await?;
     sandbox.run("etcdctl set /message 'still here'").await?;
-    sandbox.run("etcdctl status").await?;
+    sandbox.run(LIST_MEMBERS).await?;
 
     leader.start_member(sandbox)?;
     wait_for_voters(sandbox).await?;

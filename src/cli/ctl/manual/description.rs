@@ -2,12 +2,13 @@
 
 use clap::Command;
 
+use oxetcd_system::config::summary::to_text;
+
 use crate::hook;
 
 /// Returns the whole description of a command.
 pub(super) fn describe(command: &Command) -> String {
-    let text = command.get_long_about().or(command.get_about());
-    let text = text.map(ToString::to_string).unwrap_or_default();
+    let text = to_text(command.get_long_about().or(command.get_about()));
 
     // The keys of a hook have their own page.
     text.replace(&hook::describe_file(), "etcd-hooks(5) describes the files.")

@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
+use oxetcd_system::config::summary::to_text;
 use oxetcd_system::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec};
 use oxetcd_system::config::{API_VERSION, VERSION};
 use oxetcd_system::host::client_name;
@@ -103,8 +104,7 @@ fn write_page(path: &Path, page: &[u8]) -> io::Result<()> {
 
 fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     let name = command.get_display_name().unwrap_or(command.get_name());
-    let about = command.get_about().map(ToString::to_string);
-    let about = about.unwrap_or_default();
+    let about = to_text(command.get_about());
     let shown = command
         .clone()
         .name(String::from(name))
@@ -144,8 +144,7 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     } else if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
-    let after = command.get_after_help().map(ToString::to_string);
-    write_after_help(&mut rest, &after.unwrap_or_default());
+    write_after_help(&mut rest, &to_text(command.get_after_help()));
     rest.control("SH", ["SEE ALSO"]);
     rest.text([roman(SEE_ALSO)]);
     page.extend(rest.to_roff().into_bytes());
@@ -171,12 +170,7 @@ fn write_groups(page: &mut Roff) {
                 bold(format!("{}-{command}", client_name::get())),
                 roman("(1)"),
             ]);
-            page.text([roman(
-                command
-                    .get_about()
-                    .map(ToString::to_string)
-                    .unwrap_or_default(),
-            )]);
+            page.text([roman(to_text(command.get_about()))]);
         }
     }
 }

@@ -10,6 +10,7 @@ use clap::{Arg, Command};
 
 use oxetcd_base::metrics::{ETCD_TABLE, HOOK_TABLE, Metric, TABLE};
 use oxetcd_site::SettingGroup;
+use oxetcd_system::config::summary::to_text;
 use oxetcd_system::config::table::help::list_etcd3_outcomes;
 use oxetcd_system::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionSpec, Section};
 
@@ -126,7 +127,7 @@ fn format_spellings(argument: &Arg) -> String {
 
 fn describe_argument(argument: &Arg) -> String {
     let help = argument.get_long_help().or(argument.get_help());
-    let mut text = escape(&help.map(ToString::to_string).unwrap_or_default());
+    let mut text = escape(&to_text(help));
 
     if argument.get_action().takes_values() {
         let values = argument.get_possible_values();

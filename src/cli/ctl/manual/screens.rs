@@ -6,7 +6,7 @@ use clap::Command;
 use clap::builder::{Resettable, StyledStr};
 
 use oxetcd_system::config::help;
-use oxetcd_system::config::summary::{self, Summary};
+use oxetcd_system::config::summary::{self, Summary, to_text};
 use oxetcd_system::host::client_name;
 
 use crate::global;
@@ -63,10 +63,7 @@ pub(crate) fn summarize(mode: Mode, words: &[OsString]) -> String {
 
 /// Puts the name by which the program was called into a command's texts. After the layout, a longer name would not fit.
 fn adapt_name(command: Command) -> Command {
-    let adapt = |text: Option<&StyledStr>| {
-        let text = text.map(ToString::to_string).unwrap_or_default();
-        client_name::adapt_help(&text).into_owned()
-    };
+    let adapt = |text: Option<&StyledStr>| client_name::adapt_help(&to_text(text)).into_owned();
 
     let (about, notes) = (adapt(command.get_about()), adapt(command.get_after_help()));
     let usage = command.get_overridden_usage();
@@ -138,8 +135,7 @@ fn format_section(heading: &str, rows: impl IntoIterator<Item = Command>) -> Str
 ///
 /// The command must be built, because only then does it have its own copies of those flags.
 pub(crate) fn shorten(mut command: Command) -> Command {
-    let text = command.get_after_help().map(ToString::to_string);
-    let text = text.unwrap_or_default();
+    let text = to_text(command.get_after_help());
     let paragraphs = text.split("\n\n").filter(|text| !text.is_empty());
     let (examples, mut notes): (Vec<&str>, Vec<&str>) =
         paragraphs.partition(|text| text.starts_with("Example"));
@@ -147,8 +143,7 @@ pub(crate) fn shorten(mut command: Command) -> Command {
     let notes = notes.join("\n\n");
 
     // Move a long description below the flags, or it would push the example off the screen.
-    let description = command.get_long_about().map(ToString::to_string);
-    let description = description.unwrap_or_default();
+    let description = to_text(command.get_long_about());
     if let Some((summary, details)) = description.split_once("\n\n") {
         command = command
             .long_about(summary.to_owned())

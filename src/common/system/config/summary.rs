@@ -189,7 +189,8 @@ pub fn first_sentence(text: &str) -> &str {
     text.find(". ").map_or(text, |end| &text[..=end])
 }
 
-fn to_text(text: Option<&StyledStr>) -> String {
+/// Returns a help text without its styles; empty if there is none.
+pub fn to_text(text: Option<&StyledStr>) -> String {
     text.map(ToString::to_string).unwrap_or_default()
 }
 
@@ -242,14 +243,18 @@ fn format_rows(rows: &[&Row]) -> Vec<String> {
     lines
 }
 
-/// Breaks `text` into lines of the screen. The first one begins with `lead`, and the others with `indent` spaces.
 fn fill(lead: &str, text: &str, indent: usize) -> String {
+    wrap(lead, text, indent, COLUMNS_MAX)
+}
+
+/// Breaks `text` into lines of `width` columns. The first one begins with `lead`, and the others with `indent` spaces.
+pub(super) fn wrap(lead: &str, text: &str, indent: usize, width: usize) -> String {
     let mut words = text.split_whitespace();
     let mut filled = format!("{lead}{}", words.next().unwrap_or_default());
     let mut column = filled.len();
 
     for word in words {
-        if column + 1 + word.len() > COLUMNS_MAX {
+        if column + 1 + word.len() > width {
             filled += &format!("\n{:indent$}{word}", "");
             column = indent + word.len();
         } else {

@@ -135,7 +135,7 @@ fn list_values(argument: &Arg) -> Choices {
 }
 
 fn describe(help: Option<&StyledStr>) -> String {
-    let help = help.map(ToString::to_string).unwrap_or_default();
+    let help = summary::to_text(help);
     summary::first_sentence(&client_name::adapt_help(&help)).replace(['\n', '\t'], " ")
 }
 

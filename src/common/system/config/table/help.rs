@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::etcd3::{self, Outcome};
 use super::{DISCOVERY_OPTIONS, ETCD_OPTIONS, Form, OptionId, OptionSpec, Section};
-use crate::config::summary::{Row, Summary, first_sentence};
+use crate::config::summary::{Row, Summary, first_sentence, wrap};
 
 /// The version of etcd whose API is served; clients parse it.
 pub const API_VERSION: &str = "0.4.6";
@@ -180,8 +180,9 @@ fn write_option(text: &mut String, option: &OptionSpec) {
     if let Some(variable) = option.variables.first() {
         let _ = write!(text, "  [{variable}]");
     }
-    text.push('\n');
-    write_wrapped(text, &describe(option));
+
+    let description = wrap(&" ".repeat(INDENT), &describe(option), INDENT, WIDTH);
+    let _ = writeln!(text, "\n{description}");
 }
 
 /// Returns the help text of an option, with its default.
@@ -195,24 +196,4 @@ fn describe(option: &OptionSpec) -> String {
             )
         }
     }
-}
-
-fn write_wrapped(text: &mut String, sentence: &str) {
-    let mut column = 0;
-    for word in sentence.split_whitespace() {
-        if column > 0 && column + 1 + word.len() > WIDTH {
-            text.push('\n');
-            column = 0;
-        }
-        if column == 0 {
-            text.push_str(&" ".repeat(INDENT));
-            column = INDENT;
-        } else {
-            text.push(' ');
-            column += 1;
-        }
-        text.push_str(word);
-        column += word.len();
-    }
-    text.push('\n');
 }

@@ -125,8 +125,6 @@ def test_a_read_only_filesystem_fails_only_its_host(site):
     site.write_service("shop", {"/srv/edited/page": "two"}, prepare="touch /srv/releases/two")
     (site.path / "services/shop/files/srv/pruned/page").unlink()
 
-    # The outcome waits for 20 s without a retry.
-    site.timeout *= 2
     printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
     assert "the change is not blamed" in printed
     assert site.hosts["w4"].read("/srv/edited/page") == "two"

@@ -170,3 +170,25 @@ fn a_late_report_of_an_undone_failure_does_not_excuse_the_next_change() {
     site.report_progress(failing(4, None));
     assert_eq!(site.undone, [first, second]);
 }
+
+#[test]
+fn a_host_that_needs_a_repair_gets_no_grace_unless_its_report_predates_the_change() {
+    for (needs_repair_at, has_grace) in [(Some(2), false), (Some(1), true), (None, true)] {
+        let mut site = Site::new(6, "a b");
+        let change = site.write("port", 2);
+        site.update("b", 2);
+        site.wait(30);
+
+        assert_eq!(site.ask("a", 2), "ok");
+        site.return_turn("a", 2, "read-only file system");
+        site.report_progress(HookProgress {
+            needs_repair_at,
+            ..failing(2, None)
+        });
+        let is_open = site.table.state().changes[&change].outcome == ChangeOutcome::InProgress;
+        assert_eq!(is_open, has_grace, "{needs_repair_at:?}");
+
+        site.wait(21);
+        assert_eq!(site.outcome(change), "failed");
+    }
+}

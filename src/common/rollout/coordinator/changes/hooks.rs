@@ -582,6 +582,13 @@ impl<'a> KnownHook<'a> {
         }
     }
 
+    /// Returns whether an attempt at the change after `since` has failed for a cause that cannot pass
+    /// by itself. An attempt at earlier keys does not count, because the host may have been repaired since.
+    pub(super) fn needs_repair(&self, since: u64) -> bool {
+        self.progress()
+            .is_some_and(|progress| progress.needs_repair_at > Some(since))
+    }
+
     /// Returns whether the hook seems to be gone. That is the case if all of these hold:
     ///
     /// - There is no status report from the hook's host.

@@ -166,15 +166,29 @@ impl<'a> Judge<'a> {
             return false;
         }
 
-        // Give an unsuccessful or removed hook time to retry or restart.
-        let grace = if has_stage(HookStage::Unable) {
+        let grace = self.choose_grace(results);
+        timers.elapsed(Timer::Finished(self.id)) >= grace && !has_stage(HookStage::Observing)
+    }
+
+    /// Returns the time that the unsuccessful or removed hooks get to retry or restart.
+    fn choose_grace(&self, results: &[HookResult]) -> Duration {
+        let (unable, others): (Vec<_>, Vec<_>) = results
+            .iter()
+            .cloned()
+            .partition(|result| result.stage == HookStage::Unable);
+        let may_recover = |result: &HookResult| {
+            let hook = self.fleet.find(&result.group, &result.host);
+            !hook.needs_repair(self.change.since)
+        };
+        let is_any_removed = others.iter().any(|hook| hook.stage == HookStage::Removed);
+
+        if unable.iter().any(may_recover) {
             RESTART_GRACE
-        } else if has_stage(HookStage::Removed) || !have_succeeded(results) {
+        } else if is_any_removed || !have_succeeded(&others) {
             RETRY_GRACE
         } else {
             Duration::ZERO
-        };
-        timers.elapsed(Timer::Finished(self.id)) >= grace && !has_stage(HookStage::Observing)
+        }
     }
 
     fn choose_outcome(&self, results: &[HookResult], findings: &[Finding<'_>]) -> ChangeOutcome {

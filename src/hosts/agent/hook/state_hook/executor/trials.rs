@@ -42,7 +42,10 @@ impl Executor {
         if !self.applier.record.is_command_pending {
             self.failures.since = status::now();
         }
-        self.update_progress(|progress| progress.attempt = Some(index));
+        self.update_progress(|progress| {
+            progress.attempt = Some(index);
+            progress.needs_repair_at = None;
+        });
 
         let announcer = self.applier.record.site.announcer.clone();
         self.own_writes.send_replace(None);
@@ -99,10 +102,11 @@ impl Executor {
 
         // If a fault of this host's disk explains the error, the change may be good.
         let applier = &self.applier;
+        let mut has_become_read_only = false;
         if applier.plan.is_service()
             && let ApplyError::Write(error) = error
         {
-            let has_become_read_only = error.has_errno(nix::Error::EROFS)
+            has_become_read_only = error.has_errno(nix::Error::EROFS)
                 && find_read_only(&applier.plan, &applier.record).is_some();
             if has_become_read_only || error.has_errno(nix::Error::EIO) {
                 fault.kind = FaultKind::Disk;
@@ -126,6 +130,9 @@ impl Executor {
         }
 
         self.fail(error);
+        if has_become_read_only {
+            self.update_progress(|progress| progress.needs_repair_at = progress.attempt);
+        }
         if !self.applier.record.is_command_pending {
             self.applier.record.forget_services();
         }

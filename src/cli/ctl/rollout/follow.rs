@@ -34,7 +34,8 @@ pub(super) const NEW_HOOK_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The first interval between polls for a site, whose change can end within the usual one.
+/// The interval between polls for a site at the start of a change and of its last turns, when the
+/// change can end within the usual interval.
 const SITE_FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The minimum time to wait for hosts to confirm that they have reread their keys and hook files.
@@ -64,6 +65,8 @@ pub(crate) struct ChangePoller {
     pub(crate) followed: FollowedChange,
     steps: WaitProgress,
     causes: EarlyCauses,
+    /// The time after the first poll at which a hook was last seen waiting.
+    last_queued: Duration,
 }
 
 impl AwaitedHooks {
@@ -255,6 +258,7 @@ impl ChangePoller {
             followed: FollowedChange::new(id),
             steps: WaitProgress::default(),
             causes: EarlyCauses::default(),
+            last_queued: Duration::ZERO,
         }
     }
 
@@ -307,11 +311,25 @@ impl ChangePoller {
         }
 
         let usual = choose_pause(overview, waited, deadline.remaining());
-        if hooks.is_site {
-            return Ok(Some(usual.min(SITE_FIRST_PAUSE.max(waited / 10))));
+        if !hooks.is_site {
+            return Ok(Some(usual));
         }
-        Ok(Some(usual))
+
+        let in_last_turns = if results.iter().any(|hook| hook.stage == HookStage::Waiting) {
+            self.last_queued = waited;
+            None
+        } else {
+            Some(waited.saturating_sub(self.last_queued))
+        };
+        Ok(Some(usual.min(limit_site_pause(waited, in_last_turns))))
     }
+}
+
+/// Returns the longest delay before the next poll of a site's change. `in_last_turns` is the time
+/// since the last hook has stopped waiting.
+fn limit_site_pause(waited: Duration, in_last_turns: Option<Duration>) -> Duration {
+    let pause = in_last_turns.map_or(waited / 10, |elapsed| elapsed / 100);
+    pause.max(SITE_FIRST_PAUSE)
 }
 
 /// Gives the hosts time to report a new hook. The first report does not end this wait, because the other hosts may be
@@ -392,4 +410,23 @@ async fn refuse_unwatched(
         );
     }
     Exit::refused(to_line(&format!("{text}: see etcdctl host list")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_site_is_polled_quickly_only_while_its_change_may_soon_end() {
+        for (waited, in_last_turns, millis) in [
+            (0, None, 50),
+            (30, None, 3000),
+            (30, Some(4), 50),
+            (90, Some(60), 600),
+        ] {
+            let in_last_turns = in_last_turns.map(Duration::from_secs);
+            let limit = limit_site_pause(Duration::from_secs(waited), in_last_turns);
+            assert_eq!(limit.as_millis(), millis, "{waited} {in_last_turns:?}");
+        }
+    }
 }

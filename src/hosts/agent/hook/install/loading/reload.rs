@@ -22,6 +22,10 @@ const PACKAGED_UNITS: [&str; 2] = ["nginx", "haproxy"];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The first interval between polls after a reload. It is short, because a backend's turn may be
+/// waiting for the result, and the master signals no event.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The maximum wait for an earlier reload to end. It is limited, because the command may be the
 /// repair of a master that hangs.
 const EARLIER_RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,10 +100,13 @@ impl ReloadWatch {
         command: &[String],
         output: &OutputTail,
     ) -> Result<(), Outcome> {
-        let mut idle_since = Instant::now();
+        let start = Instant::now();
+        let pause = || sleep((start.elapsed() / 10).clamp(FIRST_POLL_INTERVAL, POLL_INTERVAL));
+
+        let mut idle_since = start;
         loop {
             while self.master.is_busy() {
-                sleep(POLL_INTERVAL).await;
+                pause().await;
                 idle_since = Instant::now();
             }
 
@@ -130,7 +137,7 @@ impl ReloadWatch {
                 }
                 Some(_) | None => idle_since = Instant::now(),
             }
-            sleep(POLL_INTERVAL).await;
+            pause().await;
         }
     }
 

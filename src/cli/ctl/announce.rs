@@ -12,6 +12,7 @@ use oxetcd_agent::announce::{Check, Entry, PrimaryCheck, SECOND, Service};
 use oxetcd_agent::lock::Signals;
 use oxetcd_base::api::Api;
 use oxetcd_client::report::Publisher;
+use oxetcd_hookfile::schema::announcer::DEFAULT_STOP_DELAY;
 use oxetcd_system::host::{stderr, systemd};
 
 use super::drain::watch_drains;
@@ -179,6 +180,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             unit: args::text(matches, "unit").filter(|unit| !unit.is_empty()),
             redundant: matches.get_one("redundant").copied(),
             is_ephemeral: matches.get_one("ephemeral") == Some(&true),
+            has_default_delay: has_default_delay(matches),
         };
         Ok(service
             .announce(client, &connect, &publisher, &drain, &mut signals)
@@ -186,6 +188,11 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     });
     runtime.shutdown_background();
     result
+}
+
+fn has_default_delay(matches: &ArgMatches) -> bool {
+    let mut texts = matches.get_raw("stop-delay").into_iter().flatten();
+    texts.any(|text| text == DEFAULT_STOP_DELAY)
 }
 
 /// Warns if the key is a v2 key only by default, on a host whose `etcdctl get` reads v3.
@@ -214,6 +221,15 @@ fn warn_of_comments(matches: &ArgMatches) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_operators_three_seconds_are_not_the_default_of_a_site() {
+        for (text, expected) in [(DEFAULT_STOP_DELAY, true), ("3", false), ("3s", false)] {
+            let matches = command().get_matches_from(["announce", "/a", "b", "--stop-delay", text]);
+            assert_eq!(matches.get_one::<u64>("stop-delay"), Some(&3));
+            assert_eq!(has_default_delay(&matches), expected, "{text}");
+        }
+    }
 
     #[test]
     fn each_argument_is_a_setting_of_cloud_configs() {

@@ -67,6 +67,7 @@ pub fn to_announcer_item(announcer: &Announcer) -> Value {
         address: "{{ host.address }}",
         bracketed_address: "{{ '[' ~ host.address ~ ']' if ':' in host.address else host.address }}",
         dependencies: format!("BindsTo={}", announcer.unit),
+        stop_delay: "3",
         // Escape `{`, so that the check has no tag of Jinja.
         check: announcer.format_check().replace('{', r"\x7b"),
         sandbox: SANDBOX,

@@ -24,7 +24,7 @@ ProtectSystem=no
 """
 
 # The defaults in docs/reference/rollouts.md, in seconds.
-STOP_DELAY = 3
+DRAIN = 2.1
 FIRST_HOLD = 10
 LATER_HOLD = 1
 
@@ -122,7 +122,7 @@ class Oxetcd(Tool):
     def sum_fixed_waits(self, shop: Shop) -> float:
         rounds = shop.count_rounds()
         holds = FIRST_HOLD + (rounds - 1) * LATER_HOLD if shop.has_holds else 0
-        return super().sum_fixed_waits(shop) + rounds * STOP_DELAY + holds
+        return super().sum_fixed_waits(shop) + rounds * DRAIN + holds
 
     def install(self, shop: Shop) -> None:
         self.write_shop(shop, self.version)

@@ -1,8 +1,7 @@
 //! Chooses the fixed waits that follow a write or a removal of the announced key. This module does no I/O.
 //!
 //! The stop delay stands in for what no follower confirms. A site's announcer skips it where the
-//! cluster's response shows that it protects no request. The generated unit cannot say so itself,
-//! because an edit of its text would change the stored services of existing sites.
+//! cluster's response shows that it protects no request.
 
 use std::time::Duration;
 
@@ -19,9 +18,8 @@ const GENERATED_STOP_DELAY: Duration = Duration::from_secs(3);
 /// backends are switched.
 const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
-/// The wait after a site's balancers have dropped an instance. It lets a request of 2 s finish even
-/// if a slow balancer has used up the stop delay.
-const IN_FLIGHT_MARGIN: Duration = Duration::from_millis(2250);
+/// The wait after a site's balancers have dropped an instance. It lets a request of 2 s finish.
+const IN_FLIGHT_MARGIN: Duration = Duration::from_millis(2100);
 
 /// The announcer's change to a service's key: a write (`Return`) or a removal (`Withdrawal`).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +33,8 @@ pub(super) enum AnnouncerKind {
     HandWritten,
     /// The announcer of a site's service that may get requests.
     Backend,
+    /// The same with an operator's stop delay, which may be meant for a balancer that confirms nothing.
+    DelayedBackend,
     /// The announcer of a site's service that has no `port`, and no stop delay of its own.
     Portless,
 }
@@ -47,7 +47,7 @@ pub(super) struct Delays {
 }
 
 impl AnnouncerKind {
-    pub(super) fn of(entry: Entry<'_>, has_generated_check: bool) -> Self {
+    pub(super) fn of(entry: Entry<'_>, has_generated_check: bool, has_default_delay: bool) -> Self {
         // A hand-written announcer may also have a key of a site's form.
         let (Some((_, _, host)), true) = (parse_instance_key(entry.key), has_generated_check)
         else {
@@ -55,10 +55,12 @@ impl AnnouncerKind {
         };
 
         let has_port = to_backend(host, entry.value).is_some();
-        if has_port || entry.stop_delay > GENERATED_STOP_DELAY {
+        if !has_port && entry.stop_delay <= GENERATED_STOP_DELAY {
+            Self::Portless
+        } else if has_default_delay {
             Self::Backend
         } else {
-            Self::Portless
+            Self::DelayedBackend
         }
     }
 
@@ -80,8 +82,13 @@ impl AnnouncerKind {
         } else {
             RELOAD_MARGIN
         };
+        let after_change = if is_confirmed && self == Self::Backend {
+            Duration::ZERO
+        } else {
+            stop_delay
+        };
         Delays {
-            after_change: stop_delay,
+            after_change,
             after_confirmation: margin.min(stop_delay),
         }
     }
@@ -90,41 +97,46 @@ impl AnnouncerKind {
 #[cfg(test)]
 mod tests {
     use oxetcd_base::api::Api;
+    use oxetcd_hookfile::schema::announcer::DEFAULT_STOP_DELAY;
 
-    use super::AnnouncerKind::{Backend, HandWritten, Portless};
+    use super::AnnouncerKind::{Backend, DelayedBackend, HandWritten, Portless};
     use super::*;
 
     #[test]
     fn only_the_key_and_the_check_together_mark_a_generated_announcer() {
         let (site_key, plain_key) = ("/services/live.shop/h1", "/services/shop/h1");
 
-        for (key, value, check, seconds, expected) in [
-            (site_key, "10.0.0.1:80", true, 3, Backend),
-            (site_key, "[fd00::2]:80", true, 3, Backend),
-            (site_key, "10.0.0.1", true, 3, Portless),
-            (site_key, "fd00::2", true, 3, Portless),
-            (site_key, "10.0.0.1", true, 30, Backend),
-            (site_key, "10.0.0.1", false, 3, HandWritten),
-            (plain_key, "10.0.0.1", true, 3, HandWritten),
+        for (key, value, check, delay, expected) in [
+            (site_key, "10.0.0.1:80", true, "+3", Backend),
+            (site_key, "[fd00::2]:80", true, "+3", Backend),
+            (site_key, "10.0.0.1:80", true, "3", DelayedBackend),
+            (site_key, "10.0.0.1:80", true, "1", DelayedBackend),
+            (site_key, "10.0.0.1", true, "+3", Portless),
+            (site_key, "fd00::2", true, "3", Portless),
+            (site_key, "10.0.0.1", true, "30", DelayedBackend),
+            (site_key, "10.0.0.1", false, "+3", HandWritten),
+            (plain_key, "10.0.0.1", true, "+3", HandWritten),
         ] {
             let entry = Entry {
                 api: Api::V2,
                 key,
                 value,
                 ttl: Duration::ZERO,
-                stop_delay: Duration::from_secs(seconds),
+                stop_delay: Duration::from_secs(delay.parse().expect("seconds")),
             };
-            let kind = AnnouncerKind::of(entry, check);
-            assert_eq!(kind, expected, "{key} {value} {check:?} {seconds}");
+            let kind = AnnouncerKind::of(entry, check, delay == DEFAULT_STOP_DELAY);
+            assert_eq!(kind, expected, "{key} {value} {check:?} {delay}");
         }
     }
 
     #[test]
     fn the_stop_delay_is_skipped_only_where_it_protects_no_request() {
-        let (none, usual, in_flight) = ((0, 0), (3000, 1000), (3000, 2250));
+        let (none, usual, in_flight) = ((0, 0), (3000, 1000), (0, 2100));
 
         for (kind, audience, withdrawal, on_return) in [
             (Backend, Audience::SiteBalancers, in_flight, none),
+            (DelayedBackend, Audience::SiteBalancers, (3000, 2100), none),
+            (DelayedBackend, Audience::Other, usual, usual),
             (Backend, Audience::Nobody, usual, usual),
             (Backend, Audience::Other, usual, usual),
             (Portless, Audience::Nobody, none, none),

@@ -97,6 +97,8 @@ pub struct Service<'a> {
     /// Whether other instances can replace this instance. `None` lets the cluster infer it.
     pub redundant: Option<bool>,
     pub is_ephemeral: bool,
+    /// Whether the stop delay is that of a site's generated unit, and not an operator's.
+    pub has_default_delay: bool,
 }
 
 impl<'a> Service<'a> {
@@ -111,7 +113,8 @@ impl<'a> Service<'a> {
         signals: &mut Signals,
     ) -> Result<(), oxetcd_client::v3::Error> {
         let entry = self.entry;
-        let kind = AnnouncerKind::of(entry, self.check.as_ref().is_some_and(Check::is_generated));
+        let has_generated_check = self.check.as_ref().is_some_and(Check::is_generated);
+        let kind = AnnouncerKind::of(entry, has_generated_check, self.has_default_delay);
 
         if kind != AnnouncerKind::HandWritten {
             rely_on_renewals(client);

@@ -11,6 +11,10 @@ use oxetcd_base::util::digest::digest;
 use super::health::HealthSetting;
 use super::probe::{PRIMARY_PROBE_VARIABLE, PROBE_VARIABLE, PrimaryProbe, Probe};
 
+/// The stop delay in a host's unit. Every release reads it as 3 s. The sign lets the announcer tell
+/// this default from an operator's `3` in a drop-in.
+pub const DEFAULT_STOP_DELAY: &str = "+3";
+
 pub(crate) const SANDBOX: &str = "\
 NoNewPrivileges=yes
 ProtectSystem=full
@@ -58,6 +62,7 @@ pub(crate) struct UnitParts<'a> {
     /// The address as it is written before a port.
     pub(crate) bracketed_address: &'a str,
     pub(crate) dependencies: String,
+    pub(crate) stop_delay: &'a str,
     pub(crate) check: String,
     pub(crate) sandbox: &'a str,
 }
@@ -117,6 +122,7 @@ impl Announcer {
             // crashing unit would then hit its start limit, and stay down. Before systemd 249, which
             // added StopPropagatedFrom=, the announcer watches for the crash itself.
             dependencies: format!("PartOf={0}\n{mark}StopPropagatedFrom={0}", self.unit),
+            stop_delay: DEFAULT_STOP_DELAY,
             check: self.format_check()
                 + &format_variable(PROBE_VARIABLE, &probe)
                 + &self.format_primary().unwrap_or_default(),
@@ -132,6 +138,7 @@ impl Announcer {
             address,
             bracketed_address,
             dependencies,
+            stop_delay,
             check,
             sandbox,
         } = parts;
@@ -158,7 +165,7 @@ Environment=ETCD_HOST_ADDRESS={address}
 Environment=ETCD_ANNOUNCE_KEY={prefix}/{host}
 Environment=ETCD_ANNOUNCE_VALUE={value}
 Environment=ETCD_ANNOUNCE_UNIT={escaped_unit}
-Environment=ETCD_ANNOUNCE_STOP_DELAY=3
+Environment=ETCD_ANNOUNCE_STOP_DELAY={stop_delay}
 Environment=ETCD_ANNOUNCE_TTL=10
 Environment=ETCD_ANNOUNCE_REDUNDANT=true
 Environment=ETCD_ANNOUNCE_CHECK_FAILURES=2

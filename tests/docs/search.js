@@ -14,9 +14,10 @@
   const mdbook = /** @type {any} */ (globalThis);
 
   const STOP_WORDS = new Set(`
-    a about an and any are as at be been by can could did do does etcdctl for from go had happen happens has have how i
-    if in into is it its make me my need of on or our oxetcd put should so take that the their them then there these
-    this to us use want was way we were what when where which why will with would you your`.trim().split(/\s+/));
+    a about already an and any are as at be been by can could did do does etcdctl for from go had happen happens has
+    have how i if in into is it its just make many me much my need of on or our oxetcd put should so some still take
+    that the their them then there these this to us use want was way we were what when where which who why will with
+    would you your`.trim().split(/\s+/));
 
   /** Groups of words that match each other, with less weight than the word itself. */
   const SYNONYMS = [
@@ -42,14 +43,14 @@
 
   // BM25's parameters k1 and b, and how many occurrences in the body equal one in the heading.
   const SATURATION = 2;
-  const LENGTH_NORMALIZATION = 0.5;
+  const LENGTH_NORMALIZATION = 0.4;
   const HEADING_OCCURRENCES = 3;
 
   // The weight of a synonym or a completion, and the parameters of what `rank` adds to BM25.
   const INEXACT_WEIGHT = 0.7;
   const PASSAGE_TERMS = 12;
   const PASSAGE_WEIGHT = 0.5;
-  const HEADING_BONUS = 0.6;
+  const HEADING_BONUS = 1;
   const VERBATIM_BONUS = 1;
 
   /** The stem of each word that was parsed. @type {Map<string, string>} */
@@ -87,9 +88,12 @@
     return { ref, doc, heading, page, body, text, prior, terms: new Set([...heading, ...page, ...body]) };
   }
 
-  /** Splits a text into words. A negation, as in "won't" or "cannot", becomes "not". @param {string} text */
+  /** Splits a text into words. A negation such as "won't" becomes "not", and "back up" becomes "backup". @param {string} text */
   function toWords(text) {
-    const plain = text.toLowerCase().replace(/\b(cannot|\w+n['’]t)\b/g, 'not').replace(/['’]s\b/g, '');
+    const plain = text.toLowerCase()
+      .replace(/\b(cannot|\w+n['’]t)\b/g, 'not')
+      .replace(/['’]s\b/g, '')
+      .replace(/\b(back|roll) (up|back|out)\b/g, '$1$2');
     return plain.match(/[a-z0-9]+/g) ?? [];
   }
 
@@ -111,7 +115,7 @@
 
     return matching.map((section) => {
       let score = scoreBm25(section, concepts, averageLength) + PASSAGE_WEIGHT * scoreBestPassage(section, concepts);
-      score *= section.prior * (1 + HEADING_BONUS * matchedShare(section.heading, concepts));
+      score *= section.prior * (1 + HEADING_BONUS * scoreHeading(section, concepts));
 
       // Prefer the section that has a pasted message or name as it is, and one that has more than a heading.
       if (toWords(query).length > 1 && section.text.includes(query.toLowerCase())) score *= 1 + VERBATIM_BONUS;
@@ -135,7 +139,10 @@
 
       // Count the most common form, so that a rare synonym of a common word does not dominate the query.
       const count = Math.max(...[...forms.keys()].map(frequency));
-      return { forms, rarity: Math.log(1 + (sections.length - count + 0.5) / (count + 0.5)) };
+      const inverseFrequency = Math.log(1 + (sections.length - count + 0.5) / (count + 0.5));
+
+      // Take the root, because a word of a question that is rare in the manual is often just an everyday word.
+      return { forms, rarity: Math.sqrt(inverseFrequency) };
     });
   }
 
@@ -151,22 +158,27 @@
 
   /** Scores how much of the query the headings and one short passage cover. @param {Section} section @param {Concept[]} concepts */
   function scoreBestPassage({ heading, page, body }, concepts) {
-    const cover = (/** @type {string[]} */ passage) => {
-      const terms = [...heading, ...page, ...passage];
-      return sum(concepts.map((concept) => concept.rarity * bestMatch(concept, terms)));
-    };
-
-    let best = cover([]);
+    const headings = [...heading, ...page];
+    let best = cover(concepts, headings);
     for (const [start, term] of body.entries()) {
-      if (concepts.some(({ forms }) => forms.has(term))) best = Math.max(best, cover(body.slice(start, start + PASSAGE_TERMS)));
+      if (!concepts.some(({ forms }) => forms.has(term))) continue;
+      const passage = body.slice(start, start + PASSAGE_TERMS);
+      best = Math.max(best, cover(concepts, [...headings, ...passage]));
     }
     return best;
   }
 
-  /** Returns the share of the terms that the query has too. @param {string[]} terms @param {Concept[]} concepts */
-  function matchedShare(terms, concepts) {
-    const weights = terms.map((term) => Math.max(...concepts.map(({ forms }) => forms.get(term) ?? 0)));
-    return sum(weights) / (terms.length || 1);
+  /** Scores from 0 to 1 how well the heading and the query cover each other. @param {Section} section @param {Concept[]} concepts */
+  function scoreHeading({ heading, page }, concepts) {
+    const asked = heading.map((term) => Math.max(...concepts.map(({ forms }) => forms.get(term) ?? 0)));
+    const shareOfHeading = sum(asked) / (heading.length || 1);
+    const shareOfQuery = cover(concepts, [...heading, ...page]) / sum(concepts.map(({ rarity }) => rarity));
+    return shareOfHeading * shareOfQuery;
+  }
+
+  /** Adds up the rarity of the concepts that occur in the terms. @param {Concept[]} concepts @param {string[]} terms */
+  function cover(concepts, terms) {
+    return sum(concepts.map((concept) => concept.rarity * bestMatch(concept, terms)));
   }
 
   /** @param {Concept} concept @param {string[]} terms */

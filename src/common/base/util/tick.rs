@@ -24,6 +24,12 @@ fn read_host_offset() -> Duration {
     Duration::from_millis(millis)
 }
 
+/// Returns the reading of this host's tick clock. A period ends whenever the reading is a multiple of it.
+pub fn read_tick_clock() -> Duration {
+    let (origin, reading) = *ORIGIN;
+    reading + (Instant::now() - origin)
+}
+
 /// Returns the end of the current period, which is at most `period` from now.
 pub fn next_tick(period: Duration) -> Instant {
     let (origin, reading) = *ORIGIN;

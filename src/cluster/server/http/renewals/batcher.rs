@@ -2,9 +2,8 @@
 //!
 //! The daemon never renews a key by itself, and it waits for no particular announcer.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -15,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use oxetcd_base::util::mutex::lock;
+use oxetcd_base::util::tick::read_tick_clock;
 use oxetcd_fleet::renewal::{RENEWALS_MAX, Renewal, RenewalReceipt, RenewalResults};
 use oxetcd_fleet::report::to_json;
 
@@ -33,9 +33,6 @@ pub(crate) struct RenewalBatcher<C> {
     /// Each has an open request, so the limits of the port bound them.
     waiting: Arc<Mutex<Vec<WaitingRenewal<C>>>>,
     schedule: Mutex<RenewalSchedule>,
-    created: Instant,
-    /// The random reading of the schedule's clock at that time.
-    offset_ms: u64,
 }
 
 struct WaitingRenewal<C> {
@@ -50,8 +47,6 @@ impl<C> Default for RenewalBatcher<C> {
         Self {
             waiting: Arc::default(),
             schedule: Mutex::default(),
-            created: Instant::now(),
-            offset_ms: RandomState::new().hash_one(0) >> 32,
         }
     }
 }
@@ -72,7 +67,7 @@ impl<C: Clone + PartialEq + Send + 'static> RenewalBatcher<C> {
             Err(error) => return reply::invalid_message(&format!("not a renewal: {error}")),
         };
 
-        let arrived = self.read_clock();
+        let arrived = read_tick_clock();
         let ttl = renewal.ttl;
         let Ok((position, mut response)) = self.enqueue(caller, renewal, send).await else {
             return reply::not_forwarded("the response to the renewal was lost".to_owned());
@@ -83,10 +78,13 @@ impl<C: Clone + PartialEq + Send + 'static> RenewalBatcher<C> {
             let index = results.indices.get(position).copied().flatten();
             let receipt = index.map(|index| {
                 let next = lock(&self.schedule).plan(arrived, ttl);
+                // Round up, because an announcer that returns before its time would be told to renew twice.
+                let delay = next.saturating_sub(read_tick_clock());
+                let delay_ms = delay.as_micros().div_ceil(1000);
                 RenewalReceipt {
                     index,
                     drains: results.drains,
-                    next_ms: next.saturating_sub(self.read_clock()),
+                    next_ms: u64::try_from(delay_ms).unwrap_or(0),
                 }
             });
             response.headers_mut().remove(CONTENT_LENGTH);
@@ -114,10 +112,6 @@ impl<C: Clone + PartialEq + Send + 'static> RenewalBatcher<C> {
             response,
         });
         receiver
-    }
-
-    fn read_clock(&self) -> u64 {
-        self.offset_ms + u64::try_from(self.created.elapsed().as_millis()).unwrap_or(0)
     }
 }
 

@@ -20,6 +20,7 @@ use super::input::{DriverHealth, DriverInput, DriverRequest, InputSender, Starte
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
 use super::response::{Refused, Responder, V2Responder, V2Written, V3Written};
+use super::shared::Shared;
 
 /// Maximum number of pending writes at one member. Further writes are refused with [`Refused::Busy`].
 pub const PENDING_WRITES_MAX: usize = 4096;
@@ -35,17 +36,6 @@ pub struct Handle {
     write_permits: Arc<Semaphore>,
     applied: Arc<RwLock<AppliedState>>,
     shared: Arc<Shared>,
-}
-
-#[derive(Default)]
-pub(super) struct Shared {
-    /// The registry of v3 watches. The driver wakes them after applying entries.
-    pub(super) watches: Arc<WatchIndex>,
-    /// The channel on which the driver publishes the current revision of the rollout and drain records.
-    pub(super) records_revision: watch::Sender<u64>,
-    /// A channel that counts the live [`StopDelay`] guards, which delay this member's shutdown.
-    /// Each guard is one receiver.
-    stop_delays: watch::Sender<()>,
 }
 
 impl Handle {
@@ -174,6 +164,16 @@ impl Handle {
     /// Returns a receiver that is notified whenever this member's rollout and drain records change.
     pub fn watch_records(&self) -> watch::Receiver<u64> {
         self.shared.records_revision.subscribe()
+    }
+
+    /// Returns a receiver that is notified whenever the term or the known leader changes.
+    pub fn watch_leadership(&self) -> watch::Receiver<(u64, Option<MemberId>)> {
+        self.shared.leadership.subscribe()
+    }
+
+    /// Returns a receiver that is notified whenever the history records a key change.
+    pub fn watch_key_changes(&self) -> watch::Receiver<u64> {
+        self.shared.last_key_change.subscribe()
     }
 
     /// Waits until this member has applied everything that was committed in the cluster at the time of the

@@ -25,6 +25,7 @@ mod operation_counts;
 mod pending;
 mod response;
 pub mod settings;
+mod shared;
 
 pub use self::core::{clock, snapshot_schedule};
 pub use self::driver::{outbox, start};

@@ -36,7 +36,10 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval at which that line gets a new store index. systemd signals each new line to every announcer.
 const INDEX_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The polling interval for changes of leader or membership.
+/// The polling interval for changes of leader or membership, which the status line shows.
+const ROLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The polling interval while the readiness notification waits for a leader.
 const LEADER_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval between checks for certificates that expire soon.
@@ -223,7 +226,7 @@ impl Observed {
         {
             return;
         }
-        wait_for_tick(LEADER_INTERVAL).await;
+        wait_for_tick(ROLE_INTERVAL).await;
     }
 }
 

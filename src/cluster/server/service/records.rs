@@ -29,8 +29,8 @@ use super::rollout_rights::{
 };
 use super::{Service, unix_time};
 
-/// The interval between leader checks during a long poll for drain changes. The poll ends early if
-/// this member knows of no leader.
+/// The longest time from a change of the leader to its check by a long poll for drain changes. The
+/// poll ends early if this member then knows of no leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 impl Service {
@@ -133,10 +133,16 @@ impl Service {
                 // oldest request's wait.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
+                let mut leadership = self.handle.watch_leadership();
                 while !has_ended() {
+                    let leader_check = async {
+                        // The handle keeps the channel open.
+                        let _ = leadership.changed().await;
+                        wait_for_tick(LEADER_CHECK_INTERVAL).await;
+                    };
                     tokio::select! {
                         Ok(()) = records.changed() => {}
-                        () = wait_for_tick(LEADER_CHECK_INTERVAL) => {}
+                        () = leader_check => {}
                     }
                 }
             })

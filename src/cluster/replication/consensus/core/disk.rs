@@ -128,6 +128,13 @@ impl Core {
         self.disk.space.is_some()
     }
 
+    /// Returns whether the disk works, and everything that belongs into the WAL is synced.
+    pub(super) fn is_disk_settled(&self) -> bool {
+        let is_working = self.raft_status.disk == DiskStatus::Working && !self.disk.is_stuck;
+        let is_behind = self.hard_state.commit > self.disk.commit_written;
+        is_working && self.disk.unsynced.is_empty() && !is_behind && !self.snapshots.has_note()
+    }
+
     /// Returns whether the disk has space for `bytes` of new entries, in addition to the WAL writes already queued.
     pub(super) fn has_log_space(&self, bytes: usize) -> bool {
         self.disk.space.is_none_or(|space| {

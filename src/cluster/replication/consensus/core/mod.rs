@@ -449,6 +449,22 @@ impl Core {
         }
     }
 
+    /// Returns whether ticks have nothing to do before `until`, unless an input changes that. This
+    /// holds only for a sole member, because any other one sends or expects heartbeats.
+    pub(super) fn can_skip_ticks(&self, until: Duration) -> bool {
+        let is_alone = self.leads() && self.count_members() == 1;
+        if !is_alone || !self.writes.is_empty() || !self.is_disk_settled() {
+            return false;
+        }
+
+        let (term, reading) = (self.term(), self.stamp(until));
+        let has_due_work = self.applier.with_store(|store| {
+            store.next_deadline().is_some_and(|first| first <= reading)
+                || store.needs_maintenance(term, reading)
+        });
+        !has_due_work && self.full_quorum_size().is_none()
+    }
+
     /// Returns whether it is safe for this member to start an election. Check this before ticking
     /// the raft crate, because a tick can start one.
     fn may_campaign(&self) -> bool {

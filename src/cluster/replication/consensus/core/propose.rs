@@ -96,7 +96,7 @@ impl Core {
         }
     }
 
-    fn queue(&mut self, stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) {
+    pub(super) fn queue(&mut self, stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) {
         let entry = eraftpb::Entry {
             data: codec::entry(stamp, id, command),
             ..Default::default()

@@ -13,6 +13,7 @@ use crate::consensus::adapter::convert;
 use crate::consensus::core::snapshot_schedule::{SnapshotJob, total_bytes};
 use crate::consensus::message::{Body, Message, RaftKind};
 use crate::consensus::pending::ready::PendingReady;
+use crate::consensus::shared::Shared;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
@@ -61,14 +62,21 @@ impl Core {
         self.applier.deliver();
     }
 
-    /// Wakes the tasks that watch v3 keys or the rollout and drain records, if the applied entries
+    /// Wakes the tasks that watch v3 keys, the history, or the rollout and drain records, if the applied entries
     /// have changed what they watch.
-    pub(in crate::consensus) fn wake_watches(&self, records: &tokio::sync::watch::Sender<u64>) {
-        let revision = self.applier.with_store(|store| {
+    pub(in crate::consensus) fn wake_watches(&self, shared: &Shared) {
+        let (revision, key_change) = self.applier.with_store(|store| {
             self.applier.watches.advance(store);
-            store.records().revision()
+            (store.records().revision(), store.last_key_change_id())
         });
-        records.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+        send_if_new(&shared.records_revision, revision);
+        send_if_new(&shared.last_key_change, key_change);
+    }
+
+    /// Wakes the tasks that wait for another term or leader, if the published status has one.
+    pub(in crate::consensus) fn announce_leadership(&self, shared: &Shared) {
+        let status = &self.raft_status;
+        send_if_new(&shared.leadership, (status.term, status.leader));
     }
 
     /// Takes the raft crate's next `Ready`, adds its disk writes and messages to `work`, and
@@ -288,4 +296,8 @@ fn is_membership(entry: &eraftpb::Entry) -> bool {
         EntryType::EntryNormal => false,
         EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => true,
     }
+}
+
+fn send_if_new<T: Copy + PartialEq>(sender: &tokio::sync::watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| std::mem::replace(known, value) != value);
 }

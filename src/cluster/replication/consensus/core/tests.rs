@@ -5,7 +5,7 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use oxetcd_base::access::Caller;
+use oxetcd_base::access::{Caller, Principal};
 use oxetcd_base::cluster::{ClusterId, JoinRequest, Member, Permit, PublicKey, Refusal};
 use oxetcd_store::mvcc::{self, Op, Operation, Put, Txn};
 use oxetcd_store::{ClusterTime, Command, Content, HistoryLimits, Interest, Path, codec};
@@ -14,6 +14,7 @@ use super::*;
 use crate::consensus::driver::start::watch_tasks;
 use crate::consensus::input::Write;
 use crate::consensus::response::{Responder, V2Responder};
+use crate::consensus::shared::Shared;
 use crate::consensus::{
     ClusterChange, DriverInput, InputSender, LiveWatch, Refused, V2Written, WatchRest,
 };
@@ -197,6 +198,69 @@ fn a_linearizable_read_at_a_follower_needs_a_majority() {
         let expected = (connected > size / 2).then_some(Ok(()));
         assert_eq!(receiver.try_recv().ok(), expected, "{connected} of {size}");
     }
+}
+
+#[test]
+fn only_a_sole_member_with_a_settled_disk_skips_ticks() {
+    let later = NOW + Duration::from_secs(1);
+    for size in [1, 3] {
+        let core = &mut Cluster::new(size).cores[0];
+        core.tick(later);
+        finish_work_at(core, later);
+        assert_eq!(core.can_skip_ticks(later), size == 1);
+    }
+
+    let core = &mut Cluster::new(1).cores[0];
+    let _response = write(core);
+    assert!(!core.can_skip_ticks(later), "the write may time out");
+    finish_work(core);
+    assert!(!core.can_skip_ticks(later), "a tick saves the commit index");
+    core.tick(later);
+    finish_work_at(core, later);
+    assert!(core.can_skip_ticks(later));
+
+    core.disk_stuck(true);
+    assert!(!core.can_skip_ticks(later));
+}
+
+#[test]
+fn a_sole_member_ticks_before_a_key_or_a_lease_expires() {
+    let ttl = Duration::from_secs(10);
+    let set = Command::Set {
+        path: Path::parse("/key").expect("a key"),
+        content: Content::Value("value".into()),
+        ttl: Some(ttl),
+    };
+    let grant = Operation::Grant { id: 1, ttl: 10 };
+
+    for command in [
+        codec::encode_command(&set),
+        mvcc::encode_for(&Principal::Root, &grant),
+    ] {
+        let core = &mut Cluster::new(1).cores[0];
+        core.queue(core.stamp(NOW), None, &command);
+        finish_work(core);
+        for second in 1..=2 {
+            let now = NOW + Duration::from_secs(second);
+            core.tick(now);
+            finish_work_at(core, now);
+        }
+
+        assert!(core.can_skip_ticks(NOW + ttl / 2));
+        assert!(!core.can_skip_ticks(NOW + ttl + Duration::from_secs(1)));
+    }
+}
+
+#[test]
+fn a_new_leader_is_announced_once() {
+    let shared = Shared::default();
+    let mut leadership = shared.leadership.subscribe();
+    let follower = &Cluster::new(3).cores[1];
+
+    follower.announce_leadership(&shared);
+    assert_eq!(*leadership.borrow_and_update(), (2, MemberId::new(1)));
+    follower.announce_leadership(&shared);
+    assert_eq!(leadership.has_changed().ok(), Some(false));
 }
 
 #[test]

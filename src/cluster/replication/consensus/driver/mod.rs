@@ -27,6 +27,7 @@ use super::core::{Core, Work};
 use super::error::DriverError;
 use super::input::{DriverHealth, DriverInput, InputSender};
 use super::metrics::{LineLimit, Metrics, SLOW_APPLY};
+use super::shared::Shared;
 use crate::wal::{SnapshotMeta, StorageError};
 use outbox::Outbox;
 use timer::Timer;
@@ -36,6 +37,9 @@ use wal_thread::WalQueue;
 /// Maximum number of inputs that the driver handles in one batch. Batching lets many proposals
 /// share one disk sync.
 const BATCH_MAX: usize = 512;
+
+/// The longest time without a tick while the core has no use for ticks.
+const REST_MAX: Duration = Duration::from_secs(1);
 
 /// The reason why the driver ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +59,7 @@ pub(super) struct Driver<O> {
     pub(super) core: Core,
     pub(super) inputs: UnboundedReceiver<DriverInput>,
     pub(super) watches: Arc<WatchIndex>,
-    pub(super) records_revision: watch::Sender<u64>,
+    pub(super) shared: Arc<Shared>,
     /// The sender with which background jobs report their results to the driver.
     pub(super) reports: InputSender,
     pub(super) wal: WalQueue,
@@ -65,6 +69,8 @@ pub(super) struct Driver<O> {
     pub(super) save: SaveSnapshot,
     /// The interval between calls of `Core::tick`.
     pub(super) tick: Duration,
+    /// Whether the next tick is postponed, because the core had no use for the ticks before it.
+    pub(super) is_resting: bool,
     pub(super) origin: Instant,
     /// The sequence number and enqueue time of each unsynced WAL write, oldest first. Health checks
     /// and metrics use the age of the oldest write. The list needs no size limit, because the
@@ -149,6 +155,11 @@ impl<O: Outbox> Driver<O> {
                 self.tick / 2
             };
             let now = self.now();
+            if self.is_resting && !self.core.can_skip_ticks(*next_tick) {
+                self.is_resting = false;
+                *next_tick = (now + self.tick).min(*next_tick);
+            }
+
             let latest = *next_tick + slack;
             if now >= latest {
                 self.tick(next_tick, now).await;
@@ -193,6 +204,12 @@ impl<O: Outbox> Driver<O> {
         self.do_work(now).await;
         // Skip the ticks missed during a pause of the process, instead of running them in a burst.
         *next_tick = (*next_tick + self.tick).max(now);
+
+        let rest_end = (now + REST_MAX).max(*next_tick);
+        self.is_resting = self.core.can_skip_ticks(rest_end);
+        if self.is_resting {
+            *next_tick = rest_end;
+        }
     }
 
     /// Handles one input. If the input ends the driver, returns the value that [`Driver::run`] should return.
@@ -300,11 +317,10 @@ impl<O: Outbox> Driver<O> {
                 now = self.deliver(applied, applying);
             }
             if has_new_state {
-                batch_wakeups(Waiter::Stream, || {
-                    self.core.wake_watches(&self.records_revision)
-                });
+                batch_wakeups(Waiter::Stream, || self.core.wake_watches(&self.shared));
             }
         }
+        self.core.announce_leadership(&self.shared);
     }
 
     fn publish_unsynced(&self) {

@@ -18,10 +18,11 @@ use super::{Driver, End, SaveSnapshot};
 use crate::consensus::applied_state::AppliedState;
 use crate::consensus::core::{Core, Recovered};
 use crate::consensus::error::{DriverError, StartError};
-use crate::consensus::handle::{Handle, Shared};
+use crate::consensus::handle::Handle;
 use crate::consensus::input::{DriverInput, DriverRequest, InputSender, WatchTasks};
 use crate::consensus::metrics::LineLimit;
 use crate::consensus::settings::Settings;
+use crate::consensus::shared::Shared;
 use crate::wal::{Disk, Wal};
 
 /// Maximum wait for the last WAL write at shutdown. This wait plus the time for the leadership
@@ -129,13 +130,14 @@ impl Start {
             core,
             inputs: self.received,
             watches: self.shared.watches.clone(),
-            records_revision: self.shared.records_revision.clone(),
+            shared: Arc::clone(&self.shared),
             reports: inputs.clone(),
             wal,
             outbox,
             removed_ids: self.removed_ids,
             save,
             tick,
+            is_resting: false,
             origin: self.origin,
             unsynced: VecDeque::new(),
             metrics,

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::sync::{Mutex, Notify};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::error;
 
 use oxetcd_base::access::Author;
 use oxetcd_base::cluster::Refusal;
-use oxetcd_base::util::tick::next_tick;
+use oxetcd_base::util::tick::{next_tick, wait_for_tick};
 use oxetcd_fleet::rollout::state::FleetState;
 use oxetcd_fleet::rollout::{self, Change, FleetRequest, RolloutStep};
 use oxetcd_lifecycle::membership::coordinator_access::FleetReply;
@@ -36,8 +36,8 @@ const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval at which the coordinator runs while no decision is pending.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The interval at which an idle member looks for work for its coordinator. The member's other
-/// periods are multiples of it, so it costs no wakeup of its own.
+/// The interval at which a member looks for work for its coordinator after a change of the leader or
+/// of keys. It bounds the cost of a stream of such changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The minimum interval between ticks, so that a burst of reports is handled in one tick.
@@ -72,6 +72,7 @@ pub(super) struct LeaderCoordinator {
     /// The cached result of [`Coordinator::is_busy`] after the last decision. While it is true, the
     /// leader ticks more often, to react quickly to host reports.
     is_busy: AtomicBool,
+    became_busy: Notify,
     /// Whether any member was unreachable when the leader last asked the members for their host
     /// reports.
     lacks_member: AtomicBool,
@@ -94,6 +95,7 @@ impl LeaderCoordinator {
             started: Instant::now(),
             current: Arc::default(),
             is_busy: AtomicBool::new(false),
+            became_busy: Notify::new(),
             lacks_member: AtomicBool::new(false),
         })
     }
@@ -107,17 +109,13 @@ impl LeaderCoordinator {
         let mut last_term = None;
 
         loop {
-            let period = if self.is_busy.load(Ordering::Relaxed) {
-                BUSY_TICK_INTERVAL
-            } else {
-                POLL_INTERVAL
-            };
-
             // Wake up early when a host's report changes, because the change may allow the next
             // host to take its turn.
-            let has_new_report = timeout_at(next_tick(period), changes.changed())
-                .await
-                .is_ok();
+            let has_new_report = tokio::select! {
+                biased;
+                _ = changes.changed() => true,
+                () = self.wait_for_work(last_term) => false,
+            };
             let term = self.find_own_term();
             let is_busy = self.is_busy.load(Ordering::Relaxed)
                 || term.is_some() && self.has_new_change() && self.has_fleet();
@@ -147,6 +145,31 @@ impl LeaderCoordinator {
                 error!(reason, "rollouts, drains and reboots suspended");
             }
             sleep(to_tick_pause(self.reports.list_heard().len())).await;
+        }
+    }
+
+    /// Waits until the next periodic evaluation may be due. `last_term` is the term of the last one.
+    async fn wait_for_work(&self, last_term: Option<u64>) {
+        // Subscribe before looking, so that no change is missed.
+        let mut leadership = self.handle.watch_leadership();
+        let mut key_changes = self.handle.watch_key_changes();
+
+        let term = self.find_own_term();
+        let is_busy = self.is_busy.load(Ordering::Relaxed);
+        let has_work = term.is_some() && (term != last_term || is_busy || self.has_new_change());
+        if !has_work {
+            tokio::select! {
+                () = wait_for_tick(IDLE_TICK_INTERVAL) => return,
+                () = self.became_busy.notified() => {}
+                _ = leadership.changed() => {}
+                _ = key_changes.changed(), if term.is_some() => {}
+            }
+        }
+
+        if self.is_busy.load(Ordering::Relaxed) {
+            wait_for_tick(BUSY_TICK_INTERVAL).await;
+        } else {
+            wait_for_tick(POLL_INTERVAL).await;
         }
     }
 
@@ -248,8 +271,11 @@ impl LeaderCoordinator {
             Err(refusal) => return Ok(refusal.into()),
         };
         let state = decision.state.as_ref().unwrap_or(table.state());
-        self.is_busy
-            .store(current.coordinator.is_busy(state), Ordering::Relaxed);
+        let is_busy = current.coordinator.is_busy(state);
+        let was_busy = self.is_busy.swap(is_busy, Ordering::Relaxed);
+        if is_busy && !was_busy {
+            self.became_busy.notify_one();
+        }
 
         let entries = to_entries(&store, current.term, &decision, request);
         drop(store);

@@ -3,7 +3,7 @@
 //! A signal about one unit discards that unit's state. A job, a reload or a lost connection ends the
 //! subscription and discards all states. Only the next read subscribes again, which bounds the cost on
 //! a busy host, where systemd sends each of its signals to each announcer. The jobs of the package's
-//! own timers end nothing, so an idle host reads no state twice.
+//! own timers end nothing, so an idle host rarely reads a state again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,12 @@ use super::bus::{Bus, BusError, Change, QUERY_TIMEOUT};
 use super::query::to_object_path;
 use super::unit::UnitState;
 
-/// The longest time for which a subscription is trusted, because a frozen systemd sends no signal.
-const SUBSCRIPTION_AGE_MAX: Duration = Duration::from_secs(60);
+/// The longest time for which a silent subscription is trusted, because a frozen systemd sends no signal.
+/// On an idle host, `etcd-report.timer` causes signals more often.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The longest time for which any state is kept, because systemd does not signal every property.
+const SUBSCRIPTION_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The number of unread changes at which the subscription ends.
 const CHANGES_MAX: usize = 64;
@@ -98,7 +102,7 @@ impl UnitWatch {
 
 async fn forward_changes(mut bus: Bus, sender: Sender<Change>) {
     let forwarding = async {
-        while let Some(change) = bus.receive_change().await {
+        while let Ok(Some(change)) = timeout(SILENCE_MAX, bus.receive_change()).await {
             if sender.try_send(change).is_err() {
                 return;
             }

@@ -123,3 +123,31 @@ case_tracker() { # optional
 scenario_tracker_bullseye() { HOSTS_BASE=$(hosts_older_systemd_base) tracker_check 247; }
 scenario_tracker_bookworm() { HOSTS_BASE=$(HOSTS_SUITE=bookworm hosts_base) tracker_check 252; }
 scenario_tracker_trixie() { HOSTS_BASE=$(HOSTS_SUITE=trixie hosts_base) tracker_check 257; }
+
+# An idle host starts no process for its report, and reads no unit again.
+scenario_tracker_idle_host() {
+  local subscription drop_ins=/etc/systemd/system/etcd-report.service.d
+  local is_skipped='systemctl start etcd-report; [ "$(systemctl show -P ConditionResult etcd-report)" = no ]'
+  tracker_boot
+  tracker_run 'mkdir -p /etc/etcd/hooks.d /var/lib/etcd-backup; systemctl start etcd-hooks'
+  within 45 tracker_run 'test -e /run/etcd-hooks.reporting'
+  tracker_run "$is_skipped"
+  subscription=$(tracker_run 'ss -Hx src /run/systemd/private')
+  [ -n "$subscription" ] || fail 'the announcer has no subscription'
+
+  tracker_run 'echo exit-code 26 >/var/lib/etcd-backup/.last-result'
+  sleep 65
+  says "$(tracker_run 'etcdctl host show h1')" 'the last backup failed'
+  is "$subscription" tracker_run 'ss -Hx src /run/systemd/private'
+
+  # The timer takes over at once from a hook service that could not clean up.
+  tracker_run 'systemctl kill -s KILL etcd-hooks'
+  within 4 tracker_run '! test -e /run/etcd-hooks.reporting'
+  tracker_run "! { $is_skipped; }"
+
+  # A drop-in may name other files, which only the timer's service reads.
+  within 60 tracker_run 'systemctl -q is-active etcd-hooks && test -e /run/etcd-hooks.reporting'
+  tracker_run "mkdir $drop_ins /srv/backup; echo timeout 26 >/srv/backup/.last-result
+    printf '%s\n' '[Service]' Environment=ETCDCTL_BACKUP_STATE=/srv/backup >$drop_ins/state.conf; systemctl daemon-reload"
+  within 80 tracker_run 'etcdctl host show h1 | grep -F "failed (timeout)"'
+}

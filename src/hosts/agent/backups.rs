@@ -16,8 +16,6 @@ use serde::Serialize;
 
 use oxetcd_fleet::report::{Item, Level};
 
-use crate::hook::status;
-
 /// The state directory of `etcd-backup.service`. `ETCDCTL_BACKUP_STATE` overrides it.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
 
@@ -83,7 +81,7 @@ impl BackupStatus {
         Ok(Some(Self {
             succeeded_at,
             failure: (result != "success").then(|| result.to_owned()),
-            is_overdue: since.is_some_and(|since| status::now().saturating_sub(since) > age_max),
+            is_overdue: since.is_some_and(|since| to_age(since) > age_max),
         }))
     }
 
@@ -109,14 +107,16 @@ impl fmt::Display for BackupStatus {
             f.write_str("a backup is overdue; ")?;
         }
         match self.succeeded_at {
-            Some(time) => write!(
-                f,
-                "the newest backup is {} h old",
-                status::now().saturating_sub(time) / HOUR
-            ),
+            Some(time) => write!(f, "the newest backup is {} h old", to_age(time) / HOUR),
             None => f.write_str("no successful backup is recorded yet"),
         }
     }
+}
+
+/// Returns the seconds that have passed since `time`, which is in seconds since 1970.
+fn to_age(time: u64) -> u64 {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_secs().saturating_sub(time)
 }
 
 /// Returns the modification time of a file or link, in seconds since 1970.

@@ -2,7 +2,6 @@
 
 mod print;
 
-use std::io::ErrorKind;
 use std::path::Path;
 
 use clap::{ArgMatches, Command};
@@ -10,12 +9,11 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use tokio::time::timeout;
 
-use oxetcd_agent::backups::BackupStatus;
-use oxetcd_agent::hook::status::{self, Statuses};
+use oxetcd_agent::hook::file_report;
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_client::{FleetError, report};
+use oxetcd_fleet::report::is_valid_name;
 use oxetcd_fleet::report::view::{FleetView, Host};
-use oxetcd_fleet::report::{Items, Push, is_valid_name};
 use oxetcd_fleet::site_names::name_steps;
 use oxetcd_system::host::stderr;
 
@@ -25,39 +23,19 @@ use super::rollout::{explain::RESPONSE_TIMEOUT, explain_host};
 use super::session::{self, Session};
 use super::{Exit, GlobalOptions, args};
 
-/// The seconds for which the daemon trusts the result of `host report`: three runs of its timer, with room for delays.
-const FILES_TTL: u16 = 120;
-
 /// Returns the command line of `host report`.
 pub(super) fn report_command() -> Command {
     Command::new("report")
         .about("Send the status of the backups, and of hooks that do not run, to the etcd of this host.")
-        .after_help("Example: etcdctl host report\netcd-report.timer runs it every 30 seconds. Running hooks report by themselves.")
+        .after_help("Example: etcdctl host report\netcd-report.timer runs it every 30 seconds, unless etcd-hooks.service sends the same. Running hooks report by themselves.")
         .arg(args::option("state-dir", "DIRECTORY", "State directory of the hooks.").default_value(STATE_DIRECTORY))
 }
 
 /// Pushes what only files record.
 pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let directory = args::text(matches, "state-dir").unwrap_or(STATE_DIRECTORY);
-    let mut hooks = match status::read_all(Path::new(directory)) {
-        Ok(hooks) => hooks,
-        Err(error) if error.kind() == ErrorKind::NotFound => Statuses::new(),
-        Err(error) => return Err(Exit::usage(format!("cannot read {directory}: {error}"))),
-    };
-    hooks.retain(|_, hook| hook.process.is_none());
-    let backups =
-        BackupStatus::read().map_err(Exit::cannot("read", "the status of the backups"))?;
-    let mut items = Items {
-        backups: backups.iter().map(BackupStatus::to_item).collect(),
-        ..status::to_items(&hooks)
-    };
-    items.bound();
-    let push = Push {
-        source: "files".to_owned(),
-        ttl: FILES_TTL,
-        retired: Vec::new(),
-        items,
-    };
+    let push =
+        file_report::read(Path::new(directory)).map_err(|error| Exit::usage(error.to_string()))?;
     session::block_on(global.total_timeout, async {
         let pushed = report::push(&global.members, push).await;
         pushed.map_err(|error| Exit::unreachable(error.to_string()))

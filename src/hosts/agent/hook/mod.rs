@@ -53,7 +53,7 @@ pub use render::installed::{check_templates, guess_type_mistakes};
 pub use render::secrecy::SecretTemplates;
 pub use service::removal::list_leftovers;
 pub use service::set::HookSet;
-pub use service::{run_hooks, run_watch};
+pub use service::{file_report, run_hooks, run_watch};
 pub use state_hook::once::{OnceError, write_once};
 pub use state_hook::preview::{KeyChange, Previewer};
 pub use status::hold::accept_cluster;

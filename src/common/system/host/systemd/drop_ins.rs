@@ -29,6 +29,9 @@ pub(super) const UNIT_PATHS: [&str; 13] = [
     "run/systemd/generator.late",
 ];
 
+/// Those of the directories into which packages install.
+const PACKAGE_PATHS: [&str; 2] = ["lib/systemd/system", "usr/lib/systemd/system"];
+
 /// The prefix of the variables to compare.
 const PREFIX: &str = "ETCD_";
 
@@ -153,6 +156,15 @@ fn find_difference(expected: &Environment, own: impl Fn(&str) -> Option<String>)
         .filter(|(name, _)| name.starts_with(PREFIX) && !expected.undecided.contains(*name))
         .find(|(name, value)| own(name).as_ref() != Some(value))
         .map(|(name, _)| name.as_str())
+}
+
+/// Returns whether a packaged unit has drop-ins of its own name, or a file or a mask that replaces it.
+pub fn is_customized(unit: &str) -> bool {
+    UNIT_PATHS.iter().any(|path| {
+        let folder = Path::new("/").join(path);
+        let is_replaced = !PACKAGE_PATHS.contains(path) && folder.join(unit).exists();
+        is_replaced || folder.join(format!("{unit}.d")).exists()
+    })
 }
 
 /// The service of this process, if systemd started it.

@@ -6,11 +6,14 @@
 //! - `removed` stops a hook that is no longer defined, and `removal` decides when it may be retired.
 //!   `retirement` then stops its service and prunes its files.
 //! - `ports` holds back a service whose port is still taken.
+//! - `report_timer` does the work of `etcd-report.timer`, which sends what `file_report` reads.
 //! - `setting_warnings`, `strays` and `unit_watch` report on the hooks' settings, processes and units.
 
+pub mod file_report;
 mod ports;
 pub(crate) mod removal;
 mod removed;
+mod report_timer;
 mod retirement;
 pub(crate) mod set;
 mod setting_warnings;
@@ -36,6 +39,7 @@ use oxetcd_hookfile::schema::file::{Hook, KeySource};
 use oxetcd_rollout::host::deployer::{Stop, Succession};
 
 use self::removed::{declare_paths, report_removed};
+use self::report_timer::replace_report_timer;
 use self::setting_warnings::log_warnings;
 use self::strays::watch_strays;
 use self::unit_watch::watch_units;
@@ -158,6 +162,7 @@ pub async fn run_hooks(
         result = service.run_until_stopped(shutdown) => result,
         () = Box::pin(watch_units(&notify, &has_started)) => Ok(()),
         () = watch_strays(&notify) => Ok(()),
+        () = replace_report_timer(&state, &notify) => Ok(()),
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };
 

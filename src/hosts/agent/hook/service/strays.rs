@@ -78,7 +78,7 @@ fn report(notify: &Notify, hook: &str, stray: Option<StrayProcess>) {
 }
 
 /// Returns the file that lists the processes of this process's unit, or `None` outside a service.
-fn find_member_list() -> Option<PathBuf> {
+pub(super) fn find_member_list() -> Option<PathBuf> {
     if !is_service() {
         return None;
     }

@@ -125,6 +125,11 @@ impl Notify {
         }
     }
 
+    /// Returns whether systemd has been sent `READY=1`.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.missing.borrow().is_empty()
+    }
+
     /// Records that each hook of `directory` has a status. The reports then list their names, so
     /// that the cluster forgets the other hooks of an earlier process.
     pub(crate) fn mark_complete(&self, directory: &Path) {

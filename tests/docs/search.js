@@ -8,14 +8,15 @@
 (() => {
   /** @typedef {{title: string, breadcrumbs: string, body: string}} Text A section as mdBook stores it. */
   /** @typedef {ReturnType<typeof parseSection>} Section */
+  /** @typedef {{heading: string[], page: string[], body: string[]}} Fields The terms by which a section is scored. */
   /** @typedef {{forms: Map<string, number>, rarity: number}} Concept A word of the query, and the weight of each term that matches it. */
 
-  /** The page's globals, in which mdBook keeps `elasticlunr` and `search`. */
+  /** The page's globals, in which mdBook keeps `elasticlunr` and `search`, and the build puts `subjects` from subjects.txt. */
   const mdbook = /** @type {any} */ (globalThis);
 
   const STOP_WORDS = new Set(`
     a about already an and any are as at be been by can could did do does etcdctl for from go had happen happens has
-    have how i if in into is it its just make many me much my need of on or our oxetcd put should so some still take
+    have how i if in into is it its just make me much my need of on or our oxetcd put should so some still take
     that the their them then there these this to us use want was way we were what when where which who why will with
     would you your`.trim().split(/\s+/));
 
@@ -48,8 +49,6 @@
 
   // The weight of a synonym or a completion, and the parameters of what `rank` adds to BM25.
   const INEXACT_WEIGHT = 0.7;
-  const PASSAGE_TERMS = 12;
-  const PASSAGE_WEIGHT = 0.5;
   const HEADING_BONUS = 1;
   const VERBATIM_BONUS = 1;
 
@@ -79,13 +78,14 @@
 
   /** @param {string} ref @param {Text} doc */
   function parseSection(ref, doc) {
-    const heading = toTerms(doc.title);
-    const page = toTerms(doc.breadcrumbs.split(' » ').slice(0, -1).join(' '));
-    const body = toTerms(doc.body);
-    const text = `${doc.title} ${doc.body}`.toLowerCase();
     const url = mdbook.search.doc_urls[ref];
+    const subjects = /** @type {string[]} */ (mdbook.subjects[url] ?? []).map(toTerms);
+    const headings = [toTerms(doc.title), ...subjects];
+    const page = toTerms(doc.breadcrumbs.split(' » ').slice(0, -1).join(' '));
+    const body = [...toTerms(doc.body), ...subjects.flat()];
+    const text = `${doc.title} ${doc.body}`.toLowerCase();
     const prior = PRIORS.find(([pattern]) => url.match(pattern))?.[1] ?? 1;
-    return { ref, doc, heading, page, body, text, prior, terms: new Set([...heading, ...page, ...body]) };
+    return { ref, doc, headings, page, body, text, prior, terms: new Set([...headings.flat(), ...page, ...body]) };
   }
 
   /** Splits a text into words. A negation such as "won't" becomes "not", and "back up" becomes "backup". @param {string} text */
@@ -114,8 +114,11 @@
     const matching = sections.filter((section) => wanted.some((term) => section.terms.has(term)));
 
     return matching.map((section) => {
-      let score = scoreBm25(section, concepts, averageLength) + PASSAGE_WEIGHT * scoreBestPassage(section, concepts);
-      score *= section.prior * (1 + HEADING_BONUS * scoreHeading(section, concepts));
+      // Try each subject in place of the heading, and take the best, because a question is about one subject.
+      let score = section.prior * Math.max(...section.headings.map((heading) => {
+        const fields = { heading, page: section.page, body: section.body };
+        return scoreBm25(fields, concepts, averageLength) * (1 + HEADING_BONUS * scoreHeading(fields, concepts));
+      }));
 
       // Prefer the section that has a pasted message or name as it is, and one that has more than a heading.
       if (toWords(query).length > 1 && section.text.includes(query.toLowerCase())) score *= 1 + VERBATIM_BONUS;
@@ -146,7 +149,7 @@
     });
   }
 
-  /** @param {Section} section @param {Concept[]} concepts @param {number} averageLength */
+  /** @param {Fields} fields @param {Concept[]} concepts @param {number} averageLength */
   function scoreBm25({ heading, page, body }, concepts, averageLength) {
     const length = 1 - LENGTH_NORMALIZATION + LENGTH_NORMALIZATION * body.length / averageLength;
     return sum(concepts.map((concept) => {
@@ -156,19 +159,7 @@
     }));
   }
 
-  /** Scores how much of the query the headings and one short passage cover. @param {Section} section @param {Concept[]} concepts */
-  function scoreBestPassage({ heading, page, body }, concepts) {
-    const headings = [...heading, ...page];
-    let best = cover(concepts, headings);
-    for (const [start, term] of body.entries()) {
-      if (!concepts.some(({ forms }) => forms.has(term))) continue;
-      const passage = body.slice(start, start + PASSAGE_TERMS);
-      best = Math.max(best, cover(concepts, [...headings, ...passage]));
-    }
-    return best;
-  }
-
-  /** Scores from 0 to 1 how well the heading and the query cover each other. @param {Section} section @param {Concept[]} concepts */
+  /** Scores from 0 to 1 how well the heading and the query cover each other. @param {Fields} fields @param {Concept[]} concepts */
   function scoreHeading({ heading, page }, concepts) {
     const asked = heading.map((term) => Math.max(...concepts.map(({ forms }) => forms.get(term) ?? 0)));
     const shareOfHeading = sum(asked) / (heading.length || 1);

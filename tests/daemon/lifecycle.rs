@@ -30,7 +30,6 @@ fn logs_its_settings_at_start() {
     }
 }
 
-/// The election timeout is longer than any wait of the test: only a leadership transfer lets the others serve a write.
 #[test]
 fn stops_in_time_and_closes_watches() {
     for signal in ["-TERM", "-INT"] {
@@ -44,6 +43,7 @@ fn stops_in_time_and_closes_watches() {
         let log = cluster.members[0].log();
         assert!(exited_with(status, 0), "{status:?}:\n{log}");
         assert!(!log.contains("timed out"), "{log}");
+        assert!(log.contains("leader changed"), "no transfer in:\n{log}");
         assert_eq!(receive(watch).expect("the stream ends cleanly").status, 200);
         cluster.members[1].set("/after", "x");
     }

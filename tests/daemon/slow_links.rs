@@ -139,7 +139,7 @@ fn a_member_reconnects_at_a_round_trip_of_1600_ms() {
     );
 }
 
-/// The election timeout is longer than any wait of the test: only a transfer can bring a new leader.
+/// The election timeout is longer than any wait of the test, so only a transfer shows the leader its successor.
 #[test]
 fn a_leader_that_stops_under_load_transfers_leadership() {
     let (mut cluster, relays) = start(&["-peer-election-timeout=60000"]);
@@ -152,13 +152,12 @@ fn a_leader_that_stops_under_load_transfers_leadership() {
         relays.round_trip_ms.store(round_trip, Ordering::Relaxed);
         let before = writers.answered();
         cluster.wait_for(leader, |_| writers.answered() >= before + 8);
+        let logged = cluster.members[leader].log().len();
         cluster.members[leader].signal("-TERM");
         let status = cluster.members[leader].end(TIMEOUT);
-        assert!(
-            status.is_some_and(|status| exited_with(status, 0)),
-            "{}",
-            cluster.members[leader].log()
-        );
+        let log = cluster.members[leader].log();
+        assert!(status.is_some_and(|status| exited_with(status, 0)), "{log}");
+        assert!(log[logged..].contains("leader changed"), "{log}");
         cluster.wait_for_size((leader + 1) % 3, 3);
         cluster.members[leader].start();
         cluster.wait_for_size(leader, 3);

@@ -52,6 +52,8 @@ pub enum DriverInput {
     SnapshotWritten(SnapshotMeta, Option<u64>),
     /// A message to the given peer could not be delivered.
     Unreachable(MemberId),
+    /// The host of the given peer has refused a connection, so no process listens on the peer's port.
+    ConnectionRefused(MemberId),
     /// The result of sending a snapshot to a peer: `true` if the peer has stored it durably.
     SnapshotSent(MemberId, bool),
     /// This member's snapshot file for the given log index is damaged.

@@ -46,7 +46,7 @@ pub use inbound::unauthenticated::{
     Ticket, UnauthenticatedConnections, UnauthenticatedConnections as Unproved,
 };
 pub use outbound::peer::redial_interval;
-pub use outbound::peers::Peers;
+pub use outbound::peers::{Peers, report_refusals};
 pub use snapshot::files as snapshot_files;
 pub use snapshot::transfer::{OpenSnapshot, ReceiveSnapshot, SnapshotBody};
 pub use stats::Stats;

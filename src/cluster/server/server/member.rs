@@ -24,7 +24,7 @@ use oxetcd_replication::consensus::driver::SaveSnapshot;
 use oxetcd_replication::consensus::{End, Handle, Running, Settings, Start};
 use oxetcd_replication::transport::{
     CurrentLeader, Handlers, Inbox, IsLeader, KnownMembers, Listener, Local, Peers, Stats,
-    snapshot_files,
+    report_refusals, snapshot_files,
 };
 use oxetcd_replication::wal::{
     DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot,
@@ -142,6 +142,7 @@ impl Member {
         let inbox = inbox(inputs.clone(), disk.clone(), to_history_limits(config));
         let known = KnownMembers::new(start.removed_ids());
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
+        report_refusals(&mut peers, inputs.clone());
         peers.set_members(&members);
 
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());

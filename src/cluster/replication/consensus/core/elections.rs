@@ -93,26 +93,25 @@ impl Core {
             // Discard the Raft ticks that are due, because a message from the leader restarts the
             // election timeout anyway.
             self.ticked_until = now;
-            self.has_lost_leader_link = false;
         } else {
             self.pass_time(now);
         }
     }
 
-    /// Records a failure of the link to the leader. The second in a row shortens the election timeout.
+    /// Records that the host of `member` has refused a connection. If that is the leader, its process has
+    /// probably ended, so this shortens the election timeout.
     ///
-    /// If the leader's process has ended, its kernel closes the link and then refuses a new one. A slow link causes
-    /// no failure, and a connection that a firewall resets causes only one. The timeout keeps its random part, and
-    /// the leader's next message restores it in full.
-    pub(super) fn suspect_leader(&mut self) {
-        if self.has_lost_leader_link {
-            let raft = &mut self.raft.raft;
-            let skipped = raft
-                .election_timeout()
-                .saturating_sub(REFUSED_TIMEOUT_TICKS);
-            raft.election_elapsed = raft.election_elapsed.max(skipped);
+    /// The timeout keeps its random part, and the leader's next message restores it in full.
+    pub(crate) fn record_refusal(&mut self, member: MemberId) {
+        if self.leads() || self.leader() != Some(member) {
+            return;
         }
-        self.has_lost_leader_link = true;
+
+        let raft = &mut self.raft.raft;
+        let skipped = raft
+            .election_timeout()
+            .saturating_sub(REFUSED_TIMEOUT_TICKS);
+        raft.election_elapsed = raft.election_elapsed.max(skipped);
     }
 
     /// Returns whether to pass a vote request to the raft crate. Returns false only if the request

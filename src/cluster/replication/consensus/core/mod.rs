@@ -70,8 +70,6 @@ pub struct Core {
     /// The time up to which Raft ticks have been run or skipped. The next tick is scheduled from
     /// this time.
     ticked_until: Duration,
-    /// Whether the link to the leader has failed since the leader's last message.
-    has_lost_leader_link: bool,
     clock: Clock,
     applier: Applier,
     writes: PendingWrites,
@@ -185,7 +183,6 @@ impl Core {
 
         let mut core = Self {
             ticked_until: now,
-            has_lost_leader_link: false,
             clock,
             writes: PendingWrites::new(&settings),
             reads: PendingReads::new(&settings),
@@ -488,10 +485,6 @@ impl Core {
         if self.raft.raft.lead_transferee == Some(member.get()) {
             // Abort the leadership transfer. Otherwise it would block writes, and any other transfer, until it times out.
             self.raft.raft.abort_leader_transfer();
-        }
-
-        if !self.leads() && self.leader() == Some(member) {
-            self.suspect_leader();
         }
     }
 

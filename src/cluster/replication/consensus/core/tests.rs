@@ -658,11 +658,11 @@ fn time_failover(mut cluster: Cluster) -> u128 {
     (cluster.now - NOW).as_millis()
 }
 
-/// Tells these followers that their link to the member with this index has failed.
-fn fail_links(cluster: &mut Cluster, followers: &[usize], to: usize) {
+/// Tells these followers that the member with the index `to` has refused a connection.
+fn refuse(cluster: &mut Cluster, followers: &[usize], to: usize) {
     let member = cluster.cores[to].settings.member;
     for follower in followers {
-        cluster.cores[*follower].unreachable(member);
+        cluster.cores[*follower].record_refusal(member);
     }
 }
 
@@ -670,27 +670,25 @@ fn fail_links(cluster: &mut Cluster, followers: &[usize], to: usize) {
 fn a_leader_that_refuses_connections_is_replaced_after_two_heartbeat_intervals() {
     let mut cluster = start_with_known_timeouts();
     for _ in 0..5 {
-        fail_links(&mut cluster, &[1, 2], 0);
+        refuse(&mut cluster, &[1, 2], 0);
     }
     assert_eq!(time_failover(cluster), 110);
 }
 
 #[test]
-fn a_connection_that_is_reset_keeps_the_election_timeout() {
+fn messages_that_a_slow_link_drops_keep_the_election_timeout() {
     let mut cluster = start_with_known_timeouts();
-    fail_links(&mut cluster, &[1, 2], 0);
-    cluster.cores[0].raft.ping();
-    cluster.run(3);
-    fail_links(&mut cluster, &[1, 2], 0);
+    let leader = cluster.cores[0].settings.member;
+    for follower in [1, 2, 1, 2] {
+        cluster.cores[follower].unreachable(leader);
+    }
     assert_eq!(time_failover(cluster), 210);
 }
 
 #[test]
 fn a_heartbeat_restores_the_election_timeout() {
     let mut cluster = start_with_known_timeouts();
-    for _ in 0..2 {
-        fail_links(&mut cluster, &[1, 2], 0);
-    }
+    refuse(&mut cluster, &[1, 2], 0);
     cluster.cores[0].raft.ping();
     cluster.run(3);
     assert_eq!(time_failover(cluster), 210);
@@ -699,10 +697,8 @@ fn a_heartbeat_restores_the_election_timeout() {
 #[test]
 fn a_minority_that_cannot_reach_the_leader_wins_no_early_election() {
     let mut cluster = start_with_known_timeouts();
-    for _ in 0..2 {
-        fail_links(&mut cluster, &[1], 0);
-        fail_links(&mut cluster, &[2], 1);
-    }
+    refuse(&mut cluster, &[1], 0);
+    refuse(&mut cluster, &[2], 1);
 
     let leader = cluster.cores[0].settings.member;
     for millis in 1..200 {

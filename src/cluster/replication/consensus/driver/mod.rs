@@ -245,6 +245,7 @@ impl<O: Outbox> Driver<O> {
 
             DriverInput::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
             DriverInput::Unreachable(member) => self.core.unreachable(member),
+            DriverInput::ConnectionRefused(member) => self.core.record_refusal(member),
             DriverInput::SnapshotSent(member, ok) => self.core.snapshot_sent(member, ok),
             DriverInput::SnapshotDamaged(index) => self.core.snapshot_damaged(index),
             DriverInput::TransferLeadership => self.core.transfer_leadership(),

@@ -1,5 +1,6 @@
 //! The task of one peer: keeps a link to it, and sends the driver's messages.
 
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,9 @@ use oxetcd_system::host::log_limit::RepeatFilter;
 
 use super::queue::Queue;
 use crate::consensus::message::Body;
+use crate::consensus::{DriverInput, InputSender};
 use crate::transport::handshake::dial::{DialError, Target, dial};
+use crate::transport::http::Failure;
 use crate::transport::timeouts::scaled;
 use crate::transport::wire::cursor::Malformed;
 use crate::transport::wire::frame::{self, FrameError, TooLarge};
@@ -59,6 +62,7 @@ pub(in crate::transport) struct Peer {
     target: watch::Receiver<Target>,
     queue: Queue,
     inbox: Inbox,
+    refusals: Option<InputSender>,
     stats: Arc<Stats>,
     last_warning: RepeatFilter,
     /// The end of [`FIRST_CONNECTION_GRACE`]; none once it has passed, or the peer has accepted a connection.
@@ -93,6 +97,7 @@ impl Peer {
         target: watch::Receiver<Target>,
         queue: Queue,
         inbox: Inbox,
+        refusals: Option<InputSender>,
         stats: Arc<Stats>,
     ) -> Self {
         Self {
@@ -101,6 +106,7 @@ impl Peer {
             target,
             queue,
             inbox,
+            refusals,
             stats,
             last_warning: RepeatFilter::default(),
             grace_until: Some(Instant::now() + FIRST_CONNECTION_GRACE),
@@ -163,7 +169,20 @@ impl Peer {
             }
             Err(DialError::Removed) => End::Removed,
             Err(DialError::IsCopy(sentence)) => End::IsCopy(sentence),
-            Err(error) => End::Lost(error.to_string()),
+            Err(error) => {
+                self.report_if_refused(&error);
+                End::Lost(error.to_string())
+            }
+        }
+    }
+
+    fn report_if_refused(&self, error: &DialError) {
+        if let DialError::Failed(Failure::Unreachable(cause)) = error
+            && cause.kind() == ErrorKind::ConnectionRefused
+            && let Some(driver) = &self.refusals
+        {
+            // Ignore a send error, which only means that the driver has already stopped.
+            let _ = driver.send(DriverInput::ConnectionRefused(self.id));
         }
     }
 

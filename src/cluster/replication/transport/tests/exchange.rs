@@ -154,6 +154,31 @@ async fn an_unreachable_peer_is_reported() {
     assert_eq!(reading.sent.count, 0);
 }
 
+#[tokio::test]
+async fn only_a_closed_port_is_reported_as_a_refusal() {
+    let (mut one, two) = (Endpoint::new(7, 1).await, Endpoint::new(7, 2).await);
+    let (driver, mut inputs) = tokio::sync::mpsc::unbounded_channel();
+    crate::transport::report_refusals(&mut one.peers, driver);
+
+    // This port accepts a connection, and closes it at once.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a free port");
+    let mut peer = two.member();
+    peer.peer_url = format!("http://{}", listener.local_addr().expect("an address"));
+    one.peers.set_members(&[peer.clone()]);
+    drop(listener.accept().await);
+    assert!(matches!(one.report().await, Report::Unreachable(_)));
+    assert!(inputs.is_empty());
+
+    peer.peer_url = format!("http://{}", oxetcd_testing::ports::free_ports(1)[0]);
+    one.peers.set_members(&[peer]);
+    let input = inputs.recv().await;
+    assert!(
+        matches!(input, Some(crate::consensus::DriverInput::ConnectionRefused(id)) if id == two.local.id)
+    );
+}
+
 /// A driver that is stuck stops its peers from filling the memory, and no message is lost.
 #[tokio::test]
 async fn a_slow_driver_limits_its_peers() {

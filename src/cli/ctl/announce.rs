@@ -71,7 +71,7 @@ pub(super) fn command() -> Command {
             "stop-delay",
             "SECONDS",
             "Shortest time between the removal of the key and the exit, for balancers to follow, in seconds or with a unit. \
-             Drains, reboots and rollouts wait for it too. The unit sets 3.",
+             Drains, reboots and rollouts wait for it too. The unit sets 3. A site's unit sets +3, which its balancers' confirmation replaces.",
         )
         .value_parser(parse_delay)
         .default_value("0"),

@@ -584,7 +584,7 @@ impl<'a> KnownHook<'a> {
 
     /// Returns whether an attempt at the change after `since` has failed for a cause that cannot pass
     /// by itself. An attempt at earlier keys does not count, because the host may have been repaired since.
-    pub(super) fn needs_repair(&self, since: u64) -> bool {
+    pub(super) fn has_lasting_fault(&self, since: u64) -> bool {
         self.progress()
             .is_some_and(|progress| progress.needs_repair_at > Some(since))
     }

@@ -178,7 +178,7 @@ impl<'a> Judge<'a> {
             .partition(|result| result.stage == HookStage::Unable);
         let may_recover = |result: &HookResult| {
             let hook = self.fleet.find(&result.group, &result.host);
-            !hook.needs_repair(self.change.since)
+            !hook.has_lasting_fault(self.change.since)
         };
         let is_any_removed = others.iter().any(|hook| hook.stage == HookStage::Removed);
 

@@ -19,11 +19,10 @@ use oxetcd_fleet::report::{Item, Level};
 /// The state directory of `etcd-backup.service`. `ETCDCTL_BACKUP_STATE` overrides it.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
 
-/// Two symlinks that show the state of the backup timer. The first exists while the timer is
-/// enabled, and the second while it is active.
+/// The symlinks that show that the backup timer is enabled, permanently or until the next boot.
 const TIMER_LINKS: [&str; 2] = [
     "/etc/systemd/system/timers.target.wants/etcd-backup.timer",
-    "/run/systemd/units/invocation:etcd-backup.timer",
+    "/run/systemd/system/timers.target.wants/etcd-backup.timer",
 ];
 
 /// The file that systemd touches each time that `etcd-backup.timer` fires.

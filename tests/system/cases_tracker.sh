@@ -126,7 +126,7 @@ scenario_tracker_trixie() { HOSTS_BASE=$(HOSTS_SUITE=trixie hosts_base) tracker_
 
 # An idle host starts no process for its report, and reads no unit again.
 scenario_tracker_idle_host() {
-  local subscription drop_ins=/etc/systemd/system/etcd-report.service.d
+  local subscription drop_ins=/etc/systemd/system/etcd-report.service.d hook_drop_ins=/etc/systemd/system/etcd-hooks.service.d
   local is_skipped='systemctl start etcd-report; [ "$(systemctl show -P ConditionResult etcd-report)" = no ]'
   tracker_boot
   tracker_run 'mkdir -p /etc/etcd/hooks.d /var/lib/etcd-backup; systemctl start etcd-hooks'
@@ -144,6 +144,12 @@ scenario_tracker_idle_host() {
   tracker_run 'systemctl kill -s KILL etcd-hooks'
   within 4 tracker_run '! test -e /run/etcd-hooks.reporting'
   tracker_run "! { $is_skipped; }"
+
+  # It also takes over from a hook service that can no longer remove its marker.
+  within 60 tracker_run 'systemctl -q is-active etcd-hooks && test -e /run/etcd-hooks.reporting'
+  tracker_run "mkdir $hook_drop_ins; printf '%s\n' '[Service]' ProtectSystem=strict >$hook_drop_ins/strict.conf
+    systemctl daemon-reload; systemctl restart etcd-hooks; ! { $is_skipped; }"
+  tracker_run "rm -r $hook_drop_ins; systemctl daemon-reload; systemctl restart etcd-hooks"
 
   # A drop-in may name other files, which only the timer's service reads.
   within 60 tracker_run 'systemctl -q is-active etcd-hooks && test -e /run/etcd-hooks.reporting'

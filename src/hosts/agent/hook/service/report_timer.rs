@@ -2,6 +2,7 @@
 //!
 //! `etcd-report.service` is skipped while [`MARKER`] exists. The marker links into the control group of
 //! `etcd-hooks.service`, so it dangles once that service has ended, even without a chance to clean up.
+//! The unit removes the marker before its next start.
 
 use std::fs;
 use std::future::pending;
@@ -24,8 +25,13 @@ const INTERVAL: Duration = Duration::from_secs(30);
 
 const OWN_UNIT: &str = "etcd-hooks.service";
 
-/// The units whose packaged settings make both reports the same.
-const UNITS: [&str; 3] = [OWN_UNIT, "etcd-report.service", "etcd-report.timer"];
+/// The units whose packaged settings make both reports the same. The drop-ins of `etcd-.service` apply to both services.
+const UNITS: [&str; 4] = [
+    OWN_UNIT,
+    "etcd-report.service",
+    "etcd-report.timer",
+    "etcd-.service",
+];
 
 /// Sends the report in place of the timer, if this process is `etcd-hooks.service`. Never returns.
 pub(super) async fn replace_report_timer(state: &Path, notify: &Notify) {
@@ -36,12 +42,11 @@ pub(super) async fn replace_report_timer(state: &Path, notify: &Notify) {
 
     // Ignore all errors of the marker. It usually exists already, or is missing already.
     loop {
-        let _ = fs::remove_file(MARKER);
         wait_for_tick(INTERVAL).await;
-
-        while can_replace(notify) && send(state).await {
+        if can_replace(notify) && send(state).await {
             let _ = symlink(&member_list, MARKER);
-            wait_for_tick(INTERVAL).await;
+        } else {
+            let _ = fs::remove_file(MARKER);
         }
     }
 }

@@ -82,6 +82,7 @@ def test_the_unit_is_repaired_and_leaves_with_the_setting(site):
     write_shop(site, "one")
     site.apply()
     text = site.host.read(UNIT)
+    assert "STOP_DELAY=+3\n" in text, "only this default ends with the balancers' confirmation"
     site.host.run("rm", UNIT)
     wait_for(lambda: site.host.read(UNIT) == text, "the unit is back")
 

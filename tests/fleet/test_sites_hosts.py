@@ -128,6 +128,7 @@ def test_a_read_only_filesystem_fails_only_its_host(site):
     printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
     assert "the change is not blamed" in printed
     assert site.hosts["w4"].read("/srv/edited/page") == "two"
+    wait_for(lambda: "needsRepairAt" in site.ctl("-o", "json", "host", "show", "w1"), "w1 reports its lasting fault")
     for name, mount in mounts.items():
         assert f"{name}: cannot begin (file not written: cannot write {mount}/" in printed
         site.hosts[name].run("mount", "-o", "remount,bind,rw", mount)

@@ -127,6 +127,7 @@ scenario_tracker_trixie() { HOSTS_BASE=$(HOSTS_SUITE=trixie hosts_base) tracker_
 # An idle host starts no process for its report, and reads no unit again.
 scenario_tracker_idle_host() {
   local subscription drop_ins=/etc/systemd/system/etcd-report.service.d hook_drop_ins=/etc/systemd/system/etcd-hooks.service.d
+  # shellcheck disable=SC2016 # Expanded on the host.
   local is_skipped='systemctl start etcd-report; [ "$(systemctl show -P ConditionResult etcd-report)" = no ]'
   tracker_boot
   tracker_run 'mkdir -p /etc/etcd/hooks.d /var/lib/etcd-backup; systemctl start etcd-hooks'

@@ -167,9 +167,13 @@ def test_the_advice_follows_from_the_result_of_the_check(site):
     site.apply()
     quick = {"health-timeout": 2}
 
-    with socket.create_server(("127.0.1.1", 0)) as misplaced:
-        write_release(site, "second", "/", port=misplaced.getsockname()[1], **quick)
-        said = site.ctl("apply", ".", status=FAILED)
+    with socket.socket() as reserved:
+        # Keep other tests from listening on this port at the host's address.
+        reserved.bind(("127.0.0.1", 0))
+        port = reserved.getsockname()[1]
+        with socket.create_server(("127.0.1.1", port)):
+            write_release(site, "second", "/", port=port, **quick)
+            said = site.ctl("apply", ".", status=FAILED)
     assert "`port` failed on w1; the service must listen at the host's address" in said
     assert "raise `health-timeout`" not in said
 

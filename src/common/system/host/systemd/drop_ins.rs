@@ -29,7 +29,7 @@ pub(super) const UNIT_PATHS: [&str; 13] = [
     "run/systemd/generator.late",
 ];
 
-/// Those of the directories into which packages install.
+/// The vendor unit directories, into which packages install their units.
 const PACKAGE_PATHS: [&str; 2] = ["lib/systemd/system", "usr/lib/systemd/system"];
 
 /// The prefix of the variables to compare.

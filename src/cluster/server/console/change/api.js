@@ -36,6 +36,9 @@ const FAILURES_MAX = 5;
 /** The number of later changes that are searched for the cause of a host's last failure. */
 const LATER_MAX = 10;
 
+/** The stages of a hook that is on its way to applying a change. */
+const UNDER_WAY = ['waiting', 'changing', 'observing'];
+
 /** @type {(first: HookId, second: HookId) => boolean} */
 export const isSameHook = (first, second) => (
   first.host === second.host && first.hook === second.hook && first.api === second.api && first.key === second.key);
@@ -51,7 +54,18 @@ export async function readProgress({ id, outcome }) {
   if (!outcome) return { hooks: [] };
 
   const request = { method: 'POST', body: JSON.stringify({ change: id }), isOptional: true };
-  return read('/v2/rollouts/progress', request).catch((error) => ({ hooks: [], error: messageOf(error) }));
+  /** @type {Progress} */
+  const progress = await read('/v2/rollouts/progress', request).catch((error) => ({ hooks: [], error: messageOf(error) }));
+  return outcome.kind === 'in-progress' ? progress : { ...progress, hooks: progress.hooks.map(toFinalResult) };
+}
+
+/**
+ * A change keeps the stages that its hooks had when it ended. Those that were under way would seem to go on for ever.
+ * @type {(result: HookResult) => HookResult}
+ */
+function toFinalResult(result) {
+  if (!UNDER_WAY.includes(result.stage)) return result;
+  return { ...result, stage: 'unfinished', reason: `it was ${result.stage} when the change ended` };
 }
 
 /**

@@ -17,7 +17,8 @@ const MARKS = {
 
 /** The stages, the most urgent first. A stage of a later release precedes them all. */
 const BY_URGENCY = [
-  'failed', 'unable', 'rolling-back', 'changing', 'observing', 'silent', 'halted', 'waiting', 'drained', 'unchecked', 'applied', 'removed',
+  'failed', 'unable', 'rolling-back', 'changing', 'observing', 'silent', 'halted', 'waiting', 'unfinished',
+  'drained', 'unchecked', 'applied', 'removed',
 ];
 
 /** @type {(name: string) => MarkLevel} */

@@ -28,7 +28,7 @@ const PLACE = /^#(hosts|services|changes|announcers|locks|rollouts)(?:\?(.*))?$/
 /** @type {Record<string, string>} The texts of empty lists. */
 const EMPTY = {
   services: 'There is no service that you may read. "etcdctl init" writes a site with one.',
-  changes: 'There is no recorded change that you may read. "etcdctl apply" records its changes.',
+  changes: 'There is no recorded change that you may read. "etcdctl set --wait" and "etcdctl apply" record theirs.',
   announcers: 'No host reports a service. "etcdctl announce" and etcd-announce@.service announce one.',
   locks: 'No host reports a lock of "etcdctl with-lock".',
   rollouts: 'No hook with "rollout" is registered for a key that you may read.',

@@ -592,3 +592,21 @@ fn an_automatic_compaction_is_told_apart_only_from_cluster_version_9_on() {
         assert_eq!(run.read(2), Err(Error::Compacted));
     }
 }
+
+/// In the image, the leader has compacted at revision 4, and a client has then requested revision 2.
+#[test]
+fn a_stored_image_remembers_the_compaction_that_a_client_has_requested() {
+    let stored = include_str!("../../../../tests/data/cluster-version-9/compaction.hex");
+    let image = data_encoding::HEXLOWER.decode(stored.trim_end().as_bytes());
+    let image = image.expect("hex");
+
+    let mut run = Run::new();
+    run.store = crate::image::decode(&image, LIMITS).expect("an image");
+    assert_eq!(run.image(), image);
+
+    for (revision, expected) in [(2, Err(Error::Compacted)), (3, Ok(()))] {
+        let requested = run.store.execute_v3(&Operation::Compact(revision));
+        assert_eq!(requested.map(drop), expected);
+    }
+    assert_eq!(run.read(3), Err(Error::Compacted));
+}

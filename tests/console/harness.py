@@ -73,7 +73,7 @@ def run_tests(cluster, page):
 @contextlib.contextmanager
 def start_page():
     """Start the cluster and the browser."""
-    program = os.path.join(os.environ.get('PROGRAMS', f'{ROOT}/target/release'), 'etcd')
+    program = os.path.abspath(os.path.join(os.environ.get('PROGRAMS', f'{ROOT}/target/release'), 'etcd'))
     if not os.access(program, os.X_OK):
         print(f'console: {program} is missing (cargo build --release)', file=sys.stderr)
         sys.exit(2)

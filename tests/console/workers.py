@@ -17,7 +17,7 @@ class Worker(HookHost):
 
     def __init__(self, cluster, name):
         socket, [port] = f'{cluster.directory}/{name}.sock', free_ports(1)
-        super().__init__(Path(cluster.program).absolute().parent, cluster.processes, name, f'unix://{socket}')
+        super().__init__(Path(cluster.program).parent, cluster.processes, name, f'unix://{socket}')
         self.url = f'http://127.0.0.1:{port}'
         peers = ','.join(member.peer_address for member in cluster.members.values())
         self.daemon = self.processes.start(

@@ -17,42 +17,40 @@ pub struct ExpiredKeys {
     pub v3: Vec<Bytes>,
 }
 
-impl Store {
-    /// Lists the clients' keys that expire by `now`.
-    pub fn list_expired(&self, now: ClusterTime) -> ExpiredKeys {
-        let leases = self.list_expired_leases(now).into_iter();
-        let mut v3 = Vec::from_iter(leases.flat_map(|id| self.leases().keys(id).cloned()));
-        v3.sort();
+/// Lists the clients' keys that expire by `now`.
+pub fn list_expired(store: &Store, now: ClusterTime) -> ExpiredKeys {
+    let leases = list_expired_leases(store, now).into_iter();
+    let mut v3 = Vec::from_iter(leases.flat_map(|id| store.leases().keys(id).cloned()));
+    v3.sort();
 
-        ExpiredKeys {
-            v2: self.list_expired_nodes(now),
-            v3,
+    ExpiredKeys {
+        v2: list_expired_nodes(store, now),
+        v3,
+    }
+}
+
+/// Removes the clients' keys and leases that expire by `now`. It creates no v2 events, so it must precede a recovery.
+pub fn drop_expired(store: &mut Store, now: ClusterTime) {
+    for path in list_expired_nodes(store, now) {
+        // It may have gone with its directory.
+        if store.contains(&path) {
+            store.tree.remove(&path);
         }
     }
-
-    /// Removes the clients' keys and leases that expire by `now`. It creates no v2 events, so it must precede a recovery.
-    pub fn drop_expired(&mut self, now: ClusterTime) {
-        for path in self.list_expired_nodes(now) {
-            // It may have gone with its directory.
-            if self.contains(&path) {
-                self.tree.remove(&path);
-            }
-        }
-        for id in self.list_expired_leases(now) {
-            self.remove_lease(id);
-        }
+    for id in list_expired_leases(store, now) {
+        store.remove_lease(id);
     }
+}
 
-    fn list_expired_nodes(&self, now: ClusterTime) -> Vec<Path> {
-        let expired = self.tree.nodes().iter().filter(|(path, node)| {
-            node.deadline.is_some_and(|deadline| deadline <= now) && !reserved::is_internal(path)
-        });
-        expired.map(|(path, _)| path.clone()).collect()
-    }
+fn list_expired_nodes(store: &Store, now: ClusterTime) -> Vec<Path> {
+    let expired = store.tree.nodes().iter().filter(|(path, node)| {
+        node.deadline.is_some_and(|deadline| deadline <= now) && !reserved::is_internal(path)
+    });
+    expired.map(|(path, _)| path.clone()).collect()
+}
 
-    fn list_expired_leases(&self, now: ClusterTime) -> Vec<LeaseId> {
-        let leases = self.leases().all();
-        let expired = leases.filter(|(_, lease)| lease.deadline <= now);
-        expired.map(|(id, _)| id).collect()
-    }
+fn list_expired_leases(store: &Store, now: ClusterTime) -> Vec<LeaseId> {
+    let leases = store.leases().all();
+    let expired = leases.filter(|(_, lease)| lease.deadline <= now);
+    expired.map(|(id, _)| id).collect()
 }

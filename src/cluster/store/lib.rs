@@ -29,7 +29,7 @@ mod compat;
 pub mod encoding;
 pub mod error;
 pub mod event;
-mod expired;
+pub mod expired;
 mod fleet_records;
 pub mod image;
 mod last_change;
@@ -64,7 +64,6 @@ pub use command::{
 pub use encoding::binary::Malformed;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
-pub use expired::ExpiredKeys;
 pub use fleet_records::FleetRecords;
 pub use load::LoadedNode;
 pub use recovery::BumpError;

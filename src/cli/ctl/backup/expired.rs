@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use oxetcd_base::util::lossy::lossy;
 use oxetcd_base::util::plural::counted;
-use oxetcd_lifecycle::backup::Backup;
+use oxetcd_lifecycle::backup::{Backup, expiry};
 use oxetcd_system::host::stderr;
 
 use crate::args;
@@ -42,14 +42,14 @@ impl Expired {
     /// Finds them in the backup from `file`, and removes them from it if `is_dropped`.
     pub(super) fn find(backup: &mut Backup, file: &Path, is_dropped: bool) -> Self {
         let now = SystemTime::now();
-        let recorded_age = backup.age(now);
+        let recorded_age = expiry::find_age(backup, now);
         // A file is never older than its content, so its age drops no key too early.
         let age = recorded_age.unwrap_or_else(|| read_file_age(file, now).unwrap_or_default());
 
-        let keys = backup.list_expired(age);
+        let keys = expiry::list_expired(backup, age);
         let running_leases = backup.leases().filter(|(_, _, left)| *left > age).count();
         if is_dropped {
-            backup.drop_expired(age);
+            expiry::drop_expired(backup, age);
         }
 
         Self {

@@ -11,6 +11,7 @@ use oxetcd_client::other_etcd::{OtherEtcd, find_other_etcd};
 use oxetcd_fleet::hook_keys::SOURCE_NAME;
 use oxetcd_hookfile::schema::file::Hook;
 use oxetcd_hookfile::schema::opt_in::read_opt_in;
+use oxetcd_hookfile::schema::warnings::list_warnings_without_rollouts;
 
 use crate::GlobalOptions;
 use crate::mode::Mode;
@@ -50,7 +51,7 @@ pub(super) fn list_errors(server: &OtherEtcd, name: &str, hook: &Hook) -> Vec<St
 
 /// Returns the warnings about a hook that runs on that server.
 pub(super) fn list_warnings(hook: &Hook) -> Vec<String> {
-    let mut warnings = hook.list_warnings_without_rollouts();
+    let mut warnings = list_warnings_without_rollouts(hook);
     if !hook.after.is_empty() {
         warnings.push(String::from(
             "`after` waits only for the hooks of this host, because the server is not oxetcd",

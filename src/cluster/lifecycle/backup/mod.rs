@@ -1,7 +1,7 @@
 //! Backups: the file that `etcdctl snapshot save` writes, and what is made of it.
 
 mod etcd3;
-mod expiry;
+pub mod expiry;
 mod file;
 mod v3;
 

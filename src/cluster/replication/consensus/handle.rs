@@ -166,16 +166,6 @@ impl Handle {
         self.shared.records_revision.subscribe()
     }
 
-    /// Returns a receiver that is notified whenever the term or the known leader changes.
-    pub fn watch_leadership(&self) -> watch::Receiver<(u64, Option<MemberId>)> {
-        self.shared.leadership.subscribe()
-    }
-
-    /// Returns a receiver that is notified whenever the history records a key change.
-    pub fn watch_key_changes(&self) -> watch::Receiver<u64> {
-        self.shared.last_key_change.subscribe()
-    }
-
     /// Waits until this member has applied everything that was committed in the cluster at the time of the
     /// call: a read after it is linearizable.
     ///
@@ -297,6 +287,16 @@ impl Handle {
     pub fn pending_writes(&self) -> usize {
         PENDING_WRITES_MAX.saturating_sub(self.write_permits.available_permits())
     }
+}
+
+/// Returns a receiver that is notified whenever the term or the known leader changes.
+pub fn watch_leadership(handle: &Handle) -> watch::Receiver<(u64, Option<MemberId>)> {
+    handle.shared.leadership.subscribe()
+}
+
+/// Returns a receiver that is notified whenever the history records a key change.
+pub fn watch_key_changes(handle: &Handle) -> watch::Receiver<u64> {
+    handle.shared.last_key_change.subscribe()
 }
 
 #[cfg(test)]

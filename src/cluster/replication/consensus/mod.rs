@@ -38,7 +38,7 @@ pub use driver::wakes::Wakes;
 pub use driver::wal_thread::{commit, gather};
 pub use driver::{End, wall_clock};
 pub use error::{DriverError, StartError};
-pub use handle::{Handle, StopDelay};
+pub use handle::{Handle, StopDelay, watch_key_changes, watch_leadership};
 pub use input::{DriverInput, Input, InputSender, Inputs, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::{command_of, follow_membership};

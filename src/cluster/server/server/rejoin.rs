@@ -4,6 +4,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 use oxetcd_lifecycle::bootstrap::{self, Started};
+use oxetcd_replication::transport::reset_port;
 use oxetcd_system::host::Failure;
 
 use super::port_setup::connection_policy;
@@ -64,7 +65,7 @@ impl Server {
         let (stop, stopped) = watch::channel(false);
         let policy = connection_policy(&self.config, &self.metrics, stopped);
 
-        self.tls.access.port.reset();
+        reset_port(&self.tls.access.port);
         self.peer.show(Endpoint::joining(policy.clone()))?;
         let before = self.condition.send_replace(Condition::Starting);
         // Do not open the client port of a server that has never served.

@@ -15,6 +15,7 @@ use oxetcd_fleet::rollout::{
 };
 use oxetcd_lifecycle::membership::queue::find_queue_status;
 use oxetcd_lifecycle::membership::reports::Reports;
+use oxetcd_replication::consensus::watch_leadership;
 use oxetcd_store::Store;
 use oxetcd_store::codec::encode_record_change;
 
@@ -133,7 +134,7 @@ impl Service {
                 // oldest request's wait.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
-                let mut leadership = self.handle.watch_leadership();
+                let mut leadership = watch_leadership(&self.handle);
                 while !has_ended() {
                     let leader_check = async {
                         // The handle keeps the channel open.

@@ -23,4 +23,4 @@ pub mod template;
 pub mod turn;
 pub mod unit_action;
 pub mod wait;
-mod warnings;
+pub mod warnings;

@@ -12,6 +12,15 @@ pub struct SettingWarning {
     pub text: String,
 }
 
+/// Returns all warnings about a hook on a server that has no rollouts, so that none advises `rollout`.
+pub fn list_warnings_without_rollouts(hook: &Hook) -> Vec<String> {
+    let mut warnings = hook.list_warnings();
+    let with_rollouts = hook.warn_of_missing_guards(true);
+    warnings.retain(|text| Some(text) != with_rollouts.as_ref());
+    warnings.extend(hook.warn_of_missing_guards(false));
+    warnings
+}
+
 impl Hook {
     /// Returns all warnings about the hook.
     ///
@@ -21,15 +30,6 @@ impl Hook {
     pub fn list_warnings(&self) -> Vec<String> {
         let warnings = self.list_setting_warnings().into_iter();
         warnings.map(|warning| warning.text).collect()
-    }
-
-    /// Returns all warnings about the hook on a server that has no rollouts, so that none advises `rollout`.
-    pub fn list_warnings_without_rollouts(&self) -> Vec<String> {
-        let mut warnings = self.list_warnings();
-        let with_rollouts = self.warn_of_missing_guards(true);
-        warnings.retain(|text| Some(text) != with_rollouts.as_ref());
-        warnings.extend(self.warn_of_missing_guards(false));
-        warnings
     }
 
     /// Returns the warnings that a host reports to the cluster, where `doctor` finds them.

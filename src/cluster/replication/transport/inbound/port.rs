@@ -132,16 +132,6 @@ impl PeerPort {
         self.joining.notified().await;
     }
 
-    /// Tells later callers that this host is starting.
-    pub fn reset(&self) {
-        self.change(|dispatch| {
-            *dispatch = Dispatch {
-                role: Role::Starting,
-                joining: None,
-            };
-        });
-    }
-
     /// Redirects later callers to the leader.
     pub fn stand_by(&self, leader: watch::Receiver<Option<Member>>) {
         self.change(|dispatch| {
@@ -243,6 +233,16 @@ impl PeerPort {
             warn!(%source, %error, suppressed, "link refused");
         }
     }
+}
+
+/// Tells the port's later callers that this host is starting.
+pub fn reset_port(port: &PeerPort) {
+    port.change(|dispatch| {
+        *dispatch = Dispatch {
+            role: Role::Starting,
+            joining: None,
+        };
+    });
 }
 
 /// Responds to an address check with the identity `local`.

@@ -17,7 +17,7 @@ use oxetcd_fleet::rollout::{self, Change, FleetRequest, RolloutStep};
 use oxetcd_lifecycle::membership::coordinator_access::FleetReply;
 use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_replication::consensus::authorship::find_author;
-use oxetcd_replication::consensus::{Handle, Role};
+use oxetcd_replication::consensus::{Handle, Role, watch_key_changes, watch_leadership};
 use oxetcd_rollout::coordinator::{Coordinator, Decision, Observations, confirm_repetition};
 use oxetcd_store::codec::{encode_authored, encode_decision};
 use oxetcd_store::{FleetDecision, Store};
@@ -151,8 +151,8 @@ impl LeaderCoordinator {
     /// Waits until the next periodic evaluation may be due. `last_term` is the term of the last one.
     async fn wait_for_work(&self, last_term: Option<u64>) {
         // Subscribe before looking, so that no change is missed.
-        let mut leadership = self.handle.watch_leadership();
-        let mut key_changes = self.handle.watch_key_changes();
+        let mut leadership = watch_leadership(&self.handle);
+        let mut key_changes = watch_key_changes(&self.handle);
 
         let term = self.find_own_term();
         let is_busy = self.is_busy.load(Ordering::Relaxed);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use oxetcd_client::{Client, Request};
 use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::file::Hook;
+use oxetcd_hookfile::schema::warnings::list_warnings_without_rollouts;
 
 use crate::hook::status::notify::Notify;
 
@@ -19,7 +20,7 @@ pub(super) fn log_warnings(name: &str, hook: &Hook, client: &Arc<Client>, notify
     };
 
     let with_rollouts = hook.list_warnings();
-    let without_rollouts = hook.list_warnings_without_rollouts();
+    let without_rollouts = list_warnings_without_rollouts(hook);
     let advice = Vec::from_iter(list_advice(hook).into_iter().map(|advice| advice.text));
     if with_rollouts == without_rollouts {
         return log([with_rollouts, advice].concat());

@@ -3,6 +3,7 @@
 
 import { read, readFailures } from '../hosts/api.js';
 import { messageOf } from '../v3/api.js';
+import { toWords } from './progress.js';
 
 /**
  * @typedef {import('../recorded.js').RecordedChange} RecordedChange
@@ -36,8 +37,8 @@ const FAILURES_MAX = 5;
 /** The number of later changes that are searched for the cause of a host's last failure. */
 const LATER_MAX = 10;
 
-/** The stages of a hook that is on its way to applying a change. */
-const UNDER_WAY = ['waiting', 'changing', 'observing'];
+/** The stages that a hook leaves by itself. They are those of `HookStage::is_pending`. */
+const UNDER_WAY = ['waiting', 'changing', 'observing', 'rolling-back'];
 
 /** @type {(first: HookId, second: HookId) => boolean} */
 export const isSameHook = (first, second) => (
@@ -65,7 +66,9 @@ export async function readProgress({ id, outcome }) {
  */
 function toFinalResult(result) {
   if (!UNDER_WAY.includes(result.stage)) return result;
-  return { ...result, stage: 'unfinished', reason: `it was ${result.stage} when the change ended` };
+
+  const ending = `it was ${toWords(result.stage)} when the change ended`;
+  return { ...result, stage: 'unfinished', reason: result.reason ? `${ending}: ${result.reason}` : ending };
 }
 
 /**

@@ -21,7 +21,7 @@ use crate::v3_keys::{Keys, encode};
 type Release = (&'static str, u8, u8);
 
 const FIRST: Release = ("3a6880d", 1, 1);
-const WITH_V3: [Release; 7] = [
+const WITH_V3: [Release; 8] = [
     ("cbf6df6", 3, 3),
     ("65ddf17c", 4, 4),
     ("6f24796d", 5, 5),
@@ -29,8 +29,9 @@ const WITH_V3: [Release; 7] = [
     ("c5af890b", 7, 7),
     ("02434693", 8, 8),
     ("25ce26ff", 9, 8),
+    ("414c4dba", 10, 9),
 ];
-const RELEASES: [Release; 9] = [
+const RELEASES: [Release; 10] = [
     FIRST,
     ("7bf539a", 2, 1),
     WITH_V3[0],
@@ -40,6 +41,7 @@ const RELEASES: [Release; 9] = [
     WITH_V3[4],
     WITH_V3[5],
     WITH_V3[6],
+    WITH_V3[7],
 ];
 
 const ALL_KEYS: &str = "/v2/keys/?recursive=true&sorted=true&hidden=true&quorum=true";

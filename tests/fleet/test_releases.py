@@ -27,6 +27,7 @@ RELEASES = {
     "0.5.0": Release("c5af890b", "127.33.0.7", 7),
     "0.6.0": Release("02434693", "127.33.0.8", 8),
     "0.7.0": Release("25ce26ff", "127.33.0.9", 8),
+    "0.8.0": Release("414c4dba", "127.33.0.10", 9),
 }
 NEWEST_CLUSTER_VERSION = 9
 
@@ -56,7 +57,7 @@ def fleet(request, programs, processes):
     return unpack(programs, processes, RELEASES[request.param], "fleet")
 
 
-@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"])
+@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 def busy_fleet(request, programs, processes):
     """In the rollout `web`, w1 has the turn, w2 waits, and w3 is drained. The rollout `db` has halted at w1, and w4 reboots."""
     return unpack(programs, processes, RELEASES[request.param], "busy")
@@ -252,7 +253,7 @@ def list_halts(rollouts):
     return {rollout["hook"]: rollout["halt"]["host"] for rollout in rollouts if rollout["halt"]}
 
 
-@pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 @pytest.mark.parametrize(("open_data", "is_raised"), [(start_member, False), (start_member, True), (restore_member, True)])
 def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, release, open_data, is_raised):
     fleet = unpack(programs, processes, RELEASES[release], "halted")
@@ -346,7 +347,7 @@ def open_site(programs, processes, release, is_restored=False):
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
-@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, processes, release, is_restored):
     site = open_site(programs, processes, RELEASES[release], is_restored)
     if is_restored:
@@ -371,7 +372,7 @@ def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, 
         assert host.read("/srv/web/env") == "PASSWORD=first password\n"
 
 
-@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("release", ["0.5.0", "0.6.0", "0.7.0", "0.8.0"])
 def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, processes, release):
     site = open_site(programs, processes, RELEASES[release])
     recorded = json.loads((processes.folder / "history.json").read_text())

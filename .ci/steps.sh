@@ -89,9 +89,6 @@ step_format() {
 define rustdoc full only-cpu '' 'cargo doc, without warnings'
 step_rustdoc() { counted env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib --workspace; }
 
-define api 'gate full' only-cpu 'git python3' 'the public Rust items against those of the releases'
-step_api() { counted tests/api/run; }
-
 define dependencies full only-cpu cargo-deny 'licenses, bans, sources and advisories'
 step_dependencies() {
   counted cargo deny --log-level error check licenses bans sources

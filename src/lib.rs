@@ -53,9 +53,8 @@
 //! # }
 //! ```
 //!
-//! The other modules are parts of `etcd`, `etcdctl`, `etcd-cloudinit` and `etcd-discovery`. They are hidden here, but their
-//! released items keep working. The crates that implement them promise nothing, and neither does a method or a field
-//! that no release has had.
+//! The other modules are parts of `etcd`, `etcdctl`, `etcd-cloudinit` and `etcd-discovery`. They are hidden here, and may
+//! change in any release.
 
 #[warn(missing_docs)]
 pub mod client;

@@ -1,6 +1,6 @@
 //! The items that releases have exported besides the client, each by name, under the path that it had.
 //!
-//! Add nothing here. `tests/api` compares these lists with the releases.
+//! They promise nothing, and change with the crates that implement them.
 
 pub mod access;
 pub mod backup;

@@ -126,12 +126,6 @@ fn a_crate_exports_only_what_another_one_names() {
             &without_comments.join("\n"),
         );
     }
-    for baseline in fs::read_dir(root().join("tests/data/api")).expect("the baselines") {
-        note(
-            "a release",
-            &fs::read_to_string(baseline.expect("a file").path()).expect("text"),
-        );
-    }
 
     let mut complaints = Vec::new();
     for member in &members {

@@ -130,12 +130,12 @@ impl Accounts {
 
     /// Returns whether a group with this name exists. Unlike `has_group_or_number`, does not match
     /// a GID.
-    pub fn has_group(&self, name: &str) -> bool {
+    pub(crate) fn has_group(&self, name: &str) -> bool {
         self.groups.contains_key(name)
     }
 
     /// Returns whether a group with this name or GID exists; useradd(8) accepts both.
-    pub fn has_group_or_number(&self, group: &str) -> bool {
+    pub(crate) fn has_group_or_number(&self, group: &str) -> bool {
         let number = group.parse::<u32>().ok();
         self.has_group(group)
             || number.is_some_and(|number| self.groups.values().any(|gid| *gid == number))

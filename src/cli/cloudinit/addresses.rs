@@ -124,7 +124,7 @@ impl Addresses {
     }
 
     /// Reads the addresses from environment variables. Also returns an error for each invalid value.
-    pub fn from_variables<'v>(
+    pub(crate) fn from_variables<'v>(
         lookup: impl Fn(&'static str) -> Option<std::borrow::Cow<'v, str>>,
     ) -> (Self, Vec<InvalidAddress>) {
         let mut addresses = Self::default();
@@ -137,7 +137,7 @@ impl Addresses {
     }
 
     /// Picks the first private and the first public address of each family.
-    pub fn from_list(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
+    pub(crate) fn from_list(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         let mut found = Self::default();
         for address in addresses {
             if let Some(kind) = kind(address) {

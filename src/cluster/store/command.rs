@@ -246,7 +246,7 @@ impl Command {
     }
 
     /// Returns whether members may forward this kind of command to the leader. Only the leader creates the other kinds.
-    pub fn is_from_client(&self) -> bool {
+    pub(crate) fn is_from_client(&self) -> bool {
         match self {
             Self::Set { .. }
             | Self::Create { .. }

@@ -51,7 +51,8 @@ impl Store {
     /// Simulates a recovery from backup, for tests. Advances the index and the revision by a large
     /// fixed amount, as a recovery does if the wall clock is unusable. Also clears the event
     /// history.
-    pub fn skip_indices(&mut self) {
+    #[cfg(test)]
+    pub(crate) fn skip_indices(&mut self) {
         self.skip_to(WallTime::default());
     }
 

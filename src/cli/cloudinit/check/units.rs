@@ -31,7 +31,7 @@ pub struct Unit {
 
 impl Unit {
     /// Returns whether this item is a configuration file of systemd-networkd.
-    pub fn is_network(&self) -> bool {
+    pub(crate) fn is_network(&self) -> bool {
         let endings = [".network", ".netdev", ".link"];
         endings.iter().any(|ending| self.name.ends_with(ending))
     }
@@ -49,7 +49,7 @@ impl Unit {
 
     /// Returns the path of the drop-in file `name`, such as
     /// `/etc/systemd/system/etcd.service.d/<name>`.
-    pub fn drop_in_path(&self, name: &str) -> String {
+    pub(crate) fn drop_in_path(&self, name: &str) -> String {
         format!("{}.d/{name}", self.path())
     }
 }
@@ -108,7 +108,7 @@ impl Verb {
 
     /// Returns the verb to pass to systemctl(1). It differs from [`Self::word`] only for
     /// `ReloadOrTryRestart`, which systemctl calls `try-reload-or-restart`.
-    pub fn systemctl_word(self) -> &'static str {
+    pub(crate) fn systemctl_word(self) -> &'static str {
         match self {
             Self::ReloadOrTryRestart => "try-reload-or-restart",
             Self::Start

@@ -151,7 +151,7 @@ impl Sections {
     /// # Errors
     ///
     /// [`UnknownSection`]: one of the names matches no section.
-    pub fn from_names<'a>(
+    pub(crate) fn from_names<'a>(
         names: impl IntoIterator<Item = &'a str>,
     ) -> Result<Self, UnknownSection> {
         let mut chosen = Vec::new();

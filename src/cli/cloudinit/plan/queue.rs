@@ -84,7 +84,7 @@ pub struct Remaining {
 impl Remaining {
     /// Returns the `(verb, unit)` pairs of the systemctl commands that were issued successfully
     /// since boot. `failed` holds indices into `commands`.
-    pub fn queued_except(&self, failed: &BTreeSet<usize>) -> BTreeSet<(String, String)> {
+    pub(crate) fn queued_except(&self, failed: &BTreeSet<usize>) -> BTreeSet<(String, String)> {
         let succeeded =
             |command: &Option<usize>| command.is_none_or(|index| !failed.contains(&index));
         let queued = self.queued.iter().filter(|(_, command)| succeeded(command));

@@ -97,7 +97,7 @@ impl File {
     }
 
     /// The entity tag of its content, with its quotes.
-    pub fn entity_tag(&self) -> String {
+    pub(crate) fn entity_tag(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.text.hash(&mut hasher);
         format!("\"{:016x}\"", hasher.finish())

@@ -111,7 +111,7 @@ impl Service {
     }
 
     /// The TLS for connections to the cluster that stores the tokens; none for an embedded member.
-    pub fn cluster_tls(&self) -> Option<Connector> {
+    pub(crate) fn cluster_tls(&self) -> Option<Connector> {
         self.backend.tls()
     }
 

@@ -76,7 +76,7 @@ impl Standby {
     /// join.
     ///
     /// `stop` must be the sending half of the channel `policy.stop`.
-    pub fn of_damaged(
+    pub(crate) fn of_damaged(
         name: String,
         members: &MemberList,
         port: &PeerPort,
@@ -100,18 +100,18 @@ impl Standby {
     }
 
     /// Returns the handler for the client port, which redirects most requests to the leader.
-    pub fn client_endpoint(&self) -> Endpoint {
+    pub(crate) fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
 
     /// Returns the request handler for the monitoring port (`-metrics-addr`).
-    pub fn monitoring_endpoint(&self) -> Endpoint {
+    pub(crate) fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }
 
     /// Returns the handler for the peer port. A standby has no peer endpoints, so the handler
     /// responds with 404.
-    pub fn peer_endpoint(&self) -> Endpoint {
+    pub(crate) fn peer_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Peer(PeerPages::Standby), self.pages.clone())
     }
 
@@ -124,7 +124,7 @@ impl Standby {
     /// # Errors
     ///
     /// [`Failure`]: the data directory cannot be read or written.
-    pub async fn wait_for_seat(&mut self) -> Result<PreparedMember, Failure> {
+    pub(crate) async fn wait_for_seat(&mut self) -> Result<PreparedMember, Failure> {
         let mut last_reason = String::new();
         let mut until_attempt = None;
 
@@ -171,7 +171,7 @@ impl Standby {
     }
 
     /// Signals the standby's idle connections to close.
-    pub fn end_requests(&self) {
+    pub(crate) fn end_requests(&self) {
         // Ignore a send error, which only means that there are no connections to close.
         let _ = self.stop.send(true);
     }

@@ -203,7 +203,7 @@ impl Tls {
     }
 
     /// Returns a warning for each certificate that has expired or expires soon, and for each expired CA.
-    pub fn expiry_warnings(&self) -> Vec<String> {
+    pub(crate) fn expiry_warnings(&self) -> Vec<String> {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
         acceptors
             .filter_map(Acceptor::expiry_warning)

@@ -163,13 +163,13 @@ impl Path {
 
     /// Returns whether this key is a hidden descendant of `directory`. It is hidden if any path
     /// component after `directory` starts with `_`.
-    pub fn is_hidden_from(&self, directory: &Self) -> bool {
+    pub(crate) fn is_hidden_from(&self, directory: &Self) -> bool {
         self.below(directory)
             .is_some_and(|rest| rest.contains("/_"))
     }
 
     /// Returns `/a`, `/a/b` and `/a/b/c` for the key `/a/b/c`. The root is not included.
-    pub fn ancestors_and_self(&self) -> impl Iterator<Item = Self> {
+    pub(crate) fn ancestors_and_self(&self) -> impl Iterator<Item = Self> {
         let ends = self.text.match_indices('/').map(|(at, _)| at).skip(1);
         let whole = (!self.is_root()).then_some(self.text.len());
         (1..).zip(ends.chain(whole)).map(|(depth, end)| Self {

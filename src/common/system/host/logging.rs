@@ -75,11 +75,6 @@ impl Logging {
         }
     }
 
-    /// Change the lowest level that is logged.
-    pub fn set_verbosity(&self, verbosity: Verbosity) {
-        self.set_level(verbosity, Level::INFO);
-    }
-
     /// Logs from `lowest` on, unless `verbosity` asks for more.
     pub fn set_level(&self, verbosity: Verbosity, lowest: Level) {
         let filter = match verbosity {

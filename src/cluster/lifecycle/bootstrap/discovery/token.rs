@@ -253,7 +253,7 @@ impl TokenDirectory {
     /// # Errors
     ///
     /// `TokenError`.
-    pub async fn is_claimed_by(&self, id: MemberId) -> Result<bool, TokenError> {
+    pub(crate) async fn is_claimed_by(&self, id: MemberId) -> Result<bool, TokenError> {
         let holder = self.read("/_state?consistent=true&quorum=true").await?;
         Ok(holder.and_then(|node| node.value) == Some(claim_of(id)))
     }

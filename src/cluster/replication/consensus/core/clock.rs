@@ -38,7 +38,7 @@ impl Clock {
     }
 
     /// Advances the clock to `stamp`, the timestamp of an applied entry. Never sets the clock back.
-    pub fn advance_to(&mut self, stamp: ClusterTime, now: Duration) {
+    pub(crate) fn advance_to(&mut self, stamp: ClusterTime, now: Duration) {
         if stamp > self.read(now) {
             self.reading = stamp;
             self.taken = now;

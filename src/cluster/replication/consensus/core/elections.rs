@@ -44,7 +44,7 @@ impl Core {
 
     /// Runs the Raft ticks that are due, unless this member is the leader. Starts an election if
     /// the election timeout has expired.
-    pub fn pass_time(&mut self, now: Duration) {
+    pub(crate) fn pass_time(&mut self, now: Duration) {
         let tick = self.settings.raft_tick();
         // Run at most 1.5 heartbeat intervals of overdue ticks. A process that was paused would
         // otherwise start an election before reading the leader's queued messages.

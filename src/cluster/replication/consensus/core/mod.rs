@@ -415,7 +415,7 @@ impl Core {
     }
 
     /// Sets the wall-clock time that corresponds to zero on this process's monotonic clock.
-    pub fn set_wall_clock(&mut self, at_origin: WallTime) {
+    pub(crate) fn set_wall_clock(&mut self, at_origin: WallTime) {
         self.wall_clock = Some(at_origin);
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct Part<'a> {
 
 impl Batch {
     /// Merge with `later`, as if both were one batch.
-    pub fn absorb(&mut self, later: Self) {
+    pub(crate) fn absorb(&mut self, later: Self) {
         if later.reset.is_some() {
             // A reset discards the entries before it.
             let hard_state = self.hard_state;
@@ -67,7 +67,7 @@ impl Batch {
     }
 
     /// The total size of its entries' data, in bytes.
-    pub fn entry_bytes(&self) -> usize {
+    pub(crate) fn entry_bytes(&self) -> usize {
         self.entries.iter().map(|entry| entry.data.len()).sum()
     }
 

@@ -87,7 +87,7 @@ impl UserRequest {
     ///
     /// - [`Refusal::Invalid`]: it has both roles and changes of roles.
     /// - [`Refusal::UserExists`]: it creates a user that exists.
-    pub fn is_update(&self, exists: bool) -> Result<bool, Refusal> {
+    pub(crate) fn is_update(&self, exists: bool) -> Result<bool, Refusal> {
         let is_empty =
             |names: &Option<BTreeSet<String>>| names.as_ref().is_none_or(BTreeSet::is_empty);
         let changes_roles = !is_empty(&self.grant) || !is_empty(&self.revoke);

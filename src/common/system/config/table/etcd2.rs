@@ -31,7 +31,7 @@ impl Etcd2Option {
     }
 
     /// Returns the advice for a message about a flag.
-    pub fn use_flag_instead(&self) -> String {
+    pub(crate) fn use_flag_instead(&self) -> String {
         self.advice(|name| format!("-{}", name.replace('_', "-")))
     }
 

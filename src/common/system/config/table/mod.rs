@@ -152,7 +152,7 @@ impl Form {
 
 impl FileKey {
     /// The key that corresponds to a variable.
-    pub fn from_variable(variable: &str) -> Self {
+    pub(crate) fn from_variable(variable: &str) -> Self {
         let name = variable.strip_prefix("ETCD_").unwrap_or(variable);
         let (section, key) = if let Some(rest) = name.strip_prefix("PEER_") {
             (Some("peer"), rest)

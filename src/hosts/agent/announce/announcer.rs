@@ -21,7 +21,7 @@ use super::lease_watch::LeaseWatch;
 use super::settling::Settling;
 use super::sharing::SharedRenewal;
 use super::status::AnnouncerStatus;
-use super::{SECOND, assignment};
+use super::{SECOND, assignment, handover};
 use crate::drain::{DrainWatch, HostState};
 
 /// The delay before retrying a failed request, and the minimum interval between rewrites of a removed key.
@@ -349,8 +349,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             }
 
             self.may_be_listed = true;
-            self.is_new = false;
-            self.keyspace.write().await?;
+            self.take_key().await?;
             self.may_be_reassigned = false;
             self.parts
                 .settling
@@ -365,6 +364,21 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
         self.removal
             .get_or_insert_with(|| Box::pin(self.keyspace.removal()));
+        Ok(())
+    }
+
+    /// Makes this announcer the key's owner. Writes the key, unless it can be inherited from a
+    /// predecessor that an upgrade has killed.
+    async fn take_key(&mut self) -> Result<(), AnnounceFailure> {
+        let is_inherited = self.is_new
+            && handover::is_pending(self.parts.entry.ttl)
+            && matches!(self.keyspace.read().await?, Found::Shared(_))
+            && self.keyspace.inherit().await?;
+
+        self.is_new = false;
+        if !is_inherited {
+            self.keyspace.write().await?;
+        }
         Ok(())
     }
 

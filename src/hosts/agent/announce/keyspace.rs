@@ -96,6 +96,10 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Writes the key, which makes this announcer the key's owner.
     async fn write(&mut self) -> Result<(), AnnounceFailure>;
 
+    /// Becomes the owner of a key that the last read found [`Found::Shared`], and renews it without
+    /// an event. Returns false if the key has to be written instead.
+    async fn inherit(&mut self) -> Result<bool, AnnounceFailure>;
+
     /// Renews the key's TTL. Returns false if the v2 key has been changed or removed, or if the v3
     /// key's lease is gone.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;

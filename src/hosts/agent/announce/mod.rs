@@ -5,6 +5,7 @@
 //! - `primary` runs the check that finds the service's primary.
 //! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
 //! - `assignment` refuses the key of a service that a site has taken from this host.
+//! - `handover` lets the announcer inherit the key of a predecessor that an upgrade has killed.
 //! - `sharing` renews the key in one batch with the host's other keys.
 //! - `settling` waits until the hooks that read the key have applied each change.
 //! - `status` reports the announcer's state.
@@ -26,6 +27,7 @@ mod assignment;
 mod check;
 mod claim;
 mod delays;
+mod handover;
 pub mod health;
 mod keyspace;
 mod lease_watch;

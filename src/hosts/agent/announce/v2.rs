@@ -120,6 +120,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
 
         let node = self.record_indices(&response)?;
+        self.can_refresh = response.is_oxetcd;
         if node.dir || node.value.unwrap_or_default() != self.entry.value {
             return Ok(Found::Different);
         }
@@ -150,6 +151,15 @@ impl<'a> Keyspace<'a> for Key<'a> {
         self.can_refresh = response.is_oxetcd;
         self.shared_write = None;
         Ok(())
+    }
+
+    async fn inherit(&mut self) -> Result<bool, AnnounceFailure> {
+        let Some(created_index) = self.shared_write.take() else {
+            return Ok(false);
+        };
+
+        self.written = Written::At(created_index);
+        self.renew().await
     }
 
     async fn renew(&mut self) -> Result<bool, AnnounceFailure> {

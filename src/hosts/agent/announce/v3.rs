@@ -24,6 +24,8 @@ pub(super) struct Key<'a> {
     key: Bytes,
     /// The id of the lease that this announcer attaches to the key, once one is granted.
     lease: Option<i64>,
+    /// The lease of the other announcer's key that the last read found.
+    shared_lease: Option<i64>,
     /// The key's `mod_revision` when this announcer last read or wrote it. `remove` requires that
     /// the key still has this revision, so that it cannot delete someone else's later write.
     mod_revision: i64,
@@ -64,6 +66,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             entry,
             key: entry.key.to_owned().into(),
             lease: None,
+            shared_lease: None,
             mod_revision: 0,
             revision: 0,
             cluster_id: None,
@@ -91,6 +94,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             0 => Found::Orphaned,
             id if Some(id) == self.lease => Found::Own,
             id => {
+                self.shared_lease = Some(id);
                 self.shared_write = Some(found.mod_revision.cast_unsigned());
                 let left = self
                     .call(&LeaseTimeToLiveRequest { id, keys: false })
@@ -119,6 +123,21 @@ impl<'a> Keyspace<'a> for Key<'a> {
         self.record_header(response.header.as_ref());
         self.mod_revision = self.revision;
         Ok(())
+    }
+
+    async fn inherit(&mut self) -> Result<bool, AnnounceFailure> {
+        let Some(id) = self.shared_lease.take() else {
+            return Ok(false);
+        };
+
+        // A lease keeps the TTL with which it was granted, so an edited TTL needs a new lease.
+        let renewed = self.call(&LeaseKeepAliveRequest { id }).await?;
+        let has_same_ttl = renewed.ttl == self.entry.ttl.as_secs().cast_signed();
+        if has_same_ttl {
+            self.lease = Some(id);
+            self.shared_write = None;
+        }
+        Ok(has_same_ttl)
     }
 
     async fn renew(&mut self) -> Result<bool, AnnounceFailure> {

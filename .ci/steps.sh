@@ -197,7 +197,7 @@ define packages full 'root release' "$package_tools chromium libnss3-tools prome
   'the packages on booted hosts: all cases that have no step of their own'
 step_packages() {
   local cases
-  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|older_site|older_webapps|older_systemd')
+  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|older_site|older_members|older_webapps|older_systemd')
   SYSTEM_ALL=1 run_booted "$release" "${cases[@]}"
 }
 
@@ -212,7 +212,7 @@ step_upgrade() {
   local previous
   previous=$(tests/system/previous-release)
   counted tests/faults/run --previous "$previous/stage/bin" --programs "$release" rolling_upgrade
-  SYSTEM_PREVIOUS_DEB=$(echo "$previous"/oxetcd_*.deb) run_booted "$release" older_site older_webapps upgrade
+  SYSTEM_PREVIOUS_DEB=$(echo "$previous"/oxetcd_*.deb) run_booted "$release" older_site older_members older_webapps upgrade
 }
 
 define systemd-247 full 'root release' "$package_tools" 'a site on the oldest supported systemd'

@@ -154,7 +154,7 @@ scenario_files_destinations() {
   files_expect 2 /usr/sbin/tidy
 }
 
-# files_make_package: put shop.deb on both workers. The hooks' sandbox forbids both its path and its set-group-ID bit.
+# files_make_package: put shop.deb on both workers. The hooks' sandbox forbids its path.
 files_make_package() {
   local host tree=$HOSTS_STATE/h1/shop
   printf '%s\n' '#!/bin/sh' 'exec python3 -m http.server --directory /srv/shop 8080' | command install -D -m 2755 /dev/stdin "$tree/usr/bin/shop"

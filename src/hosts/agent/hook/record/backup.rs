@@ -28,7 +28,8 @@ pub(crate) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     locate_in("backups", &plan.state, dest)
 }
 
-/// Returns the path at which `dest` is saved when it is removed. No backup overwrites that copy.
+/// Returns the path at which `dest` is saved when it is removed. No backup overwrites that copy,
+/// and `systemd-tmpfiles` deletes it when it is old.
 pub(crate) fn locate_removed(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     locate_in("removed", &plan.state, dest)
 }
@@ -64,6 +65,15 @@ pub(crate) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<(
 /// Saves `source` as the last content of the removed file `dest`.
 pub(crate) fn save_removed(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
     save_as(locate_removed(plan, dest), source)
+}
+
+/// Moves the backup of the pruned file `dest` beside its last content, where both expire.
+pub(crate) fn retire(plan: &StatePlan, dest: &Path) {
+    if let (Some(backup), Some(mut removed)) = (locate(plan, dest), locate_removed(plan, dest)) {
+        removed.as_mut_os_string().push("~");
+        // Ignore an error, because most files have no backup, and one that stays does no harm.
+        let _ = fs::rename(backup, removed);
+    }
 }
 
 /// Copies `source` to `path`, if there is a place for the copy.

@@ -456,7 +456,11 @@ impl Applier {
         self.record.end_command();
         self.save().await?;
 
+        let pruned = change.pruned;
         self.on_disk(move |plan, record| {
+            for dest in &pruned {
+                backup::retire(plan, dest);
+            }
             OwnedPaths::update(plan, |owned| owned.finish(record)).map(drop)
         })
         .await

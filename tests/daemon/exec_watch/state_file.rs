@@ -105,15 +105,16 @@ fn a_new_cluster_is_noticed() {
         let failing = with_script("--on-failure stop --state state --recursive /w", "false");
         let mut watcher = scene.start(&failing);
         assert_eq!(watcher.end().code(), Some(1), "{}", watcher.said());
-        let mut watcher = scene.watch_with_state();
-        wait_for_lines(&scene.out(), &["delete /w/gone", "set /w/a new"]);
         let said = watcher.said();
         assert!(said.contains("is of another cluster than before"), "{said}");
-        scene.put("/w/b", "2");
-        wait_for_lines(
-            &scene.out(),
-            &["delete /w/gone", "set /w/a new", "set /w/b 2"],
+        assert!(
+            said.contains("such as /w/gone; running no command"),
+            "{said}"
         );
+        let mut watcher = scene.watch_with_state();
+        wait_for_lines(&scene.out(), &["set /w/a new"]);
+        scene.put("/w/b", "2");
+        wait_for_lines(&scene.out(), &["set /w/a new", "set /w/b 2"]);
         watcher.stop(0);
     }
 }

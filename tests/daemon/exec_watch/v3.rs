@@ -317,9 +317,8 @@ fn a_replaced_store_is_compared_with_what_was_handled() {
     wipe(&mut cluster, 0);
     cluster.members[0].start();
     cluster.wait_until_formed();
-    site.wait_for_log(&["set /a/old 1", "delete /a/old"]);
     keys.put("/a/new", "2");
-    site.wait_for_log(&["set /a/old 1", "delete /a/old", "set /a/new 2"]);
+    site.wait_for_log(&["set /a/old 1", "set /a/new 2"]);
     site.wait_for_status("1 held");
     site.ctl("hook accept --state-dir state");
     site.wait_for("all", "new2");

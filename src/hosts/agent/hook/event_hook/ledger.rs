@@ -45,6 +45,11 @@ impl Version {
         }
     }
 
+    /// Returns whether the key was last seen in a store that has since been replaced.
+    pub(super) fn is_of_another_store(&self) -> bool {
+        self.index == 0
+    }
+
     /// Returns a v3 key's modification index and value digest. A non-UTF-8 value is read from
     /// `json`, because `node` cannot hold it.
     pub(super) fn of_v3(node: &Node, json: &Value) -> Self {
@@ -177,8 +182,7 @@ impl Ledger {
     /// Returns whether some recorded keys could come from a cluster that has since been replaced.
     /// If so, the caller must list the keys to learn which of them still exist.
     pub(crate) fn has_keys_of_another(&self) -> bool {
-        // `move_to` resets these indices to 0 when the cluster is replaced.
-        self.handled == 0 || self.known.values().any(|version| version.index == 0)
+        self.handled == 0 || self.known.values().any(Version::is_of_another_store)
     }
 
     /// Returns the index up to which every change is handled.

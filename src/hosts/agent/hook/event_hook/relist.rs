@@ -3,7 +3,7 @@
 //!
 //! - A new or modified key yields a `set`. If it changed several times, only the last change is
 //!   reported.
-//! - A key that no longer exists yields a `delete`.
+//! - A key that no longer exists yields a `delete`, unless it was lost with the whole store.
 //! - A new directory that has children yields changes for the children instead of itself.
 //! - A key that was both created and removed while the watch was interrupted goes unnoticed.
 
@@ -212,6 +212,22 @@ impl Listing {
             is_kept.then(|| (key.clone(), now))
         });
         kept.collect()
+    }
+
+    /// Returns the `known` keys that are missing only because the store was replaced. Nobody has
+    /// deleted them, so the command must not run for them.
+    ///
+    /// A restore of a backup that has the hook's keys is a deliberate return to an earlier state.
+    /// The keys that such a backup lacks do count as deleted.
+    pub(super) fn list_lost(&self, known: &KnownKeys) -> Vec<String> {
+        let is_known = |listed: &Listed| !listed.node.dir && known.contains_key(&listed.node.key);
+        if self.index >= RESTORED_INDEX_MIN && self.nodes.values().any(is_known) {
+            return Vec::new();
+        }
+
+        let missing = self.missing(known);
+        let lost = missing.filter(|key| known[*key].is_of_another_store());
+        lost.cloned().collect()
     }
 
     /// Returns the changes up to index `handled` that the watch missed because the hook lacked read

@@ -3,11 +3,12 @@
 use oxetcd_base::api::Api;
 use oxetcd_base::util::backoff::{Backoff, jitter};
 use oxetcd_base::util::plural::counted;
+use oxetcd_base::util::user_file::excerpt;
 use oxetcd_client::Client;
 
 use super::{RETRY_AFTER, Run};
 use crate::hook::event_hook::catch_up::{self, CatchUp};
-use crate::hook::event_hook::ledger::{KnownKeys, Ledger};
+use crate::hook::event_hook::ledger::{KeyUpdate, KnownKeys, Ledger};
 use crate::hook::event_hook::queue::Item;
 use crate::hook::event_hook::relist::{Listing, Selection};
 use crate::hook::keys::read_error::ReadError;
@@ -90,8 +91,27 @@ impl Run {
             self.ledger.move_to(self.client.cluster_id(), kept);
         }
 
+        self.forget_lost(listing);
         self.note_cluster();
         self.has_listed = true;
+    }
+
+    /// Forgets the keys that were lost with the previous store, so that they yield no `delete`.
+    fn forget_lost(&mut self, listing: &Listing) {
+        let lost = listing.list_lost(self.ledger.known());
+        let Some(last) = lost.last() else {
+            return;
+        };
+
+        self.print(&format!(
+            "the new cluster lacks {} of the previous one, such as {}; running no command for that, because nobody has deleted a key",
+            counted(lost.len(), "key", "keys"),
+            excerpt(last)
+        ));
+        for key in lost {
+            self.ledger.apply(&KeyUpdate::Deleted(key));
+        }
+        self.saver.request_rewrite();
     }
 
     /// Returns whether to skip v3 keys that contain a NUL byte. An environment variable cannot hold
@@ -122,6 +142,7 @@ impl Run {
             Ok(mut listing) if listing.index >= handled && !self.is_in_another_cluster() => {
                 self.is_audited = true;
                 self.omit_unusable(&mut listing);
+                self.forget_lost(&listing);
                 if self.ledger.add_digests(listing.known_at(handled)) {
                     self.saver.request_rewrite();
                 }

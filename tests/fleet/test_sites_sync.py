@@ -1,6 +1,7 @@
 """The sync of a site's steps. The case `power` of tests/system has the power cuts. Needs root."""
 
 import os
+from pathlib import Path
 
 import pytest
 from fixture.processes import kill_tree, wait_for
@@ -76,9 +77,8 @@ def test_a_link_hides_no_lost_write(site):
 
 @needs_loop_device
 @pytest.mark.parametrize(("step", "status"), [("prepare", 0), ("after-start", FAILED)])
-def test_the_sync_of_another_program_hides_no_lost_write(site, processes, step, status):
-    # The disk of the hooks' state stays open, like that of the root.
-    disk = "/var/lib/etcd-hooks"
+@pytest.mark.parametrize("disk", ["/var/lib/etcd-hooks", "/opt", "/run/data"])
+def test_the_sync_of_another_program_hides_no_lost_write(site, processes, disk, step, status):
     kill_tree(site.host.process)
     site.host.run("sh", "-ec", THIN_VOLUME, disk)
     site.host.process = processes.start("w1-hooks", *site.host.enter, "etcdctl", "hook", "run", "--all")
@@ -94,22 +94,33 @@ def test_the_sync_of_another_program_hides_no_lost_write(site, processes, step, 
 
 
 @needs_loop_device
-@pytest.mark.parametrize("step", ["prepare", "before-start", "after-start"])
-def test_a_script_can_unmount_disks(site, step):
-    site.host.run("sh", "-ec", THIN_VOLUME, "/opt")
-    site.host.run("sh", "-ec", "mkdir /run/data; mount --bind /opt /run/data; echo umount /opt /run/data >/run/detach")
-
-    site.write_service("web", {}, restart="web", **{step: "sh /run/detach"})
+@pytest.mark.parametrize("directory", ["/run/data", "/opt"])
+def test_a_command_can_unmount_a_disk_lazily(site, directory):
+    site.host.run("sh", "-ec", THIN_VOLUME, directory)
+    site.write_service("web", {}, restart="web", prepare=f"umount --lazy {directory}")
     assert site.apply() == {"w1": "changed"}
-    assert "loop" not in site.host.run("sh", "-c", "findmnt -n /opt; findmnt -n /run/data; true")
 
 
 @needs_loop_device
-@pytest.mark.parametrize("directory", ["/run/data", "/opt"])
-def test_a_command_can_unmount_a_disk(site, directory):
-    site.host.run("sh", "-ec", THIN_VOLUME, directory)
-    site.write_service("web", {}, restart="web", prepare=f"umount {directory}")
-    assert site.apply() == {"w1": "changed"}
+def test_a_disk_that_an_error_has_made_read_only_fails_only_its_host(programs, processes):
+    site = SiteFleet(programs, processes)
+    broken, sound = site.start_site(["w1", "w2"])
+    broken.run("sh", "-ec", THIN_VOLUME.replace("errors=continue", "errors=remount-ro"), "/srv")
+    site.write_groups({"web": {"hosts": ["w1", "w2"], "services": ["web", "tool"]}})
+    site.write_service("web", {"/srv/conf/a.txt": "1"})
+    site.write_service("tool", {"/etc/tool.txt": "1"})
+    site.apply()
+
+    device = os.path.basename(broken.run("findmnt", "-no", "SOURCE", "/srv").split()[-1])
+    Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text("a test")
+
+    # A service that writes elsewhere still changes.
+    site.write_service("tool", {"/etc/tool.txt": "2"}, prepare="touch /etc/prepared")
+    assert site.apply() == {"w1": "changed", "w2": "changed"}
+
+    site.write_service("web", {"/srv/conf/a.txt": "2"})
+    assert "the change is not blamed" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    assert (broken.read("/srv/conf/a.txt"), sound.read("/srv/conf/a.txt")) == ("1", "2")
 
 
 @needs_loop_device

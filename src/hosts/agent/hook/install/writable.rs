@@ -5,12 +5,14 @@ use std::io;
 use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 use oxetcd_fleet::site::is_sandboxed;
 use oxetcd_hookfile::schema::path_item::PathKind;
 use oxetcd_hookfile::wanted::Content;
 
-use crate::hook::output::explain;
+use crate::hook::output::{WriteError, explain};
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::state_file::RenderRecord;
 
@@ -58,13 +60,41 @@ pub(crate) fn find_read_only<'a>(
     is_read_only(&plan.state).then_some(plan.state.as_path())
 }
 
+/// Returns whether a write has failed with `error` because this host's disk has become read-only, and
+/// not because the hook names a path that was never writable.
+pub(crate) fn is_disk_read_only(
+    plan: &StatePlan,
+    record: &RenderRecord,
+    error: &WriteError,
+) -> bool {
+    error.has_errno(nix::Error::EROFS)
+        && (!is_mounted_read_only(error.path()) || find_read_only(plan, record).is_some())
+}
+
+/// Returns whether a real write beside `dest` fails with `EROFS`. After a disk error, ext4 refuses
+/// all writes although its mount stays writable, which is all that `access` looks at.
 pub(super) fn is_read_only(dest: &Path) -> bool {
+    let Some(directory) = find_directory(dest) else {
+        return false;
+    };
+
+    // The file has no name, so no program can see it.
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    let created = rustix::fs::open(directory, flags, Mode::empty());
+    matches!(created, Err(Errno::ROFS)) || is_mounted_read_only(dest)
+}
+
+fn is_mounted_read_only(dest: &Path) -> bool {
     find_obstacle(dest).is_some_and(|(_, error)| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
+}
+
+fn find_directory(dest: &Path) -> Option<&Path> {
+    dest.ancestors().skip(1).find(|path| path.is_dir())
 }
 
 /// Returns the path that prevents a replacement of `dest`, and the system's error.
 fn find_obstacle(dest: &Path) -> Option<(&Path, io::Error)> {
-    let directory = dest.ancestors().skip(1).find(|path| path.is_dir())?;
+    let directory = find_directory(dest)?;
     if let Err(errno) = access(directory, AccessFlags::W_OK) {
         return Some((directory, errno.into()));
     }

@@ -77,6 +77,10 @@ impl WriteError {
         }
     }
 
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub(super) fn is_disk_full(&self) -> bool {
         atomic_file::is_full(&self.error)
     }
@@ -114,7 +118,7 @@ impl WriteError {
 /// Returns the probable cause of a failed write and its remedy, to be appended to the error.
 pub(super) fn explain(error: &io::Error) -> &'static str {
     if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
-        "; if the unit's ProtectSystem= is the cause, add the directory to ReadWritePaths= with `systemctl edit etcd-hooks`, or else remount it"
+        "; if the unit's ProtectSystem= is the cause, add the directory to ReadWritePaths= with `systemctl edit etcd-hooks`, or else check the disk and remount it"
     } else if error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_some() {
         "; check the directory's owner and mode, and `lsattr`"
     } else {

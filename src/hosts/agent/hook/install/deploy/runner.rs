@@ -12,6 +12,7 @@ use oxetcd_fleet::report::TurnStep;
 
 use super::ApplyError;
 use crate::health::TcpCheck;
+use crate::hook::install::durability::allow_unmounts;
 use crate::hook::plan::TIMEOUT;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::process::command::{self, CommandSpec, Input, Outcome};
@@ -110,7 +111,8 @@ impl CommandRunner {
 
     /// Stops, restarts or reloads `unit`, with enough time for its own limits.
     pub(crate) async fn control(&self, verb: &str, unit: &str) -> Result<(), ApplyError> {
-        self.run_call(to_unit_call(verb, &[unit]).await).await
+        let call = to_unit_call(verb, &[unit]).await;
+        allow_unmounts(Box::pin(self.run_call(call))).await
     }
 
     pub(crate) async fn run_call(&self, call: CommandSpec) -> Result<(), ApplyError> {

@@ -1,8 +1,8 @@
 //! Shares the write errors of a file system among the hooks, which all run in one process.
 //!
-//! Without an open descriptor, a step would miss an error that the sync of another hook has seen first.
+//! While its descriptor is closed, a step would miss an error that the sync of another hook has seen first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -15,6 +15,10 @@ use oxetcd_base::util::mutex::lock;
 /// sync can pass between the report of an error and its record.
 static LAST_FAILURES: Mutex<BTreeMap<String, Arc<Mutex<Option<Failure>>>>> =
     Mutex::new(BTreeMap::new());
+
+/// The devices whose last sync has failed with `EROFS`. After a disk error, ext4 refuses all writes
+/// although the mount table still calls it writable.
+static READ_ONLY: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 #[derive(Clone, Copy)]
 struct Failure {
@@ -35,7 +39,14 @@ pub(super) fn share(
     let last = Arc::clone(lock(&LAST_FAILURES).entry(device.to_owned()).or_default());
     let mut last = lock(&last);
 
-    if let Err(errno) = sync() {
+    let result = sync();
+    if result == Err(Errno::ROFS) {
+        lock(&READ_ONLY).insert(device.to_owned());
+    } else {
+        lock(&READ_ONLY).remove(device);
+    }
+
+    if let Err(errno) = result {
         let time = Instant::now();
         *last = Some(Failure { time, errno });
         return Err(errno.into());
@@ -45,6 +56,10 @@ pub(super) fn share(
         (Some(failure), Some(since)) if failure.time > since => Err(failure.errno.into()),
         _ => Ok(()),
     }
+}
+
+pub(super) fn list_read_only() -> BTreeSet<String> {
+    lock(&READ_ONLY).clone()
 }
 
 #[cfg(test)]

@@ -7,13 +7,14 @@
 //! opened later gets the error only if nobody has seen it, however old it is. So a step begins with a
 //! sync that clears the old errors, and ends with one through the same descriptor.
 //!
-//! An open descriptor makes a mount busy, though, and any command or unit may unmount a disk. So only
-//! the permanent file systems stay open. For the others, `failures` has the errors that other hooks have seen.
+//! `descriptors` keeps those descriptors, and closes them while the host stops a unit. `failures` has
+//! the errors that any hook has seen, so they count even for a step whose descriptor was closed.
 
+mod descriptors;
 mod failures;
 mod mounts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,6 +32,8 @@ use tokio::time::timeout;
 use oxetcd_base::util::mutex::lock;
 use oxetcd_hookfile::schema::directory::PrintLine;
 
+use self::descriptors::KeptDisk;
+pub(crate) use self::descriptors::allow_unmounts;
 use self::mounts::FileSystem;
 use crate::hook::output::WriteError;
 use crate::hook::plan::state::StatePlan;
@@ -53,8 +56,12 @@ static OVERDUE: Mutex<OverdueSyncs> = Mutex::new(BTreeMap::new());
 
 /// The writes of one step, from [`Self::begin`] to [`Self::sync`].
 pub(crate) struct StepWrites {
-    /// The permanent file systems, by device.
-    kept: BTreeMap<String, OwnedFd>,
+    /// The open file systems, by device.
+    kept: BTreeMap<String, Arc<KeptDisk>>,
+    /// The devices whose sync has succeeded right before the step.
+    sound: BTreeSet<String>,
+    /// The devices that were read-only before the step, so that it cannot have written to them.
+    read_only: BTreeSet<String>,
     began: Instant,
 }
 
@@ -69,68 +76,78 @@ struct Synced {
 enum Task {
     /// Opens it without a sync.
     Open,
-    /// Syncs the writes that precede a step.
-    SyncBefore,
-    /// Syncs the writes of the step that `began`, through `kept` if the step has kept it open.
-    SyncAfter {
-        began: Instant,
+    /// Syncs it, through `kept` if a step has kept it open. Fails too if any sync has failed after `since`.
+    Sync {
+        since: Option<Instant>,
         kept: Option<OwnedFd>,
     },
 }
 
 impl StepWrites {
-    /// Syncs the writes of others, whose errors are only warnings, and opens the permanent file systems.
+    /// Syncs the writes of others, whose errors are only warnings, and opens the file systems.
     ///
     /// A step that `is_continued` carries on earlier work, as a repetition or a rollback does. It begins
     /// without a sync, because an unseen error may be its own, and a rollback must not wait for disks.
     pub(crate) async fn begin(is_continued: bool, plan: Arc<StatePlan>, print: PrintLine) -> Self {
         // Leave any obstacle to the sync after the step, which meets it again if it lasts.
         let local = list_local(&plan).await.unwrap_or_default();
-        let syncs = local.iter().map(async |disk| {
-            let task = match (is_continued, disk.is_permanent) {
-                (false, _) => Task::SyncBefore,
-                (true, true) => Task::Open,
-                (true, false) => return None,
+        let syncs = local.iter().map(|disk| {
+            let task = if is_continued {
+                Task::Open
+            } else {
+                Task::Sync {
+                    since: None,
+                    kept: None,
+                }
             };
-            let synced = run_in_thread(disk, task, false).await.ok()??;
+            run_in_thread(disk, task, false)
+        });
+        let results = join_all(syncs).await;
+
+        let mut writes = Self {
+            kept: BTreeMap::new(),
+            sound: BTreeSet::new(),
+            read_only: failures::list_read_only(),
+            began: Instant::now(),
+        };
+        for (disk, result) in local.iter().zip(results) {
+            let Ok(Some(synced)) = result else {
+                continue;
+            };
+
             if let Err(error) = synced.result {
                 let warning = format!(
                     "warning: an earlier write to {} has failed: {error}; check that disk",
                     synced.mount_point.display()
                 );
                 print(Some(&plan.name), &warning);
+            } else if !is_continued {
+                writes.sound.insert(disk.device.clone());
             }
-
-            if !disk.is_permanent {
-                return None;
-            }
-            Some((disk.device.clone(), synced.descriptor))
-        });
-
-        let kept = join_all(syncs).await.into_iter().flatten().collect();
-        Self {
-            kept,
-            began: Instant::now(),
+            let kept = KeptDisk::new(disk, synced.descriptor);
+            writes.kept.insert(disk.device.clone(), kept);
         }
+        writes
     }
 
     /// Waits until everything that was written to a local file system is on disk.
     ///
     /// # Errors
     ///
-    /// The sync has failed for a usual directory, the hook's state or one of its files. Any other
-    /// failure is only a warning, so that an unrelated disk cannot block every change.
+    /// A write was lost on a disk that was sound before the step, or the sync has failed for a usual
+    /// directory, the hook's state or one of its files. Any other failure is only a warning, so that a
+    /// broken disk that the hook does not use cannot block every change.
     pub(crate) async fn sync(
-        mut self,
+        self,
         plan: Arc<StatePlan>,
         print: PrintLine,
     ) -> Result<(), WriteError> {
         // List the file systems again, because the step may have added a mount or a link.
         let local = list_local(&plan).await?;
         let syncs = local.iter().map(|disk| {
-            let task = Task::SyncAfter {
-                began: self.began,
-                kept: self.kept.remove(&disk.device),
+            let task = Task::Sync {
+                since: Some(self.began),
+                kept: self.kept.get(&disk.device).and_then(|kept| kept.take()),
             };
             async move {
                 let synced = run_in_thread(disk, task, disk.is_used).await?;
@@ -139,19 +156,26 @@ impl StepWrites {
         });
         let results = join_all(syncs).await;
 
-        for (file_system, result) in local.iter().zip(results) {
-            let path = &file_system.mount_points[0];
-            match result {
-                Ok(()) => {}
-                Err(error) if file_system.is_used => return Err(WriteError::new(path, error)),
-                Err(error) => {
-                    let warning = format!(
-                        "warning: cannot sync {}: {error}; a power cut may lose recent writes there, so check that disk",
-                        path.display()
-                    );
-                    print(Some(&plan.name), &warning);
-                }
+        for (disk, result) in local.iter().zip(results) {
+            let path = &disk.mount_points[0];
+            let Err(error) = result else {
+                continue;
+            };
+
+            let kind = error.kind();
+            if kind == io::ErrorKind::ReadOnlyFilesystem && self.read_only.contains(&disk.device) {
+                continue;
             }
+            let is_loss = kind != io::ErrorKind::TimedOut && self.sound.contains(&disk.device);
+            if disk.is_used || is_loss {
+                return Err(WriteError::new(path, error));
+            }
+
+            let warning = format!(
+                "warning: cannot sync {}: {error}; a power cut may lose recent writes there, so check that disk",
+                path.display()
+            );
+            print(Some(&plan.name), &warning);
         }
         Ok(())
     }
@@ -217,9 +241,9 @@ fn lock_overdue() -> MutexGuard<'static, OverdueSyncs> {
 
 fn run(disk: &FileSystem, task: Task) -> io::Result<Option<Synced>> {
     let needs_sync = !matches!(task, Task::Open);
-    let (began, kept) = match task {
-        Task::Open | Task::SyncBefore => (None, None),
-        Task::SyncAfter { began, kept } => (Some(began), kept),
+    let (since, kept) = match task {
+        Task::Open => (None, None),
+        Task::Sync { since, kept } => (since, kept),
     };
     let opened = match kept {
         Some(descriptor) => Some((&disk.mount_points[0], descriptor)),
@@ -229,12 +253,10 @@ fn run(disk: &FileSystem, task: Task) -> io::Result<Option<Synced>> {
         return Ok(None);
     };
 
-    let result = if !needs_sync {
-        Ok(())
-    } else if disk.is_permanent {
-        syncfs(&descriptor).map_err(io::Error::from)
+    let result = if needs_sync {
+        failures::share(&disk.device, since, || syncfs(&descriptor))
     } else {
-        failures::share(&disk.device, began, || syncfs(&descriptor))
+        Ok(())
     };
     Ok(Some(Synced {
         mount_point: mount_point.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use oxetcd_fleet::rollout::advice::quote;
 
 use crate::hook::install::deploy::runner::{CommandRunner, add_own_limits, to_systemctl};
+use crate::hook::install::durability::allow_unmounts;
 use crate::hook::install::units::find_units;
 use crate::hook::install::units::plan::{Call, UnitVerb};
 use crate::hook::plan::units::UnitChange;
@@ -52,9 +53,18 @@ pub(crate) async fn activate(
             let follows = names.iter().any(|name| unit.follows.contains(name));
             *verb != UnitVerb::Enable && (follows || names.contains(&unit.name))
         });
-        let limit = add_own_limits(timeout, involved);
+        let limit = add_own_limits(timeout, involved.clone());
 
-        let result = runner.run(to_systemctl(&arguments, limit)).await;
+        // systemd restarts a unit that cannot reload.
+        let cannot_reload = involved.clone().any(|unit| !unit.can_reload);
+        let may_stop = matches!(verb, UnitVerb::Stop | UnitVerb::Restart)
+            || (*verb == UnitVerb::Reload && cannot_reload);
+        let call = Box::pin(runner.run(to_systemctl(&arguments, limit)));
+        let result = if may_stop {
+            allow_unmounts(call).await
+        } else {
+            call.await
+        };
         if !change.is_hand_written {
             result?;
             continue;

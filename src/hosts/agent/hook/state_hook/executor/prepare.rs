@@ -167,9 +167,7 @@ impl Preparer<'_> {
         if self.applier.is_stopping() {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
-        } else if plan.is_service()
-            && let Some(path) = find_read_only(&plan, &self.applier.record)
-        {
+        } else if let Some(path) = find_read_only(&plan, &self.applier.record) {
             // Report the fault of the disk, which probably has failed the command too.
             self.applier.log(&format!("{name} {outcome}"));
             Err(WriteError::new(path, nix::Error::EROFS.into()).into())

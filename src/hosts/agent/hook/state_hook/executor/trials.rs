@@ -8,7 +8,7 @@ use oxetcd_rollout::host::deployer::{Fault, FaultKind, Trial, TrialKind, end_att
 use super::packages::explain_held_daemons;
 use super::{Executor, Passed};
 use crate::hook::install::deploy::ApplyError;
-use crate::hook::install::writable::find_read_only;
+use crate::hook::install::writable::is_disk_read_only;
 use crate::hook::output::Signature;
 use crate::hook::status;
 
@@ -103,11 +103,8 @@ impl Executor {
         // If a fault of this host's disk explains the error, the change may be good.
         let applier = &self.applier;
         let mut has_become_read_only = false;
-        if applier.plan.is_service()
-            && let ApplyError::Write(error) = error
-        {
-            has_become_read_only = error.has_errno(nix::Error::EROFS)
-                && find_read_only(&applier.plan, &applier.record).is_some();
+        if let ApplyError::Write(error) = error {
+            has_become_read_only = is_disk_read_only(&applier.plan, &applier.record, error);
             if has_become_read_only || error.has_errno(nix::Error::EIO) {
                 fault.kind = FaultKind::Disk;
             }

@@ -59,7 +59,7 @@ def test_random_bytes_and_500_files_arrive_exactly(programs, processes, api):
 
     files = [
         {"dest": f"{site.shared}/ticket", "copy": f"{PREFIX}/ticket", "mode": "0600"},
-        {"dest": f"{site.shared}/www", "copy-dir": f"{PREFIX}/www"},
+        {"dest": f"{site.shared}/www", "copy-dir": f"{PREFIX}/www", "mode": "0644"},
     ]
     hook = site.to_hook(templates=None, files=files, prune=True, check="test $(head -c 1 ticket | od -An -tx1) != fe")
 

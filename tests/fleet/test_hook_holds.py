@@ -132,20 +132,96 @@ def test_hooks_wait_for_all_announcers_or_for_the_operator(site):
     assert not list(host.state.glob("*.accept"))
 
 
-def test_one_permanent_key_of_the_old_ones_is_enough(site):
+def test_hooks_wait_for_each_permanent_key(site):
     host = site.host
     site.replace_cluster()
     host.put("5", "other")
-    site.announce("3", "a")
-    site.wait_for("held", "12", "lacks 1 of the 2 keys")
     host.put("3", "a")
-    site.wait_for("up to date", "35")
-    host.process.terminate()
-    host.process.wait(TIMEOUT)
-    site.replace_cluster()
-    host.put("6", "a")
+    site.wait_for("held", "12", "lacks 1 of the 2 keys")
+
+    # Neither a restart nor the recorded write of a single key ends the hold.
+    host.kill()
+    holds = host.read_log().count("plain: held")
+    host.ctl("history", "--track", "/config/app", "--api", host.api)
+    host.ctl(*(["v3", "put"] if host.api == "v3" else ["set"]), "/config/app/a", "4", "-m", "one key")
     host.start()
-    site.wait_for("up to date", "6")
+    wait_for(lambda: host.read_log().count("plain: held") > holds, "the hook is held again")
+    site.wait_for("held", "12", "lacks 1 of the 2 keys")
+    assert site.read_runs() == []
+
+    host.put("6", "b")
+    site.wait_for("up to date", "465")
+
+
+def test_an_apply_ends_the_hold(site):
+    site.replace_cluster()
+    site.wait_for("held", "12")
+
+    file = site.host.folder / "keys.yaml"
+    file.write_text(json.dumps({"api": site.host.api, "keys": {"/config/app": {"c": "7"}}}))
+    site.host.ctl("apply", file)
+    site.wait_for("up to date", "7")
+
+
+def test_the_state_of_an_earlier_release_waits_for_each_key(site):
+    host = site.host
+    host.kill()
+    for path in host.state.glob("*.origin"):
+        origin = json.loads(path.read_text())
+        path.write_text(json.dumps({name: origin[name] for name in ("format", "cluster", "is_oxetcd", "keys")}))
+
+    site.replace_cluster()
+    host.put("3", "a")
+    host.start()
+    site.wait_for("held", "12", "lacks 1 of the 2 keys")
+
+
+def test_a_hook_waits_only_for_the_keys_that_it_has_used(site):
+    host = site.host
+    host.configure(templates=[{"dest": str(host.file), "inline": "{{ get('/config/app/a') }} {{ get('/config/app/allow', 'all') }}"}])
+    host.put("admins", "allow")
+    host.wait_for("up to date", "1 admins")
+
+    site.replace_cluster()
+    host.put("3", "a")
+    host.wait_for("held", "1 admins", '"missing": 1')
+    host.put("staff", "allow")
+    host.wait_for("up to date", "3 staff")
+
+
+def test_a_hook_without_files_is_held(site):
+    host = site.host
+    host.configure(templates=None, on_failure=None, once=True, command="echo >>app.conf")
+    host.wait_for("up to date", "\n")
+
+    site.replace_cluster()
+    host.put("3", "a")
+    host.wait_for("held", "\n", '"missing": 1')
+    host.put("4", "b")
+    host.wait_for("up to date", "\n\n")
+
+
+@pytest.mark.parametrize("course", ["running", "stopped", "initial", "empty backup"])
+def test_an_event_hook_deletes_nothing_for_an_empty_cluster(site, course):
+    host = site.host
+    command = 'echo "$ETCD_WATCH_ACTION $ETCD_WATCH_KEY" >>app.conf'
+    host.configure(templates=None, on_failure=None, wait=None, recursive=True, initial=course == "initial" or None, command=command)
+    host.wait_for("up to date", "get /config/app/a\nget /config/app/b\n" if course == "initial" else None)
+
+    if course != "running":
+        host.kill()
+    site.replace_cluster()
+    if course == "empty backup":
+        site.replace_cluster(site.save("empty"))
+    if course != "running":
+        host.start()
+    wait_for(lambda: "running no command" in host.read_log(), "the hook has seen the new cluster")
+
+    # A real deletion in the new cluster still counts.
+    host.put("3", "c")
+    host.ctl(*(["v3", "del"] if host.api == "v3" else ["rm"]), "/config/app/c")
+    wait_for(lambda: "delete /config/app/c" in (host.read() or ""), "the deletion is handled")
+    assert host.read().count("delete") == 1
 
 
 @pytest.mark.parametrize("version", ["3.5"])

@@ -45,8 +45,8 @@ rollout: {at-once: 1}
 healthy-for: 0
 wait: {min: 0}
 files:
-  - {dest: SHARED/d, copy: /config/app/value}
-  - {dest: SHARED/e, copy-dir: /config/app/hosts}
+  - {dest: SHARED/d, copy: /config/app/value, mode: "0664"}
+  - {dest: SHARED/e, copy-dir: /config/app/hosts, mode: "0664"}
 """,
     "vars.yml": "port: 80\nname: web\n",
     "conf.j2": "first\n{{ name }}\n",
@@ -69,7 +69,7 @@ MISTAKES = [
     ("SHARED/b", "SHARED/${host}", "hook.yaml:6", "placeholder"),
     ("on-failure: rollback", "", "hook.yaml:14", "add `on-failure: rollback`"),
     ("0600", "0644", "hook.yaml:9", "world-readable"),
-    ("{{ name }}", "{{ ls('/config/vault')[0].value }}", "hook.yaml:4", "secret /config/vault/password"),
+    ("source-key: /config/app/conf", "mode: '0644'\n    inline: x{{ ls('/config/vault')[0].value }}", "hook.yaml:5", "secret /config/vault/password"),
     ("get('/config/app/value')", "get('/config/app/vaule')", "hook.yaml:12", "vaule"),
     ('verify: "true"', "verify: curl localhost:{{ port }}", "hook.yaml:14", "braces stay literal"),
     ("healthy-for: 0", "prepare: fetch {{ port }}", "hook.yaml:18", "braces stay literal in `prepare`"),
@@ -183,7 +183,7 @@ def test_only_an_absent_path_can_be_below_the_absent_path_of_another_hook(progra
 
 def test_doctor_and_hook_check_warn_of_a_hook_without_safeguards(programs, processes):
     site = Site(programs, processes, "v2")
-    template = {"dest": str(site.shared / "a"), "inline": "{{ get('/config/vault/password') }}"}
+    template = {"dest": str(site.shared / "a"), "inline": "{{ get('/config/vault/password') }}", "mode": "0644"}
     unsafe = {"verify": "true", "rollout": None, "on_failure": None, "healthy_for": None}
     file = site.commit(site.to_hook(key="/config/vault", templates=[template], **unsafe))
     applied = site.attempt("apply", file, "--wait").stderr

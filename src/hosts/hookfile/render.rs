@@ -18,6 +18,10 @@ use crate::schema::file::Hook;
 use crate::schema::template::{Syntax, Template, TemplateText};
 use crate::site::to_site_input;
 
+/// The limit on the texts of a hook's templates together. Each counts with its environment, because
+/// a job has a copy of that for each template.
+const SOURCE_BYTES_MAX: usize = 32 << 20;
+
 /// The reason why a hook's files could not be rendered and prepared for writing.
 #[derive(Debug, thiserror::Error)]
 pub enum PrepareError {
@@ -33,6 +37,14 @@ pub enum PrepareError {
     Unusable(String, io::Error),
     #[error("{0}: not usable as a template: {1}, or deliver its bytes unchanged with `copy`")]
     NotText(String, io::Error),
+    #[error(
+        "with {0}, the texts of the hook's templates exceed the limit of {limit} MiB together; split the hook",
+        limit = SOURCE_BYTES_MAX >> 20
+    )]
+    TooMuchText(String),
+    /// A dry run has found that the host would refuse to write this file.
+    #[error("cannot write {0}: {1}")]
+    Refused(PathBuf, String),
     #[error(transparent)]
     Copy(#[from] CopyError),
     #[error("cannot render {0}")]
@@ -116,15 +128,27 @@ impl Templates<'_> {
     }
 
     /// Reads the text of each template. Templates that are stored in keys are looked up in `tree`,
-    /// or skipped if `tree` is `None`.
+    /// or skipped if `tree` is `None`. Ends with an error if the texts exceed their limit.
     pub fn read_each(
         &self,
         tree: Option<&Tree>,
     ) -> impl Iterator<Item = Result<JobTemplate, PrepareError>> {
         let templates = self.hook.templates.iter();
-        templates
-            .filter(move |template| tree.is_some() || !is_in_key(template))
-            .map(move |template| self.read(template, tree))
+        let wanted = templates.filter(move |template| tree.is_some() || !is_in_key(template));
+
+        let mut total_bytes = 0;
+        wanted.map_while(move |template| {
+            if total_bytes > SOURCE_BYTES_MAX {
+                return None;
+            }
+            Some(self.read(template, tree).and_then(|read| {
+                total_bytes += count_bytes(&read);
+                if total_bytes > SOURCE_BYTES_MAX {
+                    return Err(PrepareError::TooMuchText(read.name));
+                }
+                Ok(read)
+            }))
+        })
     }
 
     fn read(&self, template: &Template, tree: Option<&Tree>) -> Result<JobTemplate, PrepareError> {
@@ -219,6 +243,12 @@ pub fn name_key_template(hook_name: &str, hook: &Hook, template: &Template, key:
         Some(_) => format!("services/{hook_name}/files{}.j2", template.dest.display()),
         None => key.to_owned(),
     }
+}
+
+fn count_bytes(template: &JobTemplate) -> usize {
+    let variables = template.environment.iter();
+    let sizes = variables.map(|(name, value)| size_of::<[String; 2]>() + name.len() + value.len());
+    template.text.len() + sizes.sum::<usize>()
 }
 
 fn is_in_key(template: &Template) -> bool {

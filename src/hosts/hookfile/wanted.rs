@@ -20,6 +20,15 @@ pub struct Rendered {
     /// The permissions of a file or a directory, or `None` to keep the present ones.
     pub mode: Option<u32>,
     pub owner: Owner,
+    /// The secrets from which the content was made. Listed only for a file without a `mode`.
+    pub secrets: Vec<Secret>,
+}
+
+/// One value of a secret key.
+#[derive(Clone, Debug)]
+pub struct Secret {
+    pub key: String,
+    pub digest: String,
 }
 
 /// The file type and content of a path.
@@ -40,6 +49,7 @@ impl Rendered {
             content,
             mode: None,
             owner: Owner::default(),
+            secrets: Vec::new(),
         }
     }
 }

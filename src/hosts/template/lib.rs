@@ -9,7 +9,7 @@
 //! - `site` has the variables of a site's service.
 //! - `source` and `lint` inspect a template before it runs.
 //! - `text` converts values to text.
-//! - `trace` finds the key that caused an error.
+//! - `trace` finds the key that caused an error, and `usage` lists the keys that a template has used.
 
 pub(crate) mod ansible;
 pub mod confd;
@@ -25,4 +25,5 @@ pub mod site;
 pub mod source;
 pub mod text;
 pub(crate) mod trace;
+pub mod usage;
 pub mod watched;

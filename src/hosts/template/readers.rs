@@ -12,6 +12,7 @@ use minijinja::{Environment, Error, State};
 use super::text::invalid;
 use super::trace;
 use crate::pattern::Pattern;
+use crate::usage;
 use crate::watched::tree::{Tree, TreeNode};
 
 /// The number of keys that a template can scan for one unit of fuel. Fuel is MiniJinja's budget for
@@ -33,7 +34,9 @@ pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     let mut add = |name: &'static str, read: fn(&Tree, &str) -> Value| {
         let of = Arc::clone(tree);
         engine.add_function(name, move |key: &Value| {
-            to_key(&of, key).map(|key| read(&of, &key))
+            let key = to_key(&of, key)?;
+            usage::note_path(&key);
+            Ok::<_, Error>(read(&of, &key))
         });
     };
     add("exists", |tree, key| tree.find(key).is_some().into());
@@ -70,6 +73,9 @@ pub(crate) fn glob<'t>(
     let mut nodes: Vec<_> = tree.scan(pattern.depth(), pattern.prefix()).collect();
     charge_scan(state, nodes.len())?;
     nodes.retain(|node| node.has_value() && pattern.matches(&node.key));
+    for node in &nodes {
+        usage::note_path(&node.key);
+    }
     Ok(nodes)
 }
 
@@ -88,6 +94,7 @@ impl Object for TreeNode {
             "dir" => Some(Value::from(self.is_dir)),
             "base64" => {
                 let bytes = self.bytes()?;
+                usage::note_value(&self.key);
                 Some(Arc::clone(self.encoded.get_or_init(|| STANDARD.encode(bytes).into())).into())
             }
             _ => None,

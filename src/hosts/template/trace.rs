@@ -20,6 +20,7 @@ use minijinja::value::Value;
 use oxetcd_base::util::user_file::excerpt;
 
 use super::text::{find_control, invalid};
+use crate::usage;
 use crate::watched::tree::{NotWatched, Tree, TreeNode};
 
 /// The maximum number of keys named in a template error. If the source of a bad value is unknown,
@@ -150,10 +151,13 @@ pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
         trace.clock += 1;
         trace.latest = value.as_ptr().addr();
 
-        let read = trace.reads.entry(trace.latest).or_insert_with(|| Read {
-            key: shorten_key(node),
-            value: Arc::clone(value),
-            time: 0,
+        let read = trace.reads.entry(trace.latest).or_insert_with(|| {
+            usage::note_value(&node.key);
+            Read {
+                key: shorten_key(node),
+                value: Arc::clone(value),
+                time: 0,
+            }
         });
         read.time = trace.clock;
     });

@@ -1,7 +1,8 @@
-//! Finds secrets that a template or a copy writes to a world-readable file.
+//! Finds secrets that a template or a copy writes to a file whose `mode` is world-readable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oxetcd_agent::hook::{SECRETS_PREFIX, is_public_pem};
 use oxetcd_client::Client;
 use oxetcd_fleet::history::{HistoryQuery, PlannedChange, WantedKeys};
 use oxetcd_fleet::hook_keys::{HookGroup, to_hook_name};
@@ -13,9 +14,6 @@ use super::finding::{Finding, Place};
 use super::hooks::{CheckedHook, to_host};
 use super::keys::HookKeys;
 use super::{Checker, Proposal};
-
-/// The customary prefix of secrets. It counts without a mark, which only a key's readers can see.
-const SECRETS: &str = "/secrets";
 
 const READABLE_BY_OTHERS: u32 = 0o004;
 
@@ -98,7 +96,7 @@ impl Checker<'_> {
 
     /// Removes the keys below `prefix` that are not secret, with one request instead of one for each.
     async fn keep_possible_secrets(&self, prefix: &str, keys: &mut BTreeSet<&str>) {
-        if self.proposal.is_secret || is_within(&clean(prefix), SECRETS) {
+        if self.proposal.is_secret || is_within(&clean(prefix), SECRETS_PREFIX) {
             return;
         }
 
@@ -116,7 +114,7 @@ impl Checker<'_> {
     pub(super) async fn counts_as_secret(&mut self, key: &str) -> bool {
         // The inline template of a local hook has no key.
         !key.is_empty()
-            && (is_within(&clean(key), SECRETS) || self.is_secret(key).await == Some(true))
+            && (is_within(&clean(key), SECRETS_PREFIX) || self.is_secret(key).await == Some(true))
     }
 
     async fn check_present_modes(&mut self, name: &str, definition: Definition, hosts: &[&str]) {
@@ -145,11 +143,10 @@ impl Checker<'_> {
         let paths = settings.paths.iter().map(|item| (&item.dest, item.mode));
         let (dest, mode) = templates.chain(paths).nth(index)?;
 
-        let (setting, reason) = match mode {
-            Some(mode) if mode & READABLE_BY_OTHERS == 0 => return None,
-            Some(_) => ("mode", "is world-readable"),
-            None => ("dest", "is world-readable if the hook creates it"),
-        };
+        // Without a `mode`, the host itself keeps a secret from other users.
+        if mode? & READABLE_BY_OTHERS == 0 {
+            return None;
+        }
 
         for &key in sources {
             let is_public = keys
@@ -161,38 +158,14 @@ impl Checker<'_> {
             }
 
             let text = format!(
-                "{} gets the secret {key}, and {reason}; set `mode: \"0600\"`, or \"0640\" with an `owner`",
+                "{} gets the secret {key}, and is world-readable; set `mode: \"0600\"`, or \"0640\" with an `owner`",
                 dest.display()
             );
             let finding = Finding::warning(text)
-                .at(hook.locate_setting(Some(index), setting))
+                .at(hook.locate_setting(Some(index), "mode"))
                 .with_origin(&hook.describe());
             return Some((finding, Place::new(key, None)));
         }
         None
-    }
-}
-
-/// Returns whether a value has only certificates or public keys, which often share a secret prefix
-/// with their private key.
-fn is_public_pem(value: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(value);
-    let mut blocks = text.split("-----BEGIN ").skip(1);
-    text.starts_with("-----BEGIN ")
-        && blocks.all(|block| block.starts_with("CERTIFICATE") || block.starts_with("PUBLIC KEY"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bundle_with_a_private_key_is_not_public() {
-        let certificate = "-----BEGIN CERTIFICATE-----\nYQ==\n-----END CERTIFICATE-----\n";
-        let bundle = format!("{certificate}-----BEGIN EC PRIVATE KEY-----\n");
-
-        assert!(is_public_pem(certificate.repeat(2).as_bytes()));
-        assert!(!is_public_pem(bundle.as_bytes()));
-        assert!(!is_public_pem(b"password"));
     }
 }

@@ -338,6 +338,7 @@ fn run_all<'h>(
         let position = batch
             .iter()
             .position(|template| Some(&template.name) == name);
+        let is_of_whole_job = error.is_of_whole_job();
         let error = PrepareError::from(error);
         messages.warnings.extend_from_slice(error.warnings());
         messages
@@ -345,7 +346,7 @@ fn run_all<'h>(
             .push((position.map(|at| batch[at]), error));
 
         // A failure ends the job, and drops the warnings of the templates before it.
-        if let Some(at) = position {
+        if let (Some(at), false) = (position, is_of_whole_job) {
             batches.extend([&batch[at + 1..], &batch[..at]]);
         }
     }

@@ -78,6 +78,7 @@ impl Store {
         // A record's keys are sorted, so a truncated record lacks only keys after its last one.
         let newest = changes.first().map_or(0, |change| change.id);
         let may_omit_newer = key.is_some()
+            && query.limit != Some(0)
             && self.list_key_records(newest).any(|record| {
                 let api = record.api as usize;
                 let is_selected = !matches!(rights[api], KeyRights::Nothing)

@@ -51,6 +51,7 @@ pub use record::state_file::request_retry;
 pub use render::checkout::{CheckoutError, CheckoutHook};
 pub use render::installed::{check_templates, guess_type_mistakes};
 pub use render::secrecy::SecretTemplates;
+pub use render::secret_files::{SECRETS_PREFIX, is_public_pem};
 pub use service::removal::list_leftovers;
 pub use service::set::HookSet;
 pub use service::{file_report, run_hooks, run_watch};

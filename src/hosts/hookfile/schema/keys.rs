@@ -146,7 +146,7 @@ pub const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     default(State, "syntax", Text, "jinja", "Dialect of the template: jinja, or ansible for Ansible's whitespace rules, its \
         #jinja2: header and its way of printing values."),
     example(State, "dest", Text, "/etc/app.conf", "Path of the file to write (required)."),
-    example(State, "mode", Mode, "\"0644\"", "Permissions of the file (default: unchanged, or 0644 for a new file)."),
+    example(State, "mode", Mode, "\"0644\"", "Permissions of the file (default: unchanged; for a new file 0644, or 0600 with a secret)."),
     example(State, "owner", Text, "root:adm", "Owner and group of the file (default: unchanged, or the user who runs the hooks \
         for a new file)."),
     example(State, "check", Command, "[app, --check, \"{{path}}\"]", "Command that checks the new file, at {{path}}, before it \

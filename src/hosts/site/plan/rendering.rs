@@ -20,7 +20,9 @@ use oxetcd_hookfile::site::to_site_input;
 use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::engine::Options;
 use oxetcd_template::host::HostFacts;
-use oxetcd_template::sandbox::{Batch, Job, JobTemplate, SandboxError, Task};
+use oxetcd_template::sandbox::{
+    Batch, Job, JobTemplate, OUTPUT_BYTES_MAX, Runaway, SandboxError, Task,
+};
 use oxetcd_template::site::{Backend, SiteInput, SiteVars, Uses, VarValue, scan, scan_all};
 use oxetcd_template::source::list_tags;
 use oxetcd_template::watched::tree::Tree;
@@ -161,6 +163,7 @@ impl<'a> Renderer<'a> {
             self.has_runaway.set(true);
         }
         if !errors.is_empty() {
+            errors.dedup();
             return Err(errors);
         }
         warnings.retain(|warning| !self.lacks_secret(&warning.key));
@@ -332,6 +335,11 @@ impl<'a> Renderer<'a> {
             }
             Err(error) => error,
         };
+        if let SandboxError::Runaway(name, _) = &error
+            && error.is_of_whole_job()
+        {
+            return fail_all(job, name, &error);
+        }
         if let [template] = job.templates.as_slice() {
             return vec![Err(Fault {
                 is_runaway: matches!(error, SandboxError::Runaway(..)),
@@ -345,6 +353,12 @@ impl<'a> Renderer<'a> {
         for template in &job.templates {
             single.templates = vec![template.clone()];
             results.extend(self.run(&single, tree, warnings));
+
+            // The sandbox cannot limit the output of single jobs together.
+            if results.iter().flatten().map(String::len).sum::<usize>() > OUTPUT_BYTES_MAX {
+                let error = SandboxError::Runaway(template.name.clone(), Runaway::TotalSize);
+                return fail_all(job, &template.name, &error);
+            }
         }
         results
     }
@@ -614,4 +628,13 @@ fn read_vars(service: &ServiceVersion) -> Result<SiteVars, Fault> {
     let key = layout::vars_key(&service.site, &service.name);
     let json = service.keys.get(&key).cloned().unwrap_or_default();
     SiteVars::from_json(&json).map_err(|error| Fault::new(&key, &error.to_string()))
+}
+
+/// Returns the same fault for each template of `job`, which has exceeded a limit at the template `name`.
+fn fail_all(job: &Job, name: &str, error: &SandboxError) -> Vec<Result<String, Fault>> {
+    let fault = Fault {
+        is_runaway: true,
+        ..Fault::new(name, &error.to_string())
+    };
+    vec![Err(fault); job.templates.len()]
 }

@@ -17,6 +17,7 @@ use crate::pattern::Pattern;
 use crate::readers::{charge_scan, glob};
 use crate::text::invalid;
 use crate::trace;
+use crate::usage;
 use crate::watched::tree::{Tree, TreeNode, clean, is_within};
 
 #[derive(Debug)]
@@ -170,7 +171,9 @@ impl View {
 
         let mut names = Vec::new();
         let mut scanned = 0;
-        for child in self.tree.children(&clean(&format!("{}{key}", self.prefix))) {
+        let directory = clean(&format!("{}{key}", self.prefix));
+        usage::note_path(&directory);
+        for child in self.tree.children(&directory) {
             // Omit subdirectories when listing `/`, as confd does.
             let is_wanted = child.value.is_some() && with_files || child.is_dir && key != "/";
             if is_wanted && self.has_value(child, &mut scanned) {

@@ -12,6 +12,7 @@ use minijinja::value::Value;
 use minijinja::{Error, ErrorKind};
 
 use super::super::trace;
+use crate::usage::KeyUsage;
 
 pub(super) const WARNINGS_MAX: usize = 20;
 
@@ -117,6 +118,7 @@ pub(super) struct Findings {
     pub(super) skipped_keys: BTreeSet<String>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
+    pub(super) usage: KeyUsage,
     /// The message about a value that the template has read, and that is not UTF-8.
     pub(super) binary: Option<String>,
     /// The error message if the template read a `vars` value that hooks do not support, such as one

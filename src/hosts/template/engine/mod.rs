@@ -48,6 +48,7 @@ use self::probe::Mode;
 use self::program::{Program, Source};
 use super::host::HostFacts;
 use super::trace::has_replaced_bytes;
+use crate::usage::KeyUsage;
 use crate::watched::tree::Tree;
 
 pub use backend::{HostNames, SkippedKeys};
@@ -118,6 +119,8 @@ pub(crate) struct Output {
     /// The host names of the backends that the template has tested.
     pub(crate) host_names: HostNames,
     pub(crate) skipped_keys: SkippedKeys,
+    /// Empty for a site's template, whose hook declares its inputs.
+    pub(crate) usage: KeyUsage,
 }
 
 /// Runs the template in `input` against its snapshot of the keys, and returns the text with any
@@ -193,6 +196,7 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         order_verdicts,
         host_names: findings.host_names,
         skipped_keys: findings.skipped_keys,
+        usage: findings.usage,
     })
 }
 

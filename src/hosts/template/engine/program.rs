@@ -15,6 +15,7 @@ use super::probe::Mode;
 use super::rewrite::Rewriter;
 use super::rules::Rules;
 use super::{Input, Options, RenderError, locate};
+use crate::usage;
 use crate::watched::tree::Tree;
 
 /// A template's text after preprocessing for MiniJinja. Line numbers are preserved.
@@ -96,8 +97,10 @@ impl<'s> Program<'s> {
         // rendering.
         trace::begin(&self.source.text);
         findings::take();
+        usage::take();
 
         let result = self.evaluate(engine, input, mode);
+        let usage = usage::take();
         // Take this first, because describing an error clears the trace.
         let binary = trace::take_binary();
         let mut result = result.map_err(|error| self.describe(input.name, &error));
@@ -116,6 +119,7 @@ impl<'s> Program<'s> {
 
         findings.warnings.sort_by_key(|warning| warning.line);
         findings.binary = binary;
+        findings.usage = usage;
         findings.keys_read = trace::count_reads();
         trace::end();
         (result, findings)

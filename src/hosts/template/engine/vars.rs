@@ -15,7 +15,8 @@ use super::super::trace::{self, Origin};
 use super::probe::Mode;
 use super::rules::list_items;
 use super::{RenderError, findings, line_breaks};
-use crate::watched::tree::Tree;
+use crate::usage;
+use crate::watched::tree::{Tree, clean};
 
 /// The placeholder in a `vars` key that is replaced by the host's name.
 const HOST: &str = "${host}";
@@ -107,6 +108,8 @@ impl Vars {
     pub(super) fn to_context(&self, names: &BTreeSet<&str>, mode: Mode) -> Value {
         let pairs = names.iter().filter_map(|name| {
             let variable = self.0.get(*name)?;
+            usage::note_value(&clean(&variable.key));
+
             let converter = Converter {
                 name,
                 key: &variable.key,

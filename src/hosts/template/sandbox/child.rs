@@ -80,6 +80,7 @@ fn serve_job(socket: &Arc<UnixStream>) -> io::Result<()> {
             order_verdicts: output.order_verdicts,
             host_names: output.host_names,
             skipped_keys: output.skipped_keys,
+            usage: output.usage,
         };
         or_exit(wire::send(stream, &reply));
         or_exit(wire::write_frame(stream, output.text.as_bytes()));

@@ -11,6 +11,7 @@ use crate::engine::{
 };
 use crate::host::HostFacts;
 use crate::site::{SiteInput, VarValue};
+use crate::usage::KeyUsage;
 use crate::watched::tree::Tree;
 
 /// The stack size of the thread that renders templates. It is large enough for the deepest nesting
@@ -68,6 +69,8 @@ pub struct JobTemplate {
 pub struct Rendering {
     /// The rendered text of each template, in the order in which the hook file lists the templates.
     pub texts: Vec<String>,
+    /// The keys that each template has used, in the same order.
+    pub usages: Vec<KeyUsage>,
     pub warnings: Vec<String>,
     pub order_verdicts: OrderVerdicts,
     pub host_names: HostNames,
@@ -162,6 +165,7 @@ impl Rendering {
     /// Adds the output of the next template. Skips duplicate warnings, which arise when several files share a template.
     pub(super) fn push(&mut self, output: Output) {
         self.texts.push(output.text);
+        self.usages.push(output.usage);
         self.order_verdicts.extend(output.order_verdicts);
         self.host_names.extend(output.host_names);
         self.skipped_keys.extend(output.skipped_keys);

@@ -30,7 +30,7 @@ use oxetcd_base::util::mutex::lock;
 use crate::watched::tree::Tree;
 use worker::Worker;
 
-pub use failure::SandboxError;
+pub use failure::{OUTPUT_BYTES_MAX, Runaway, SandboxError};
 pub use job::{Job, JobTemplate, Rendering, Task};
 
 /// The CPU time after which a rendering job counts as slow. The job then needs a slot in

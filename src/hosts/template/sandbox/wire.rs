@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{HostNames, OrderVerdicts, RenderError, SkippedKeys};
+use crate::usage::KeyUsage;
 
 /// A message from the child process to its parent.
 #[derive(Serialize, Deserialize)]
@@ -25,6 +26,7 @@ pub(super) enum Reply {
         order_verdicts: OrderVerdicts,
         host_names: HostNames,
         skipped_keys: SkippedKeys,
+        usage: KeyUsage,
     },
     Failed(RenderError),
 }

@@ -14,7 +14,7 @@ use nix::time::clock_getcpuclockid;
 use nix::unistd::Pid;
 
 use super::child::{ALLOCATION_FAILED, ARGUMENT, PANIC_STATUS};
-use super::failure::{CPU_TIME_MAX, Runaway, SandboxError};
+use super::failure::{CPU_TIME_MAX, JOB_CPU_TIME_MAX, OUTPUT_BYTES_MAX, Runaway, SandboxError};
 use super::job::{Job, Rendering};
 use super::wire::{self, Reply};
 use crate::engine::Output;
@@ -57,6 +57,8 @@ struct Supervised<'w> {
     began: Instant,
     /// The CPU time that the child had used before the current template.
     cpu_before: Duration,
+    /// The CPU time that the child had used before the job.
+    cpu_before_job: Duration,
 }
 
 impl Worker {
@@ -102,6 +104,8 @@ impl Worker {
     ) -> Result<Rendering, SandboxError> {
         let pages = Pages::split(tree);
         let mut rendering = Rendering::default();
+        let cpu_before_job = self.read_cpu_time()?;
+        let mut output_bytes = 0;
 
         for template in &job.templates {
             let mut stream = Supervised {
@@ -110,6 +114,7 @@ impl Worker {
                 name: &template.name,
                 began: Instant::now(),
                 cpu_before: self.read_cpu_time()?,
+                cpu_before_job,
             };
 
             let is_first = rendering.texts.is_empty();
@@ -117,10 +122,20 @@ impl Worker {
                 return Err(self.explain(&template.name, error));
             }
 
-            match stream.receive_output(&pages) {
-                Ok(output) => rendering.push(output),
+            let output = match stream.receive_output(&pages) {
+                Ok(output) => output,
                 Err(error) => return Err(self.explain(&template.name, error)),
+            };
+
+            // The child's memory limit does not cover the output, which this process keeps.
+            output_bytes += output.text.len() + output.usage.count_bytes();
+            if output_bytes > OUTPUT_BYTES_MAX {
+                return Err(SandboxError::Runaway(
+                    template.name.clone(),
+                    Runaway::TotalSize,
+                ));
             }
+            rendering.push(output);
         }
         Ok(rendering)
     }
@@ -203,6 +218,7 @@ impl Supervised<'_> {
                     order_verdicts,
                     host_names,
                     skipped_keys,
+                    usage,
                 } => {
                     let text =
                         String::from_utf8(wire::read_frame(self)?).map_err(io::Error::other)?;
@@ -212,6 +228,7 @@ impl Supervised<'_> {
                         order_verdicts,
                         host_names,
                         skipped_keys,
+                        usage,
                     });
                 }
             }
@@ -238,6 +255,12 @@ impl Supervised<'_> {
         let cpu_time = self.worker.read_cpu_time()?;
         if cpu_time > self.cpu_before + CPU_TIME_MAX {
             return Err(SandboxError::Runaway(self.name.to_owned(), Runaway::Time));
+        }
+        if cpu_time > self.cpu_before_job + JOB_CPU_TIME_MAX {
+            return Err(SandboxError::Runaway(
+                self.name.to_owned(),
+                Runaway::TotalTime,
+            ));
         }
 
         if self.began.elapsed() > STALL_MAX {

@@ -12,7 +12,7 @@ use oxetcd_system::host::atomic_file::{Attributes, Chown, PRIVATE, UNTRUSTED};
 use oxetcd_system::host::extended_attributes::ExtendedAttributes;
 
 /// The default mode of an output file when there is no old file to inherit a mode from.
-pub(super) const NEW_FILE_MODE: u32 = 0o644;
+pub(crate) const NEW_FILE_MODE: u32 = 0o644;
 
 /// The mode bits that an output file inherits from the target of the symbolic link that it
 /// replaces. The target is untrusted, so the mask drops setuid, setgid, the sticky bit, and write

@@ -5,12 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use super::*;
 
 fn rendered(dest: &Path, content: &str) -> Rendered {
-    Rendered {
-        dest: dest.to_owned(),
-        content: Content::File(String::from(content).into()),
-        mode: None,
-        owner: Owner::default(),
-    }
+    Rendered::new(dest.to_owned(), Content::File(String::from(content).into()))
 }
 
 fn names(directory: &Path) -> Vec<String> {

@@ -5,6 +5,7 @@
 //! - `state_file` says what a state hook last applied. `site` is its part for sites.
 //! - `error` has the reasons why a state file cannot be used.
 //! - `origin` records which cluster the keys came from.
+//! - `access` records the modes of files that have no `mode`, and keeps secrets out of public ones.
 //! - `registration` records which rollout the hook has joined.
 //! - `owned` records which paths the hook has created, and decides which to prune.
 //! - `inheritance` carries over the state of a renamed hook, and `compat` that of an older release.
@@ -27,6 +28,7 @@
 //! - `lock_file` keeps two processes from using one state file.
 //! - `claim` prevents two hooks from writing the same file, and `declared` knows whose file it is.
 
+pub(crate) mod access;
 pub(crate) mod attributes;
 pub(crate) mod backup;
 pub(crate) mod claim;

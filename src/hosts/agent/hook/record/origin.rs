@@ -4,27 +4,32 @@
 //! The record is the file `NAME.origin`, beside the state file. It is written before the hook
 //! changes any file, so it exists even if the hook's command then fails.
 
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::util::user_file::excerpt;
+use oxetcd_client::Client;
+use oxetcd_fleet::history::{HistoryEntry, HistoryQuery};
+use oxetcd_hookfile::schema::path_item::PathKind;
+use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_hookfile::wanted::Rendered;
-use oxetcd_template::watched::tree::{Tree, is_within};
+use oxetcd_template::usage::KeyUsage;
+use oxetcd_template::watched::tree::{Tree, clean, is_within};
 
 use super::drift::is_left_alone;
 use super::state_file::RenderRecord;
 use crate::hook::output::is_in_place;
-use crate::hook::plan::state::StatePlan;
+use crate::hook::plan::state::{FileSource, StatePlan};
 use crate::hook::status::Hold;
 use crate::saved_file;
 
 /// The version of the `NAME.origin` file format.
 const FORMAT: u32 = 1;
 
-/// The maximum number of key names that `Origin` records per watched subtree. For a larger subtree,
-/// it records an evenly spaced sample.
+/// The size of the evenly spaced sample of key names that `Origin` records per watched subtree.
 const KEYS_MAX: usize = 1000;
 
 /// The lowest index that a store can have after a restore or a recovery.
@@ -37,30 +42,66 @@ pub(crate) struct Origin {
     format: u32,
     cluster: Option<String>,
     is_oxetcd: bool,
+    /// A sample of all watched keys. Empty for a hook without files, which no expiring key holds.
     keys: Vec<String>,
+    /// Every permanent key that the hook has used. Releases before 0.9.0 neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    permanent: Option<Vec<String>>,
+    /// The ID of the cluster that has been found to lack the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    held_in: Option<String>,
 }
 
 impl Origin {
-    /// Saves the ID of the cluster that `tree` was read from, and a sample of the tree's key names.
-    /// With these, the hook can later detect that the cluster was replaced by one that lacks its
-    /// keys. Skips the write if nothing has changed.
-    pub(crate) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
-        let sample = tree.parts().iter().flat_map(|part| {
-            let keys = part.list_keys();
-            let step = keys.len().div_ceil(KEYS_MAX).max(1);
-            keys.into_iter().step_by(step)
-        });
+    /// Saves the ID of the cluster that `tree` was read from, and the names of the keys that the
+    /// hook needs. With these, the hook can later detect that the cluster was replaced by one that
+    /// lacks its keys. Skips the write if nothing has changed.
+    ///
+    /// `usages` has the keys that each template has used, and is `None` if rendering has failed.
+    pub(crate) fn save(
+        plan: &StatePlan,
+        tree: &Tree,
+        usages: Option<&[KeyUsage]>,
+    ) -> io::Result<()> {
+        let mut keys = Vec::new();
+        if plan.has_templates() {
+            for part in tree.parts() {
+                let all = part.list_keys();
+                let step = all.len().div_ceil(KEYS_MAX).max(1);
+                keys.extend(all.into_iter().step_by(step).map(String::from));
+            }
+        }
+
         let origin = Self {
             format: FORMAT,
             cluster: tree.cluster.clone(),
             is_oxetcd: tree.is_oxetcd,
-            keys: sample.map(String::from).collect(),
+            keys,
+            permanent: Some(list_used_permanent_keys(plan, tree, usages)),
+            held_in: None,
         };
-
         if Self::load(plan).as_ref() != Some(&origin) {
             saved_file::write(&to_path(plan), &origin)?;
         }
         Ok(())
+    }
+
+    /// Records that the hook is held. Later writes raise the new cluster's index, which must then
+    /// neither hide the replacement nor pass for a restore.
+    pub(crate) fn save_hold(plan: &StatePlan, hold: &Hold) -> io::Result<()> {
+        match Self::load(plan) {
+            Some(mut origin) if origin.held_in.as_deref() != Some(&hold.cluster) => {
+                origin.held_in = Some(hold.cluster.clone());
+                saved_file::write(&to_path(plan), &origin)
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn forget_below(&mut self, prefixes: &[String]) {
+        for keys in [&mut self.keys].into_iter().chain(&mut self.permanent) {
+            keys.retain(|key| !prefixes.iter().any(|prefix| is_within(key, prefix)));
+        }
     }
 
     fn load(plan: &StatePlan) -> Option<Self> {
@@ -68,28 +109,110 @@ impl Origin {
     }
 }
 
+/// Lists the permanent keys that the hook's files are made from.
+fn list_used_permanent_keys(
+    plan: &StatePlan,
+    tree: &Tree,
+    usages: Option<&[KeyUsage]>,
+) -> Vec<String> {
+    let permanent = tree.list_permanent_keys();
+    // A command without files reads the keys itself, so it may use any of them.
+    let Some(usages) = usages.filter(|_| plan.has_templates()) else {
+        return permanent.map(String::from).collect();
+    };
+
+    let sources = plan.files.iter().filter_map(|file| match &file.source {
+        FileSource::Template(TemplateText::Key(key))
+        | FileSource::Other(PathKind::Copy(key) | PathKind::CopyDir(key)) => Some(clean(key)),
+        FileSource::Template(_) | FileSource::Other(_) => None,
+    });
+    let sources = Vec::from_iter(sources);
+    let read = usages
+        .iter()
+        .flat_map(|usage| usage.values.iter().chain(&usage.paths));
+    let used: HashSet<&str> = read.chain(&sources).map(String::as_str).collect();
+
+    let is_used = |key: &&str| {
+        let mut directories = key.match_indices('/').map(|(end, _)| &key[..end.max(1)]);
+        used.contains(key) || directories.any(|directory| used.contains(directory))
+    };
+    permanent.filter(is_used).map(String::from).collect()
+}
+
 /// Returns why the hook must pause instead of applying the keys in `tree`, or `None` if it can
 /// proceed. A hook pauses if its cluster was replaced by one that lacks the hook's keys.
 ///
-/// `files` holds the files rendered from `tree`, or `None` if rendering failed.
-pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
-    if !plan.has_templates() {
-        return None;
-    }
-
+/// `files` holds the files rendered from `tree`, or `None` if rendering failed. No key is awaited
+/// below the `applied` prefixes.
+pub(crate) fn find_hold(
+    plan: &StatePlan,
+    tree: &Tree,
+    files: Option<&[Rendered]>,
+    applied: &[String],
+) -> Option<Hold> {
     let record: RenderRecord = saved_file::peek(&plan.state)?;
     let has_acted = record.index > 0 || record.is_command_pending;
     if !has_acted || record.key != plan.subject.label() {
         return None;
     }
 
-    let mut hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
+    let mut origin = Origin::load(plan);
+    if let Some(origin) = &mut origin {
+        origin.forget_below(applied);
+        // Only an apply or a restore writes a site's keys, so they never return one by one.
+        if plan.is_service() {
+            origin.permanent = Some(Vec::new());
+        }
+    }
+
+    let mut hold = compare(origin.as_ref(), &record, tree)?;
     hold.is_of_site = plan.hook.site.is_some();
 
-    // No pause is needed if the new files would change nothing on disk.
+    // No pause is needed if the hook would change nothing on the host.
     let is_same = |file: &Rendered| is_in_place(file) || is_left_alone(plan, &record, file);
-    let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));
+    let changes_nothing = if plan.has_templates() {
+        files.is_some_and(|files| files.iter().all(is_same))
+    } else {
+        plan.digest_values(tree) == record.tree
+    };
     (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
+}
+
+/// Fetches the prefixes to which a keys file has been applied, as far as `tree` has that change.
+/// Such a file lists all keys of its prefix, so a key that it lacks was left out on purpose.
+pub(crate) async fn fetch_applied_prefixes(
+    plan: &StatePlan,
+    tree: &Tree,
+    client: &Client,
+) -> Vec<String> {
+    let mut applied = Vec::new();
+    for subject in plan.subjects() {
+        let query = HistoryQuery {
+            limit: None,
+            max_index: Some(tree.index),
+            ..HistoryQuery::last_change_of(subject.api, &subject.key)
+        };
+        // Without a response, the hook stays held.
+        let Ok(page) = Box::pin(client.fetch_history(&query)).await else {
+            continue;
+        };
+
+        // An apply tracks its prefixes, but so does `history track`, which writes no keys.
+        let prefixes = page.tracked.iter().map(|tracked| clean(&tracked.prefix));
+        let was_applied = |prefix: &String| {
+            page.changes
+                .iter()
+                .any(|change| is_apply_below(change, prefix))
+        };
+        applied.extend(prefixes.filter(was_applied));
+    }
+    applied
+}
+
+/// Returns whether `change` has applied a keys file below `prefix`. The apply of a single key has no file.
+fn is_apply_below(change: &HistoryEntry, prefix: &str) -> bool {
+    let mut keys = change.keys.iter().map(|diff| clean(&diff.key.to_text()));
+    change.action == "apply" && change.file.is_some() && keys.any(|key| is_within(&key, prefix))
 }
 
 fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Option<Hold> {
@@ -102,18 +225,19 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     // Detect a reinstalled cluster by its index having gone backwards. Its id can be unchanged,
     // because etcd derives the id from the list of members.
     let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
-    if !is_another && !is_rewound {
+    let held_in = origin.and_then(|origin| origin.held_in.as_deref());
+    let was_held = held_in == Some(cluster.unwrap_or_default());
+    if !is_another && !is_rewound && !was_held {
         return None;
     }
 
+    // Check whether the cluster got all its keys at once: from etcd, or from a backup.
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
-    // Check whether the cluster probably inherited its keys, instead of starting empty. Assume so
-    // if its id is unchanged, if it was migrated from etcd, or if its index shows a restore from a
-    // backup.
-    let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
+    let is_inherited = !was_held && (is_takeover && is_another || tree.index >= RESTORED_INDEX_MIN);
     // Test whether `key` shows that the hook's keys have been restored. Normally only a key without
     // a TTL or lease counts, because announcers recreate their expiring keys even in an empty
-    // cluster. If the cluster got all its keys at once, any existing key counts.
+    // cluster.
+    let is_successor = !is_another || is_inherited;
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {
@@ -122,35 +246,46 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     };
     let Some(origin) = origin else {
         // Pause the hook until at least one watched key appears to have been restored. A check for
-        // each key is not possible, because releases up to 0.2.0 did not record which keys the hook
-        // used.
+        // each key is not possible, because an earlier release did not record the hook's keys.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
+
+    // An earlier release has not recorded which keys are permanent, so each of them may be.
+    let permanent = origin.permanent.as_ref().unwrap_or(&origin.keys);
 
     // Look for missing keys in each watched subtree separately, because the cluster's data may be
     // only partly restored. For example, the settings may be back while the passwords are still
     // missing.
-    let mut missing = Vec::new();
+    let mut missing = BTreeSet::new();
     for part in tree.parts() {
-        let keys = origin
-            .keys
-            .iter()
-            .map(String::as_str)
-            .filter(|key| is_within(key, &part.root));
-        if !keys.clone().any(suffices) {
+        let sample = list_within(&origin.keys, &part.root);
+        let permanent = list_within(permanent, &part.root);
+        let is_missing = |key: &&str| tree.find(key).is_none();
+
+        // A backup that has some of the keys is an earlier state of them, which lacks the newer ones.
+        let has_old_key = sample.clone().chain(permanent.clone()).any(suffices);
+        if !has_old_key || !is_inherited {
+            missing.extend(permanent.filter(is_missing));
+        }
+        if !has_old_key {
             // Wait until all keys that the hook used in this subtree are back. Announcers recreate
             // their keys one by one, and a load balancer must not get a partial list of backends.
-            missing.extend(keys.filter(|key| tree.find(key).is_none()));
+            missing.extend(sample.filter(is_missing));
         }
     }
 
     let first: &str = missing.first().copied()?;
     Some(Hold {
-        expected: origin.keys.len(),
+        expected: BTreeSet::from_iter(origin.keys.iter().chain(permanent)).len(),
         missing: missing.len(),
         example: Some(excerpt(first)),
         ..hold
     })
+}
+
+fn list_within<'k>(keys: &'k [String], root: &str) -> impl Iterator<Item = &'k str> + Clone {
+    let keys = keys.iter().map(String::as_str);
+    keys.filter(move |key| is_within(key, root))
 }
 
 fn to_path(plan: &StatePlan) -> PathBuf {
@@ -164,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_keys_that_expire_must_all_be_back() {
+    fn all_keys_must_be_back_unless_the_cluster_has_inherited_them() {
         let fixture = include_str!("../../../../../tests/data/hook-state/app.origin");
         let parse = |text: &str| serde_json::from_str::<Origin>(text).ok();
         let (own, of_etcd) = (parse(fixture), parse(&fixture.replace("true", "false")));
@@ -173,6 +308,17 @@ mod tests {
             fixture.trim_end()
         );
         assert_eq!(parse(&fixture.replace(":1,", ":2,")), None);
+
+        // This hook has used only the first key, and was held in the cluster c2.
+        let fixture = include_str!("../../../../../tests/data/hook-state/held.origin");
+        let held = parse(fixture);
+        assert_eq!(
+            serde_json::to_string(&held).expect("JSON"),
+            fixture.trim_end()
+        );
+        let held_by_both = parse(&fixture.replace(r#"["/app/a"]"#, r#"["/app/a","/app/b"]"#));
+        let rewound = parse(&fixture.replace("c2", "c1"));
+
         let record = RenderRecord {
             cluster: Some(String::from("c1")),
             index: 7,
@@ -183,11 +329,16 @@ mod tests {
         // The fewest keys of the two with which the hook goes on.
         for (origin, cluster, index, [ttl, directory_ttl], needed) in [
             (&own, "c1", 9, announced, Some(0)),
-            (&own, "c1", 3, announced, Some(1)),
+            (&own, "c1", 3, announced, Some(2)),
             (&own, "c2", 3, announced, Some(2)),
             (&own, "c2", 9, announced, Some(2)),
             (&own, "c2", 9, in_expiring, Some(2)),
-            (&own, "c2", 9, permanent, Some(1)),
+            (&own, "c2", 9, permanent, Some(2)),
+            (&held, "c2", 9, permanent, Some(1)),
+            (&held, "c2", 9, announced, Some(2)),
+            (&held_by_both, "c2", RESTORED_INDEX_MIN, permanent, Some(2)),
+            (&held_by_both, "c3", RESTORED_INDEX_MIN, permanent, Some(1)),
+            (&rewound, "c1", 9, permanent, Some(1)),
             (&own, "c2", RESTORED_INDEX_MIN, announced, Some(1)),
             (&of_etcd, "c2", 9, announced, Some(1)),
             (&None, "c1", 9, announced, Some(0)),

@@ -14,7 +14,6 @@ use oxetcd_hookfile::render::{ClaimError, PrepareError};
 use oxetcd_template::watched::tree::Tree;
 
 use super::prepare::{Prepared, look_up_host, prepare};
-use super::secrecy::hide_secrets;
 use crate::hook::keys::feed::Feed;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::status::HookStatus;
@@ -105,6 +104,8 @@ impl HookRenderer {
             prepared = prepare(Arc::clone(&self.plan), Arc::clone(tree), Ok(())) => prepared,
             never = self.show_if_slow() => match never {},
         };
+        Box::pin(prepared.consult(&self.plan, tree, &self.client)).await;
+
         if let Err(error) = &prepared.files
             && matches!(
                 **error,
@@ -114,7 +115,6 @@ impl HookRenderer {
             return Err(HostFailure(error.to_string()));
         }
 
-        hide_secrets(&self.plan, tree, &self.client, &mut prepared).await;
         Ok(prepared)
     }
 

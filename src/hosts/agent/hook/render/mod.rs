@@ -5,6 +5,7 @@
 //! - `removals` lists the paths that a rendering removes, restores or leaves behind.
 //! - `latest` cancels a rendering when newer keys arrive.
 //! - `secrecy` keeps the text of secret templates out of messages.
+//! - `secret_files` finds the secrets from which each file is made.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
 //! - `balancer_inputs` keeps the inputs from which a balancer renders other instances.
 //! - `checkout` renders the hooks of a checkout, for `etcdctl render`.
@@ -17,3 +18,4 @@ pub(crate) mod latest;
 pub(crate) mod prepare;
 pub(crate) mod removals;
 pub(crate) mod secrecy;
+pub(crate) mod secret_files;

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 use oxetcd_base::util::file_lock::FileLock;
 use oxetcd_client::Client;
 use oxetcd_fleet::rollout::{Gap, ListedRollout, Phase, View};
+use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_rollout::host::Progress;
 use oxetcd_template::watched::tree::Tree;
@@ -34,13 +35,11 @@ use crate::hook::record::error::StateError;
 use crate::hook::record::good::FileSet;
 use crate::hook::record::inheritance::inherit_pending_command;
 use crate::hook::record::lock_file;
-use crate::hook::record::origin::Origin;
 use crate::hook::record::registration::to_group;
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
 use crate::hook::record::unchecked::has_unchecked_files;
 use crate::hook::render::empty_source::wait_for_sources;
 use crate::hook::render::prepare::{Prepared, look_up_host, prepare};
-use crate::hook::render::secrecy::hide_secrets;
 use crate::hook::status;
 use crate::saved_file;
 
@@ -266,16 +265,21 @@ async fn render(applier: &Applier) -> Result<Prepared, OnceError> {
     while wait_for_sources(plan, &prepared, applier.print).await {
         prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
     }
-    hide_secrets(plan, &tree, client, &mut prepared).await;
-    if let Some(hold) = &prepared.hold {
-        return Err(OnceError::Blocked(hold.describe()));
+    Box::pin(prepared.consult(plan, &tree, client)).await;
+    if let Err(error) = &prepared.files
+        && matches!(**error, PrepareError::Lost(_))
+    {
+        return Err(OnceError::blocked(error));
     }
 
-    Origin::save(plan, &tree).map_err(|error| {
+    prepared.record(plan, &tree).map_err(|error| {
         OnceError::Failed(format!(
             "cannot record the keys in the state directory: {error}"
         ))
     })?;
+    if let Some(hold) = &prepared.hold {
+        return Err(OnceError::Blocked(hold.describe()));
+    }
     prepared.warnings.extend(warnings.all().iter().cloned());
     Ok(prepared)
 }

@@ -11,6 +11,7 @@ use oxetcd_client::Client;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_hookfile::wanted::{Content, Rendered};
+use oxetcd_template::text::TEXT_BYTES_MAX;
 use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::Tree;
 use oxetcd_template::watched::v3::Warnings;
@@ -18,9 +19,10 @@ use oxetcd_template::watched::v3::Warnings;
 use crate::hook::keys::state::{KeyReadError, read_parts};
 use crate::hook::output::has_attributes;
 use crate::hook::plan::state::{BALANCER_WARNING, StatePlan};
+use crate::hook::record::access;
 use crate::hook::render::prepare::{look_up_host, prepare};
 use crate::hook::render::removals::list_prunable;
-use crate::hook::render::secrecy::{SecretTemplates, hide_secrets};
+use crate::hook::render::secrecy::SecretTemplates;
 
 /// The number of unchanged lines that a diff shows before and after each change.
 const CONTEXT: usize = 3;
@@ -32,6 +34,10 @@ const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
 /// The time budget that each file's diff gets even when `DIFF_TIME_MAX` is used up. It is enough to
 /// find the minimal diff of a small change.
 const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
+
+/// The maximum number of lines of both versions for which a diff is shown. A diff takes several times
+/// the memory of a short line.
+const DIFF_LINES_MAX: usize = 500_000;
 
 /// A file that a hook would write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +115,7 @@ impl<'a> Previewer<'a> {
         // Ignore a failed lookup here, because `prepare` reports it below.
         let _ = look_up_host(plan, tree, client).await;
         let mut prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
-        hide_secrets(plan, tree, client, &mut prepared).await;
+        Box::pin(prepared.consult(plan, tree, client)).await;
         if self.hides_changes {
             let is_changed = |key: &str| self.changes.iter().any(|(changed, _)| *changed == key);
             SecretTemplates::select(&plan.name, &plan.hook, is_changed).hide_in(&mut prepared);
@@ -118,6 +124,12 @@ impl<'a> Previewer<'a> {
         prepared.warnings.iter().for_each(warn);
         if let Some(hold) = &prepared.hold {
             warn(&format!("held: {}", hold.describe()));
+        }
+
+        if let Ok(files) = &prepared.files
+            && let Some((dest, reason)) = access::find_refusal(plan, files)
+        {
+            return Ok(Err(Arc::new(PrepareError::Refused(dest, reason))));
         }
 
         let pruned = list_prunable(plan, &prepared).into_iter();
@@ -147,11 +159,27 @@ impl<'a> Previewer<'a> {
 
     fn compare(&mut self, file: Rendered) -> Preview {
         // Read only regular files, because reading a pipe or a device might never end.
-        let old = if file.dest.is_file() {
-            std::fs::read(&file.dest).unwrap_or_default()
-        } else {
-            Vec::new()
+        let found = file.dest.metadata().ok().filter(|found| found.is_file());
+        let old = match found {
+            Some(found) if found.len() > TEXT_BYTES_MAX as u64 => return describe_large(file.dest),
+            Some(_) => std::fs::read(&file.dest).unwrap_or_default(),
+            None => Vec::new(),
         };
+        if old == file.content.as_bytes() {
+            return Preview {
+                path: file.dest,
+                diff: String::new(),
+            };
+        }
+        let bytes = old.iter().chain(file.content.as_bytes());
+        if bytes
+            .filter(|byte| matches!(byte, b'\n' | b'\r'))
+            .nth(DIFF_LINES_MAX)
+            .is_some()
+        {
+            return describe_large(file.dest);
+        }
+
         let old = String::from_utf8_lossy(&old).into_owned();
         let new = String::from_utf8_lossy(file.content.as_bytes()).into_owned();
 
@@ -175,6 +203,14 @@ impl<'a> Previewer<'a> {
             diff,
         }
     }
+}
+
+fn describe_large(path: PathBuf) -> Preview {
+    let diff = format!(
+        "{}: render its template; too large for a diff\n",
+        path.display()
+    );
+    Preview { path, diff }
 }
 
 /// Describes the change of a path without its content, because a copy is often binary or secret.

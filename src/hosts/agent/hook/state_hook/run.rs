@@ -17,7 +17,9 @@ use oxetcd_fleet::report::FollowerFacts;
 use oxetcd_fleet::rollout::{HookProgress, KeyScope};
 use oxetcd_hookfile::leftovers::{LEFTOVER_INTERVAL, describe_paths};
 use oxetcd_hookfile::render::ClaimError;
+use oxetcd_hookfile::schema::directory::PrintLine;
 use oxetcd_template::sandbox;
+use oxetcd_template::watched::tree::Tree;
 
 use super::executor::Executor;
 use super::once::lock_gate;
@@ -35,7 +37,6 @@ use crate::hook::process::shutdown::{Stage, run_until};
 use crate::hook::record::backup;
 use crate::hook::record::claim::{claim, wait_for_release};
 use crate::hook::record::inheritance::{inherit_passed_commands, inherit_pending_command};
-use crate::hook::record::origin::Origin;
 use crate::hook::record::owned;
 use crate::hook::record::registration::{Registration, to_group};
 use crate::hook::record::state_file::{RecordFile, RenderRecord};
@@ -238,6 +239,24 @@ fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     })
 }
 
+/// Records a rendering in the state directory, and returns it. A failure is only logged, because a
+/// full disk must not stop a balancer.
+async fn record_rendering(
+    plan: Arc<StatePlan>,
+    tree: Arc<Tree>,
+    prepared: Prepared,
+    print: PrintLine,
+) -> Option<Prepared> {
+    let saving = tokio::task::spawn_blocking(move || {
+        if let Err(error) = prepared.record(&plan, &tree) {
+            let text = format!("warning: cannot record the keys in the state directory: {error}");
+            print(Some(&plan.name), &text);
+        }
+        prepared
+    });
+    saving.await.ok()
+}
+
 impl Run {
     async fn run_until_stopped(mut self, mut own_writes: watch::Receiver<Option<Signature>>) -> u8 {
         let mut feed = self.feed.state.clone();
@@ -350,7 +369,10 @@ impl Run {
 
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
             prepared.is_outdated |= Box::pin(plan.may_be_replaced(&renderer.client)).await;
-            if prepared.hold.is_some() || prepared.is_outdated {
+            if prepared.hold.is_some() {
+                return record_rendering(plan, tree, prepared, print).await;
+            }
+            if prepared.is_outdated {
                 return Some(prepared);
             }
 
@@ -366,22 +388,8 @@ impl Run {
                 }
             }
 
-            if plan.has_templates() {
-                prepared.warnings.extend(writable::list_warnings(&plan));
-
-                let saving = tokio::task::spawn_blocking(move || {
-                    if let Err(error) = Origin::save(&plan, &tree) {
-                        print(
-                            Some(&plan.name),
-                            &format!(
-                                "warning: cannot record the keys in the state directory: {error}"
-                            ),
-                        );
-                    }
-                });
-                saving.await.ok()?;
-            }
-            Some(prepared)
+            prepared.warnings.extend(writable::list_warnings(&plan));
+            record_rendering(plan, tree, prepared, print).await
         };
 
         let preparing = run_until(stage, Stage::Stopping, Box::pin(preparing));
@@ -416,6 +424,7 @@ impl Run {
                 self.notify.update(name, |status| {
                     status.notices.is_pending = false;
                     status.is_outdated = prepared.is_outdated;
+                    status.cluster.clone_from(&prepared.removals.cluster);
                 });
 
                 // Discard a result that was rendered from an outdated hook definition. Make an

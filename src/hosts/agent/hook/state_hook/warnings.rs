@@ -1,7 +1,5 @@
 //! Warnings about a state hook whose file is valid, but which will probably not do what its author meant.
 
-use std::os::unix::fs::MetadataExt;
-
 use crate::hook::output::link;
 use crate::hook::output::{self, NEW};
 use crate::hook::plan::state::{BALANCER_WARNING, FilePlan, StatePlan};
@@ -50,18 +48,6 @@ impl StatePlan {
             if is_missing && !is_created && !self.awaits_prepare() {
                 warnings.push(output::missing_directory(&place).to_string());
             }
-        }
-
-        let is_private = file
-            .dest
-            .metadata()
-            .is_ok_and(|found| found.mode() & 0o004 == 0);
-        // A site knows which of its files use a secret, and makes those private.
-        let may_have_secret = !self.more_keys.is_empty() && !self.is_service();
-        if may_have_secret && file.mode.is_none() && !is_private {
-            warnings.push(format!(
-                "all users can read {dest}, which combines several keys; set `mode`, such as \"0640\" if it has a password"
-            ));
         }
 
         if let Some(source) = file.template_path()

@@ -89,6 +89,9 @@ pub struct HookStatus {
     /// The index up to which the hook has handled changes, or `None` until the hook first reaches
     /// the cluster.
     pub index: Option<u64>,
+    /// The ID of the cluster whose keys a state hook has last read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     /// Whether the hook currently has no working watch on its keys, and so may be missing changes.
     pub is_cut_off: bool,
     /// The error that prevents the hook from reading or watching its keys.
@@ -471,7 +474,7 @@ impl Hold {
             format!("{missing} of the {expected} keys")
         };
         format!(
-            "the new cluster {cluster} lacks {keys} that the hook has rendered; restore a backup, or run etcdctl hook accept to go on without them"
+            "the new cluster {cluster} lacks {keys} that the hook has used; set or apply them again, restore a backup, or run etcdctl hook accept to go on without them"
         )
     }
 }

@@ -19,7 +19,7 @@ use minijinja::value::{Value, ValueKind};
 
 use self::language::Failure;
 use self::scope::{Purpose, Session};
-use super::order::{OrderVerdicts, list_pairs};
+use super::order::list_pairs;
 use super::rules::list_items;
 use super::{Output, RenderError, findings};
 use crate::ansible::{self, is_list};
@@ -53,9 +53,9 @@ pub(crate) fn render(
     Ok(Output {
         text,
         warnings,
-        order_verdicts: OrderVerdicts::new(),
         host_names: findings.host_names,
         skipped_keys: findings.skipped_keys,
+        ..Output::default()
     })
 }
 

@@ -260,6 +260,18 @@ impl Tree {
             && (self.api == Api::V3 || !directories.any(|node| node.is_transient))
     }
 
+    /// Returns the keys that [are permanent](Self::is_permanent), without a lookup for each.
+    pub fn list_permanent_keys(&self) -> impl Iterator<Item = &str> {
+        let mut nodes = self.nodes.values();
+        let has_expiring_directory = nodes.any(|node| node.is_dir && node.is_transient);
+
+        self.nodes
+            .values()
+            .filter(|node| node.has_value() && !node.is_transient)
+            .map(|node| &*node.key)
+            .filter(move |key| !has_expiring_directory || self.is_permanent(key))
+    }
+
     /// Returns whether any key has a TTL or a lease, as service announcements do.
     pub fn has_transient_keys(&self) -> bool {
         self.nodes.values().any(|node| node.is_transient)

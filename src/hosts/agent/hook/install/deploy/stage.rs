@@ -10,12 +10,12 @@ use crate::hook::install::site::modes::apply_default_modes;
 use crate::hook::install::writable::is_read_only;
 use crate::hook::output::{self, Difference, NewFile, Operation, Staging, WriteError, directory};
 use crate::hook::plan::state::{FilePlan, StatePlan};
-use crate::hook::record::backup;
 use crate::hook::record::claim::check_tree_path;
 use crate::hook::record::drift::{is_left_alone, may_commit_edit};
 use crate::hook::record::owned::{OwnedPaths, Removals};
 use crate::hook::record::state_file::RenderRecord;
 use crate::hook::record::unchecked::{locate_old, restore_old_files};
+use crate::hook::record::{access, backup};
 
 /// The staged changes that make the disk match a hook's wanted paths.
 #[derive(Default)]
@@ -41,6 +41,8 @@ pub(crate) fn stage(
 ) -> Result<StagedPaths, WriteError> {
     // Restore the old files first, in case an earlier attempt failed to put them back.
     restore_old_files(plan)?;
+    access::choose(plan, record, &mut paths)?;
+
     let before = OwnedPaths::peek(&plan.state);
     let parents = before.list_new_parents(plan, &paths);
     let mut implicit = before.create_directories(plan)?;

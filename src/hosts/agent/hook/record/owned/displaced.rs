@@ -92,6 +92,7 @@ impl Displaced {
                 user: Some(user),
                 group: Some(group),
             },
+            secrets: Vec::new(),
         })
     }
 }

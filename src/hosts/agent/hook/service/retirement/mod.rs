@@ -81,6 +81,7 @@ impl Retirement {
             hold: None,
             is_outdated: false,
             files: Ok(Vec::new()),
+            usages: Arc::default(),
             warnings: Vec::new(),
             skipped_keys: Default::default(),
             digest: String::new(),

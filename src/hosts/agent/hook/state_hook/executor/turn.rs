@@ -25,7 +25,6 @@ use crate::hook::keys::rewind::read_past;
 use crate::hook::plan::state::StatePlan;
 use crate::hook::record::registration::{REQUEST_TIMEOUT, Registration};
 use crate::hook::render::prepare::{Prepared, SourceCheck, look_up_host, prepare};
-use crate::hook::render::secrecy::hide_secrets;
 use crate::hook::state_hook::service_names::ServiceNames;
 use crate::hook::status::notify::Notify;
 use crate::services::{announces_any, list_announced, list_reported};
@@ -308,7 +307,7 @@ impl TurnContext {
         let _ = look_up_host(plan, &tree, client).await;
         let tree = Arc::new(tree);
         let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
-        hide_secrets(plan, &tree, client, &mut prepared).await;
+        Box::pin(prepared.consult(plan, &tree, client)).await;
         if prepared.files.is_err() || prepared.hold.is_some() {
             return None;
         }

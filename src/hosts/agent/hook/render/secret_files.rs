@@ -1,0 +1,186 @@
+//! Finds the secrets from which a hook's files are made. `record::access` then protects those files.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use oxetcd_base::api::Api;
+use oxetcd_base::util::digest::digest;
+use oxetcd_client::{Client, HistoryError, RecordError};
+use oxetcd_fleet::history::{ChangeRefusal, HistoryPage, HistoryQuery};
+use oxetcd_hookfile::render::PrepareError;
+use oxetcd_hookfile::schema::path_item::PathKind;
+use oxetcd_hookfile::schema::template::TemplateText;
+use oxetcd_hookfile::wanted::{Rendered, Secret};
+use oxetcd_template::usage::KeyUsage;
+use oxetcd_template::watched::subject::Subject;
+use oxetcd_template::watched::tree::{Tree, TreeNode, clean, is_within};
+
+use crate::hook::plan::state::{FileSource, StatePlan};
+use crate::hook::record::access::{is_written, lacks_mode};
+use crate::hook::record::state_file::RenderRecord;
+
+/// The customary prefix of secrets. Its keys count as secret even without a mark.
+pub const SECRETS_PREFIX: &str = "/secrets";
+
+/// The longest wait for the cluster's list of secret keys.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Fills in the secrets of each of `files` that has no `mode`. `usages` belongs to the templates,
+/// which come first in `files`.
+///
+/// # Errors
+///
+/// [`PrepareError::Lost`] if a file has new content, and the cluster does not say which keys are secret.
+pub(super) async fn list_secrets(
+    plan: &StatePlan,
+    tree: &Tree,
+    client: &Client,
+    usages: &[KeyUsage],
+    files: &mut [Rendered],
+) -> Result<(), PrepareError> {
+    // A site knows which of its files use a secret, and gives them a default mode.
+    if plan.is_service() || !files.iter().any(lacks_mode) {
+        return Ok(());
+    }
+
+    let mut marks = vec![SECRETS_PREFIX.to_owned()];
+    for subject in plan.subjects().iter().filter(|_| tree.is_oxetcd) {
+        match fetch_marks(client, subject, tree).await {
+            Ok(found) => marks.extend(found),
+            Err(cause) if has_new_content(plan, files) => {
+                return Err(PrepareError::Lost(format!(
+                    "the cluster does not say which keys are secret ({cause})"
+                )));
+            }
+            // A lost file must be restored even while the cluster has no quorum.
+            Err(_) => {}
+        }
+    }
+
+    for (position, file) in files.iter_mut().enumerate() {
+        if !lacks_mode(file) {
+            continue;
+        }
+
+        let source = find_source_key(plan, file);
+        let read = usages
+            .get(position)
+            .into_iter()
+            .flat_map(|usage| &usage.values);
+        let marked = read.chain(&source).filter(|key| is_marked(key, &marks));
+        file.secrets = marked.filter_map(|key| read_secret(tree, key)).collect();
+    }
+    Ok(())
+}
+
+/// Returns whether a value has only certificates or public keys, which often share a secret prefix
+/// with their private key.
+pub fn is_public_pem(value: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(value);
+    let mut blocks = text.split("-----BEGIN ").skip(1);
+    text.starts_with("-----BEGIN ")
+        && blocks.all(|block| block.starts_with("CERTIFICATE") || block.starts_with("PUBLIC KEY"))
+}
+
+fn has_new_content(plan: &StatePlan, files: &[Rendered]) -> bool {
+    let record = RenderRecord::peek(&plan.state);
+    files
+        .iter()
+        .any(|file| lacks_mode(file) && !is_written(&record, file))
+}
+
+/// Fetches the secret keys and prefixes that overlap with `subject`, normalized.
+async fn fetch_marks(
+    client: &Client,
+    subject: &Subject,
+    tree: &Tree,
+) -> Result<Vec<String>, String> {
+    let Some(page) = fetch_page(client, subject.api, &subject.key).await? else {
+        return Ok(Vec::new());
+    };
+    let root = clean(&subject.key);
+    let below = Vec::from_iter(page.secret_below.iter().map(|mark| clean(mark)));
+
+    // A role that may read only the keys below the root learns nothing about the root itself. Ask
+    // about a key without a mark of its own then, which is secret only through a mark further up.
+    let mut is_secret = page.is_secret;
+    let is_unmarked = |node: &&Arc<TreeNode>| node.has_value() && !is_marked(&node.key, &below);
+    if is_secret.is_none()
+        && let Some(node) = tree.below(&root).into_iter().find(is_unmarked)
+    {
+        let page = fetch_page(client, subject.api, node.stored_key()).await?;
+        is_secret = page.and_then(|page| page.is_secret);
+    }
+
+    Ok(if is_secret == Some(true) {
+        vec![root]
+    } else {
+        below
+    })
+}
+
+fn is_marked(key: &str, marks: &[String]) -> bool {
+    marks.iter().any(|mark| is_within(key, mark))
+}
+
+/// Asks the history about `key`, without listing any change. Returns `None` if there is no history.
+async fn fetch_page(client: &Client, api: Api, key: &str) -> Result<Option<HistoryPage>, String> {
+    // No change has the ID 0, so the member reads no record for this query.
+    let query = HistoryQuery {
+        id: Some(0),
+        limit: Some(0),
+        ..HistoryQuery::last_change_of(api, key)
+    };
+    let fetching = timeout(QUERY_TIMEOUT, Box::pin(client.fetch_history(&query)));
+
+    match fetching.await.map_err(|_| "no response")? {
+        Ok(page) => Ok(Some(page)),
+        // This cluster has no marks, or a proxy lets only the keys pass.
+        Err(
+            HistoryError::Refused(ChangeRefusal::Unsupported)
+            | HistoryError::Request(RecordError::Unsupported(_) | RecordError::Refused(_)),
+        ) => Ok(None),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Returns the normalized key that `file` is a copy of, or that holds its template.
+fn find_source_key(plan: &StatePlan, file: &Rendered) -> Option<String> {
+    let item = plan.find_item(&file.dest)?;
+    match &item.source {
+        FileSource::Template(TemplateText::Key(key)) | FileSource::Other(PathKind::Copy(key)) => {
+            Some(clean(key))
+        }
+        FileSource::Other(PathKind::CopyDir(prefix)) => {
+            let name = file.dest.strip_prefix(&item.dest).ok()?;
+            Some(clean(&format!("{prefix}/{}", name.display())))
+        }
+        FileSource::Template(_) | FileSource::Other(_) => None,
+    }
+}
+
+fn read_secret(tree: &Tree, key: &str) -> Option<Secret> {
+    let node = tree.find(key)?;
+    let value = node.bytes().filter(|value| !is_public_pem(value))?;
+    Some(Secret {
+        key: node.stored_key().to_owned(),
+        digest: digest([value]),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bundle_with_a_private_key_is_not_public() {
+        let certificate = "-----BEGIN CERTIFICATE-----\nYQ==\n-----END CERTIFICATE-----\n";
+        let bundle = format!("{certificate}-----BEGIN EC PRIVATE KEY-----\n");
+
+        assert!(is_public_pem(certificate.repeat(2).as_bytes()));
+        assert!(!is_public_pem(bundle.as_bytes()));
+        assert!(!is_public_pem(b"password"));
+    }
+}

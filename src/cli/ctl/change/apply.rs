@@ -12,6 +12,7 @@ use super::ChangeFlags;
 use super::check::{CheckedChange, check_change};
 use super::file::{KeysFileFlags, LoadedKeys};
 use super::interruption::explain_interruptions;
+use super::own_host::refuse_unseen_hook;
 use super::queue::QueueWait;
 use super::report::ChangeReport;
 use super::wait::{ChangeWait, find_hooks};
@@ -200,6 +201,7 @@ async fn try_write(
     let mut awaited = None;
     if flags.change.wait {
         let roots = wanted.list_roots();
+        Box::pin(refuse_unseen_hook(session, wanted.api, &roots)).await?;
         let hooks = find_hooks(session, wanted.api, &roots).await?;
         if hooks.are_new {
             return Ok(None);

@@ -10,6 +10,7 @@ mod hook_keys;
 mod instances;
 mod interruption;
 mod leftovers;
+mod own_host;
 mod queue;
 mod report;
 mod revert;

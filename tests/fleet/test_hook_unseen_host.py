@@ -1,0 +1,27 @@
+"""A wait on a host whose hooks have no daemon to report through. Needs root."""
+
+from fixture.fleet import Fleet
+from fixture.hooks import HookHost
+from fixture.processes import run
+
+REFUSED = 4
+
+# It gives a command the state directory "$0" as that of its host.
+ON_HOST = 'mount -t tmpfs none /var/lib; mkdir /var/lib/etcd-hooks; mount --bind "$0" /var/lib/etcd-hooks; exec "$@" 2>&1'
+
+
+def test_a_wait_is_refused_if_it_cannot_see_the_callers_hook(programs, processes):
+    member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
+    seen = HookHost(programs, processes, "seen", f"unix://{member.socket}")
+    unseen = HookHost(programs, processes, "unseen", f"http://127.0.0.1:{member.port}")
+    seen.put("one")
+    for host in seen, unseen:
+        host.configure().start().wait_for("up to date", "one")
+
+    def write(host, value, status):
+        command = [*host.etcdctl, "set", "/config/app/value", value, "--undo-on-failure"]
+        return run("unshare", "--mount", "sh", "-ec", ON_HOST, host.state, *command, status=status)
+
+    assert "a wait cannot see the hook app of this host" in write(unseen, "two", REFUSED)
+    assert seen.ctl("get", "/config/app/value").strip() == "one"
+    assert "applied" in write(seen, "three", 0)

@@ -7,7 +7,7 @@ from fixture.processes import run
 REFUSED = 4
 
 # It gives a command the state directory "$0" as that of its host.
-ON_HOST = 'mount -t tmpfs none /var/lib; mkdir /var/lib/etcd-hooks; mount --bind "$0" /var/lib/etcd-hooks; exec "$@" 2>&1'
+ON_HOST = 'mount -t tmpfs none /var/lib; mkdir /var/lib/etcd-hooks; mount --bind "$0" /var/lib/etcd-hooks; exec "$@"'
 
 
 def test_a_wait_is_refused_if_it_cannot_see_the_callers_hook(programs, processes):

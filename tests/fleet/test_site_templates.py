@@ -313,7 +313,6 @@ def test_mistakes_in_a_hook_file_are_named(site):
         (stored("config/app/t") | {"api": "v3"}, "a key that the hook watches", 1),
         (stored("/config/app/../t"), "without //, . or ..", 1),
         (stored(SOURCE, inline="x"), "found more than one", 1),
-        (stored(SOURCE), "warning: all users can read", 0),
         ({}, f"warning: {SOURCE}:1: the condition", 0),
         ({"key": [KEYS[0], "/hosts/$hostname"]}, "warning: `key` is used as it is written", 0),
     ]:

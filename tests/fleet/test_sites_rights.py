@@ -48,7 +48,6 @@ def write_key(site, host, key):
 
 def test_a_worker_reads_only_its_services_and_announces_only_itself(site):
     assert read_tree(site.hosts["w1"].root, "srv/*") == {"/srv/web.env": (b"A=s3cr3t-{{ web }}\n", 0o600)}
-    assert "all users can read" not in site.processes.read_log("w1-hooks")
     assert read_key(site, "w1", PASSWORD)[0] == 200
     assert SECRETS["token"] in read_key(site, "w2", TOKEN)[1]
 

@@ -1,5 +1,4 @@
 name: production
-checks: 0.6.0
 members: {h1: 10.0.0.11, h2: 10.0.0.12, h3: 10.0.0.13}
 
 # Templates read a host's address as hostvars[NAME].ansible_host. A member already has its address above.

@@ -1,4 +1,3 @@
-checks: 0.8.0
 name: production
 members: {h1: 10.0.0.1, h2: 10.0.0.2, h3: 10.0.0.3}
 v3-port: 2379

@@ -172,13 +172,14 @@ def test_a_value_of_a_group_must_not_lose_to_that_for_all_hosts(site):
     assert "move it to group_vars/web.yml" in check_refused(site, SITE, 4)
 
 
-@pytest.mark.parametrize(
-    ("file", "text", "line"),
-    [(VARS, "version:", 1), (f"{FILES}/etc/a", "a\rb\r", 1)],
-)
-def test_a_doubtful_file_gets_a_warning(site, file, text, line):
-    site.write(file, text)
-    assert f"{file}:{line}: warning" in site.ctl("render", ".")
+def test_a_variable_without_a_value_gets_a_warning(site):
+    site.write(VARS, "version:")
+    assert f"{VARS}:1: warning" in site.ctl("render", ".")
+
+
+def test_a_file_with_cr_line_ends_is_refused(site):
+    site.write(f"{FILES}/etc/a", "a\rb\r")
+    check_refused(site, f"{FILES}/etc/a", 1)
 
 
 def test_a_doubtful_unused_variable_gets_a_warning(site):

@@ -259,6 +259,21 @@ def test_a_grant_may_not_overlap_a_prefix_of_hooks(site):
     site.accept("db")
 
 
+def test_a_later_overlap_with_hooks_is_found(site):
+    site.add_db()
+    site.member.ctl("role", "grant", "production.host", "--path", "/service/hooks/*", "--read")
+    host = site.hosts["w1"]
+    write_private(host.root / "etc/etcd/hooks.d/hooks-from", "site: production\nprefixes: [/service/hooks]\n")
+    kill_tree(host.process)
+    kill_tree(host.announcers)
+    host.start_services()
+
+    wait_for(lambda: site.list_checks() == ["privileged-client"], "the plan names the client", interval=0.5)
+    [found] = [found for found in json.loads(site.member.diagnose()) if ROLE in found["finding"]]
+    assert found["level"] == "problem"
+    assert "may write below /service/hooks" in found["finding"]
+
+
 def test_an_unusable_certificate_is_a_mistake_that_blocks_no_login(site):
     files = site.fleet.make_stranger("db")
     site.declare(db=DB)
@@ -315,6 +330,20 @@ def test_the_v3_port_reaches_the_options_of_a_member(site):
         assert "v3-addr" not in site.ctl("site", "user-data", "w1", wrapper=peers)
 
 
+def test_a_plan_names_a_pending_v3_port(site):
+    site.apply()
+    port = site.member.v3_port
+    site.member.stop()
+    site.fleet.start_member(site.member, "-v3-addr", f"127.0.0.1:{port}").wait_until_served()
+
+    site.declare({"v3-port": port})
+    wait_for(lambda: site.list_checks() == [], "the member records its address", interval=0.5)
+    for wanted, effect in ("off", "close the v3 address"), (3379, "open the v3 address at port 3379"):
+        site.declare({"v3-port": wanted})
+        assert f"site join will {effect}" in site.ctl("plan")
+        site.ctl("plan", "--strict", status=REFUSED)
+
+
 def test_a_hidden_hook_is_refused_unless_hosts_already_have_it(site):
     site.apply()
     hook = "key: /sites/production/inventory/assignments\ncommand: 'true'\n"
@@ -327,7 +356,7 @@ def test_a_hidden_hook_is_refused_unless_hosts_already_have_it(site):
     site.declare({"allow": ["hidden-hook"]})
     site.apply()
     site.declare()
-    assert "[applied-hidden-hook]" in site.ctl("plan", ".", "--strict")
+    assert "[applied-hidden-hook]" in site.ctl("plan", ".")
 
     # A service also hides the file of another service, but only on its own hosts.
     file.rename(file.with_name("other.yaml.j2"))

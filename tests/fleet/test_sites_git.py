@@ -76,7 +76,8 @@ def site(origin, tmp_path):
     origin.write(f"{FILES}/plain", f"{tmp_path.name}\n")
     commit(origin.path)
     git(tmp_path, "clone", "--recurse-submodules", origin.path.parent, "clone")
-    origin.apply()
+    # An earlier test may have applied a commit of its own clone.
+    origin.ctl("apply", ".", "--allow-older")
     return at(origin, tmp_path / "clone/ops")
 
 
@@ -93,6 +94,10 @@ def apply_edit(site, **options):
     applied = read_applied(site)
     assert applied.removesuffix("+dirty") == git(site.path, "rev-parse", "HEAD")
     return applied.endswith("+dirty")
+
+
+def allow(site, check):
+    site.write("site.yaml", {"name": "production", "allow": [check], "members": site.members, "groups": GROUPS})
 
 
 def refuse(site, *words, **options):
@@ -142,14 +147,17 @@ def test_a_submodule_that_the_site_uses_must_be_checked_out(site):
     assert site.hosts["w1"].read("/srv/theme/fonts/font") == "font\n"
 
 
-def test_a_submodule_at_another_commit_gets_a_warning(site):
+def test_a_submodule_at_another_commit_is_refused(site):
     git(site.path, "config", "diff.ignoreSubmodules", "all")
     git(site.path / FILES / "theme", "checkout", "HEAD~")
-    assert f"{FILES}/theme:1: warning" in site.ctl("plan", ".", status=NOT_EMPTY)
+    refuse(site, f"{FILES}/theme:1: error", "[moved-submodule]")
+    assert site.hosts["w1"].read("/srv/theme/style") == "new\n"
+
+    allow(site, "moved-submodule")
     assert apply_edit(site)
 
 
-def test_an_ignored_file_that_is_deployed_gets_a_warning(site, tmp_path):
+def test_an_ignored_file_that_would_be_deployed_is_refused(site, tmp_path):
     (tmp_path / "excludes").write_text("*.env\n*.swp\n")
     git(site.path, "config", "core.excludesFile", tmp_path / "excludes")
     site.write("decrypted.env", "A=1\n")
@@ -158,11 +166,13 @@ def test_an_ignored_file_that_is_deployed_gets_a_warning(site, tmp_path):
     leftover.unlink()
 
     site.write(f"{FILES}/db.env", "A=1\n")
-    assert f"{FILES}/db.env:1: warning" in site.ctl("plan", ".", status=NOT_EMPTY)
-    assert "git ignores this file" in site.ctl("apply", ".", "--strict")
-    assert read_applied(site).endswith("+dirty")
+    refuse(site, f"{FILES}/db.env:1: error", "git ignores this file")
+    assert site.hosts["w1"].read("/srv/db.env") is None
 
-    site.write("site.yaml", {"name": "production", "checks": "0.6.0", "members": site.members, "groups": GROUPS})
+    allow(site, "ignored-file")
+    site.apply()
+    git(site.path, "checkout", "site.yaml")
+    assert f"{FILES}/db.env:1: warning" in site.ctl("apply", ".")
     assert "[ignored-file]" in site.ctl("plan", ".", "--strict", status=REFUSED)
 
 
@@ -314,10 +324,6 @@ def test_a_reused_shallow_clone_applies_no_older_commit_in_silence(site, tmp_pat
     assert "may be older" not in run_job("second")
 
 
-def opt_in(site, **settings):
-    site.write("site.yaml", {"name": "production", "checks": "0.7.0", "members": site.members, "groups": GROUPS, **settings})
-
-
 def clone_again(site, tmp_path, *options):
     git(tmp_path, *options, "clone", "--recurse-submodules", site.path.parent, "second")
     return at(site, tmp_path / "second/ops")
@@ -336,31 +342,57 @@ def apply_and_fork(site):
     return applied
 
 
-def test_a_diverged_branch_gets_a_warning_that_names_the_applied_commit(site):
+def test_a_diverged_branch_takes_nothing_back(site):
     applied = apply_and_fork(site)
     reviewer = site.add_client("reviewer", "production.plan")
-    assert f"does not contain the applied commit {applied}" in reviewer.ctl("plan", ".", "--strict", status=NOT_EMPTY)
-    assert "diverged-branch" in [finding["check"] for finding in site.plan()["findings"]]
-
-    opt_in(site, allow=["diverged-branch"])
-    assert applied not in site.ctl("plan", ".", "--strict", status=NOT_EMPTY)
-    opt_in(site)
-    assert applied in site.ctl("apply", ".", "--yes", "--strict", status=REFUSED)
+    assert "- /srv/fix" in reviewer.ctl("plan", ".", status=MISTAKE)
+    refuse(site, f"does not contain the applied commit {applied}", "[diverged-branch]")
     assert site.hosts["w1"].read("/srv/fix") == "fix\n"
+
+    allow(site, "diverged-branch")
+    assert applied not in site.ctl("plan", ".", "--strict", status=NOT_EMPTY)
+    git(site.path, "checkout", "site.yaml")
 
     assert applied not in site.ctl("plan", "--strict", "--allow-older", status=NOT_EMPTY)
     site.ctl("apply", ".", "--strict", "--allow-older")
     assert site.hosts["w1"].read("/srv/fix") is None
 
 
-@pytest.mark.parametrize(("command", "warns"), [("merge --no-edit", False), ("merge --squash", True), ("rebase fork", True)])
-def test_merges_and_rebases_keep_working(site, command, warns):
+def test_a_commit_that_was_not_fetched_is_not_taken_back(site, origin):
+    origin.write(f"{FILES}/colleague", "kept\n")
+    applied = commit(origin.path)
+    origin.apply()
+
+    site.write(f"{FILES}/plain", "mine\n")
+    commit(site.path)
+    refuse(site, applied, "git fetch")
+    assert site.hosts["w1"].read("/srv/colleague") == "kept\n"
+
+    git(site.path, "pull", "--rebase")
+    site.apply()
+    assert [site.hosts["w1"].read(path) for path in ("/srv/colleague", "/srv/plain")] == ["kept\n", "mine\n"]
+
+
+def test_a_diverged_edit_behind_a_link_is_not_taken_back(site):
+    site.write("../shared/banner", "urgent\n")
+    commit(site.path)
+    site.apply()
+
+    git(site.path, "checkout", "-b", "fork", "HEAD~")
+    commit(site.path)
+    refuse(site, "[diverged-branch]")
+
+
+@pytest.mark.parametrize("command", ["merge --no-edit", "merge --squash", "rebase fork"])
+def test_merges_and_rebases_keep_working(site, command):
     applied = apply_and_fork(site)
     git(site.path, *command.split(), applied)
     commit(site.path)
+    site.write(f"{FILES}/fix", "edited again\n")
+    commit(site.path)
 
-    assert (applied in site.ctl("apply", ".", "--strict")) == warns
-    assert [site.hosts["w1"].read(path) for path in ("/srv/fix", "/srv/plain")] == ["fix\n", "fork\n"]
+    site.ctl("apply", ".", "--strict")
+    assert [site.hosts["w1"].read(path) for path in ("/srv/fix", "/srv/plain")] == ["edited again\n", "fork\n"]
 
 
 @pytest.mark.parametrize("name", [f"{FILES}/plain", f"{FILES}/conf.j2", "group_vars/web.yml", "services/web/service.yaml", "../shared/banner"])
@@ -407,7 +439,7 @@ def test_a_clone_needs_the_filter_of_git_lfs(site, tmp_path, monkeypatch):
     assert site.hosts["w1"].read("/srv/large.bin") == "content\n"
 
 
-def test_another_unconfigured_filter_gets_a_warning(site):
+def test_another_unconfigured_filter_refuses_a_change(site):
     theme = site.path / FILES / "theme"
     site.write("../.gitattributes", "plain filter=vault\nshared/banner filter=vault\nnotes filter=vault\n*.j2 -filter\n")
     commit(site.path)
@@ -417,10 +449,9 @@ def test_another_unconfigured_filter_gets_a_warning(site):
         return sorted(finding["file"] for finding in site.plan()["findings"] if finding["check"] == "unconfigured-filter")
 
     assert list_warned() == [f"{FILES}/banner", f"{FILES}/plain", f"{FILES}/theme/style"]
-    assert "git filter vault" in site.ctl("plan", ".", "--strict")
-    assert not apply_edit(site)
-    opt_in(site)
-    site.ctl("plan", ".", "--strict", status=REFUSED)
+    site.write(f"{FILES}/plain", "edited\n")
+    refuse(site, "git filter vault")
+    git(site.path, "checkout", f"{FILES}/plain")
 
     git(site.path, "config", "filter.vault.smudge", "cat")
     assert list_warned() == [f"{FILES}/theme/style"]

@@ -1,11 +1,14 @@
 """A site beside its hosts' own units and disks. Needs root."""
 
 import contextlib
+import os
+import signal
+import subprocess
 
 import pytest
 from fixture.balanced import BalancedSite
 from fixture.processes import wait_for
-from fixture.sites import FAILED
+from fixture.sites import FAILED, REFUSED, SiteFleet
 
 HOSTS = ["w1", "w2"]
 
@@ -148,3 +151,26 @@ def test_a_new_destination_that_is_read_only_everywhere_fails_the_change(site):
     site.write("services/shop/files/srv/sealed/page", "one")
     printed = site.ctl("apply", ".", status=FAILED)
     assert "cannot write /srv/sealed/page" in printed and "was undone" in printed
+
+
+def test_the_first_host_may_be_silent_for_a_moment(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    site.write_service("web", {"/srv/page": "one\n"})
+    site.apply()
+
+    daemon = site.daemons["w1"].process
+    daemon.send_signal(signal.SIGSTOP)
+    wait_for(lambda: site.read_hosts()["w1"]["isSilent"], "w1 is silent", interval=0.5)
+    site.write_service("web", {"/srv/page": "two\n"})
+    assert "--first: w1 is silent" in site.ctl("apply", ".", "--first", "w1", "--timeout", "1s", status=REFUSED)
+
+    command = [site.etcdctl, "apply", ".", "--first", "w1"]
+    environment = {"PATH": os.environ["PATH"], "HOME": str(site.home)}
+    with subprocess.Popen(command, cwd=site.path, env=environment, stderr=subprocess.PIPE, text=True, start_new_session=True) as applying:
+        assert "waiting for w1 to report" in applying.stderr.readline()
+        daemon.send_signal(signal.SIGCONT)
+        printed = applying.stderr.read()
+    assert applying.returncode == 0, printed
+    assert host.read("/srv/page") == "two\n"

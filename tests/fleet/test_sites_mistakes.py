@@ -27,6 +27,7 @@ EDITS = {
     "singular setting": (SITE, "services: [shop]", "service: [shop]", f"{SITE}:4"),
     "misspelled service": (SITE, "[shop]", "[shpo]", f"{SITE}:4"),
     "unquoted version": (SITE, "1.3.0", "1.10", f"{SITE}:4"),
+    "unquoted ports": (SITE, "1.3.0", "22:22", f"{SITE}:4"),
     "repeated group": (SITE, "  edge:", "  web:", f"{SITE}:5"),
     "deleted variable": (SITE, ", vars: {version: 1.3.0}", "", f"{PAGE}:1"),
     "merge conflict": (SITE, "  web:", CONFLICT, f"{SITE}:[4-8]"),
@@ -81,16 +82,17 @@ def test_the_example_has_no_mistake(site):
     site.ctl("plan", ".", status=NOT_EMPTY)
 
 
-def test_strict_refuses_a_newer_warning_only_after_the_opt_in(site):
-    site.replace(SITE, "1.3.0", "22:22")
-    findings = site.read_json("plan", ".", "--strict", statuses=(NOT_EMPTY,))["findings"]
-    assert [found["check"] for found in findings if found["severity"] == "warning"] == ["altered-value"]
+@pytest.mark.parametrize("pin", ["", "checks: 0.5.0\n"])
+def test_strict_refuses_every_warning(site, pin):
+    site.replace(SITE, "groups:", f"{pin}groups:")
+    site.replace(EDGE, "health: /\n", "")
+    findings = site.plan()["findings"]
+    assert [found["check"] for found in findings if found["severity"] == "warning"] == ["unchecked-balancer"]
 
-    site.replace(SITE, "groups:", "checks: 0.6.0\ngroups:")
     for command in "plan", "apply":
-        assert "`allow: [altered-value]`" in site.ctl(command, ".", "--strict", status=REFUSED)
+        assert "`allow: [unchecked-balancer]`" in site.ctl(command, ".", "--strict", status=REFUSED)
 
-    site.replace(SITE, "groups:", "allow: [altered-value]\ngroups:")
+    site.replace(SITE, "groups:", "allow: [unchecked-balancer]\ngroups:")
     assert "warning" not in site.ctl("plan", ".", "--strict", status=NOT_EMPTY)
 
 

@@ -51,7 +51,7 @@ def test_typed_secrets_keep_their_types(site):
     assert (site.path / "../out/srv/key").read_text() == "2 a+b false"
 
 
-def test_a_secret_that_names_another_gets_a_warning(site):
+def test_a_secret_that_names_another_is_refused(site):
     assert list_checks(site, {}, "key: 'pg://u:{{ other }}@db'\nother: hunter2") == ["tag-in-secret"]
     assert list_checks(site, {}, "key: '{{ .Labels }}'\nother: hunter2") == []
 
@@ -154,7 +154,7 @@ def test_a_loss_that_the_tag_itself_may_have_written_is_only_a_warning(site, val
     ("unit", "path", "value", "checks"),
     [
         ({f"{SERVICE}.d/a.conf": "[Service]\nEnvironmentFile=%E/%N/*"}, ENVIRONMENT, "key", ["altered-environment-secret"]),
-        ({}, "/etc/default/db", "key", ["doubtful-environment-secret"]),
+        ({}, "/etc/default/db", "key", ["altered-environment-secret"]),
         ({}, "/etc/db.conf", "key", ["doubtful-environment-secret"]),
         ({}, "/etc/db.conf", "key | quote", []),
         ({"/srv/notes": "See /etc/db.conf.\n"}, "/etc/db.conf", "key", ["doubtful-environment-secret"]),
@@ -187,7 +187,7 @@ def test_the_unit_of_another_service_counts_on_the_same_host(site, host, check):
         ("# a \\\nB=1", True), ("A='a # \\b\nc: d'\nB=a#b\\\n c\n; d\nC={{ path | quote }}", False),
     ],
 )
-def test_a_misread_value_that_is_no_secret_gets_a_warning(site, text, is_doubtful):
+def test_a_misread_value_that_is_no_secret_is_refused(site, text, is_doubtful):
     assert list_checks(site, {**READS_FILE, f"{ENVIRONMENT}.j2": f"{text}\n"}) == ["doubtful-environment-line"] * is_doubtful
 
 
@@ -227,7 +227,7 @@ def test_stored_secrets_are_checked_with_each_change(programs, processes):
 
     # A comment is only worth a warning while it changes nothing.
     fleet.write("secrets", "key: hunter2 # since May")
-    assert "[altered-stored-secret]" in fleet.ctl("plan", ".", "--secrets", "secrets", "--strict")
+    assert "[altered-stored-secret]" in fleet.ctl("plan", ".", "--secrets", "secrets")
     fleet.write("secrets", "key: hunter3 # since June")
     assert "[altered-secret]" in fleet.ctl("apply", ".", "--secrets", "secrets", status=MISTAKE)
 
@@ -253,7 +253,7 @@ def test_a_plan_checks_the_secrets_of_unchanged_services(programs, processes):
     assert "systemctl show" not in fleet.ctl("plan", ".")
 
     fleet.write_service("app", files, restart="app", secrets=["key"])
-    assert re.search(r"a\.conf\.j2:2: warning: .*systemctl show.*\[applied-secret-fault\]", fleet.ctl("plan", ".", "--strict"))
+    assert re.search(r"a\.conf\.j2:2: warning: .*systemctl show.*\[applied-secret-fault\]", fleet.ctl("plan", "."))
 
     # The change of another service would make systemd alter the secret.
     fleet.write_service("db", {"/etc/systemd/system/db.service.d/a.conf": "[Service]\nEnvironmentFile=/etc/db.conf\n"}, restart="db")

@@ -6,7 +6,7 @@ import pytest
 from fixture.balanced import BalancedSite, to_gate
 from fixture.fleet import write_private
 from fixture.processes import wait_for
-from fixture.sites import FAILED, MISTAKE, UNIT, read_tree
+from fixture.sites import FAILED, MISTAKE, UNIT, SiteFleet, read_tree
 
 HOSTS = ["w1", "w2"]
 FAILS_ON_W2 = "test {{ inventory_hostname }} != w2"
@@ -345,3 +345,26 @@ def test_a_merge_of_two_services_of_one_unit_takes_two_applies(site):
         site.place(web=["w1"], extra=hosts)
         site.apply()
     assert set(site.hosts["w1"].list_units()) == {"web", "etcd-announce@production.web"}
+
+
+def test_a_predicted_harm_blocks_neither_an_unchanged_site_nor_an_undo(programs, processes):
+    site = SiteFleet(programs, processes)
+    [host] = site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    site.write("group_vars/web.yml", "tag: 1.10\n")
+    site.write_service("web", {"/srv/tag.j2": "app:{{ tag }}\n"})
+    assert "[doubtful-number]" in site.ctl("apply", ".", status=MISTAKE)
+    assert host.read("/srv/tag") is None
+
+    # The exemption stores the site as an earlier release did.
+    site.replace("site.yaml", '"groups"', '"allow": ["doubtful-number"], "groups"')
+    site.apply()
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    assert site.apply() == {"w1": "unchanged"}
+
+    site.write("group_vars/web.yml", "tag: '1.10'\n")
+    change = site.read_json("apply", ".")["change"]["id"]
+    assert host.read("/srv/tag") == "app:1.10\n"
+    site.write("group_vars/web.yml", "tag: 1.10\n")
+    site.ctl("undo", str(change), "--wait")
+    assert host.read("/srv/tag") == "app:1.1\n"

@@ -103,7 +103,9 @@ scenario_drift_mount() {
   units_unit app srv-app.mount '[Mount]' What=tmpfs Where=/srv/app Type=tmpfs '[Install]' WantedBy=multi-user.target
   echo hidden | units_write services/app/files/srv/app/app.conf
   drift_write_site h1 'db, app'
-  says "$(print_failure 0 units_run 'etcdctl apply .')" hidden-path 'warning: .*/srv/app/app.conf differed'
+  says "$(print_failure 1 units_run 'etcdctl apply .')" hidden-path
+  units_run 'echo "allow: [hidden-path]" >>services/app/service.yaml'
+  says "$(print_failure 0 units_run 'etcdctl apply .')" 'warning: .*/srv/app/app.conf differed'
   says "$(print_failure 0 units_run 'etcdctl status .')" '/srv/app/app.conf differed'
 
   units_run 'rm -r services/app'

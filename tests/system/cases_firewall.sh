@@ -68,9 +68,6 @@ firewall_apply_bad() {
 
   is "$1" firewall_list_logging "$since" 'wrote /etc/nftables.conf'
   ! firewall_has_rules "$1" bad || fail "$1 still has the rules"
-
-  # A worker can deliver its failure before its next heartbeat, and until then `--first` refuses it as silent.
-  within 10 host_run h1 "etcdctl host list | grep '^$1 ' | grep -qv silent"
 }
 
 # firewall_apply_in_outage CANARY ROLLED_BACK BEGIN END HOST...: take the hosts away for 60 s of the canary's turn, with the

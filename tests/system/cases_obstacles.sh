@@ -136,7 +136,27 @@ scenario_obstacles_closed_ports() {
   obstacles_configure
 }
 
-# The person takes longer than a silent host may.
+# These rules make an open port look like one without a server.
+scenario_obstacles_rejected_ports() {
+  local before said
+  before=$(host_run h2 cksum /var/lib/dpkg/status)
+  host_run h2 'iptables -I INPUT -p tcp --dport 4001 -j REJECT; iptables -I INPUT -p tcp --dport 7001 -j REJECT --reject-with tcp-reset'
+  said=$(obstacles_join 4 ../oxetcd_new.deb)
+  says "$said" "^h2: the login cannot reach $(host_address h2):4001 .*open TCP port 4001" \
+    '^h1: .*open TCP port 7001 from h1 to h2' '^h3: .*open TCP port 7001 from h3 to h2' '^h4: .*open TCP port 4001 from h4 to h2'
+  is 4 grep -c 'cannot reach' <<<"$said"
+  is "$before" host_run h2 cksum /var/lib/dpkg/status
+  is '' host_run h2 "ss -Hltn 'sport = :4001 or sport = :7001'"
+  host_run h2 iptables -F INPUT
+}
+
+scenario_obstacles_noexec() {
+  host_run h1 mount --bind -o noexec /var/cache /var/cache
+  says "$(obstacles_join 0 --host h1 --dry-run ../oxetcd_new.deb)" '^h1 +would change +install'
+  host_run h1 'umount /var/cache; test ! -e /var/lib/oxetcd-join'
+}
+
+# The person's time at a prompt does not count as silence.
 scenario_obstacles_slow_prompt() {
   local typist="until grep -qs password: ~/screen; do sleep 1; done; sleep 35; echo $OBSTACLES_PASSWORD"
   obstacles_use_bastion
@@ -148,7 +168,7 @@ scenario_obstacles_slow_prompt() {
 
   obstacles_use_bastion
   obstacles_firewall h1 'allow 4001'
-  says "$(obstacles_join 4 --host h1,h2)" '^h1: the SSH connection has failed: no response within 30 s' '^h2: oxetcd is not installed'
+  says "$(obstacles_join 4 --host h1,h2)" '^h1: the SSH connection has failed: no response within 140 s' '^h2: oxetcd is not installed'
   obstacles_firewall h1
   obstacles_configure
 }

@@ -150,7 +150,7 @@ case_shop() {
   shop_boot
   [ "$(shop_count_commands first-site/init first-site/join first-site/start)" -le 7 ] || fail "the first page needs more than seven commands"
   guide h6 first-site/init >/dev/null
-  [ "$(shop_run 'cat site.yaml services/*/service.yaml' | grep -cv -e '^#' -e '^checks:')" -le 15 ] || fail "the example has more than 15 lines of YAML"
+  [ "$(shop_run 'cat site.yaml services/*/service.yaml' | grep -cv '^#')" -le 15 ] || fail "the example has more than 15 lines of YAML"
   shop_guide first-site/join
   shop_guide first-site/start
   within 30 shop_serves h4 h2 h3

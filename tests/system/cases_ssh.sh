@@ -137,15 +137,15 @@ scenario_ssh_client() {
   ssh_check_no_change
 
   # Neither a taken port nor a refused client lets a member restart.
-  shop_edit site.yaml '/^groups:/i v3-port: 22'
+  shop_edit site.yaml '/^groups:/i v3-port: 8000'
   shop_run 'etcdctl host forget db; etcdctl role grant production.client.db --path /other --read' >/dev/null
   before=$(ssh_print_state h1 h2 h3)
-  says "$(ssh_join 4 --accept-client db)" 'no host was changed' '^h1: (sshd|systemd) listens at port 22' '^client db: the role .* already exists'
+  says "$(ssh_join 4 --accept-client db)" 'no host was changed' '^h2: python3 listens at port 8000' '^client db: the role .* already exists'
   is "$before" ssh_print_state h1 h2 h3
 
-  shop_edit site.yaml '/^v3-port:/s/22/2379/'
+  shop_edit site.yaml '/^v3-port:/s/8000/2379/'
   shop_run 'etcdctl role remove production.client.db' >/dev/null
-  says "$(ssh_join 0 --accept-client db --dry-run)" '^h1 +would change' '^The client db would have .*: write /service/\*$'
+  says "$(ssh_join 0 --accept-client db --dry-run)" '^h1 +would change .*set v3-addr to .*:2379' '^The client db would have .*: write /service/\*$'
   says "$(ssh_join 0 --accept-client db)" '^h1 +changed' '^h3 +changed' '^h4 +unchanged' '^Enrolled the client db .*: write /service/\*$'
   for host in h1 h2 h3; do
     says "$(ssh_call_v3 "$host" /version)" '"etcdserver": ?"3'
@@ -153,6 +153,13 @@ scenario_ssh_client() {
   done
   ssh_check_no_change
   print_failure 0 shop_run 'etcdctl plan --strict' >/dev/null
+
+  # The port of an enrolled client closes only on purpose.
+  shop_edit site.yaml '/^v3-port:/s/2379/off/'
+  says "$(print_failure 4 shop_run 'etcdctl plan --strict')" 'site join will close the v3 address'
+  says "$(ssh_join 4)" 'no host was changed' '^h1: .v3-port. would close port 2379, .*: db;'
+  says "$(ssh_join 0 --close-v3-port --dry-run)" '^h1 +would change .*change v3-addr from .*:2379 to off'
+  says "$(ssh_call_v3 h1 /v3/kv/put "$put")" revision
 
   # An omission closes nothing.
   shop_edit site.yaml /^v3-port:/d

@@ -93,6 +93,9 @@ pub struct HookGroup {
     pub is_open_to_guests: bool,
     /// The worker roles that may write below the prefix. Empty unless the caller is root.
     pub worker_roles: Vec<String>,
+    /// The roles of sites' clients that may write below the prefix. Empty unless the caller is root.
+    #[serde(default)]
+    pub client_roles: Vec<String>,
     /// The state hooks of the whole fleet, which a hook's `after` can name. Members before 0.5.0
     /// send none.
     #[serde(default)]

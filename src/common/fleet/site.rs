@@ -61,6 +61,8 @@ pub struct SiteStatus {
     pub cluster_version: u32,
     /// The clients that are enrolled with their role `SITE.client.NAME`, by name. Members before release 0.8.0 send `None`.
     pub clients: Option<BTreeMap<String, SiteClient>>,
+    /// The v3 URL of each member that has one. Members before release 0.9.0 send `None`.
+    pub v3_urls: Option<BTreeMap<String, String>>,
 }
 
 /// An enrolled client of a site, with the patterns of its role.
@@ -80,6 +82,8 @@ pub struct SiteClient {
     pub has_other_ranges: bool,
     pub read: BTreeSet<String>,
     pub write: BTreeSet<String>,
+    /// The prefixes from which hosts take hooks, and which the client may write.
+    pub hook_prefixes: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

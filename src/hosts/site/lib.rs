@@ -21,14 +21,14 @@ mod supplied;
 #[cfg(test)]
 mod tests;
 
-pub use checks::{Check, Release};
+pub use checks::Check;
 pub(crate) use compile::Place;
 pub use compile::{Compiled, compile};
 pub use diagnostic::Diagnostic;
 pub use failure::HostFailure;
 pub use inventory::addresses::parse_member_address;
 pub use inventory::clients::Client;
-pub use inventory::{Header, V3Port};
+pub use inventory::{Header, UNPRIVILEGED_PORT_MIN, V3Port};
 #[cfg(test)]
 pub(crate) use load::sources::SourceFile;
 pub use load::sources::{SITE_FILE, Sources};

@@ -63,5 +63,11 @@ fn check_writers(group: &HookGroup) -> Vec<Finding> {
             &format!("revoke that permission, since hosts only read their hooks: see etcdctl role get {role}"),
         ));
     }
+    for role in &group.client_roles {
+        findings.push(problem(
+            &format!("the client with the role {role} may write below {prefix}, and so can become root on {hosts}"),
+            &format!("revoke that permission, or move the hooks: see etcdctl role get {role}"),
+        ));
+    }
     findings
 }

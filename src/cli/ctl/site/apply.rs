@@ -165,6 +165,10 @@ impl<'a> SiteJob<'a> {
     /// Plans and writes the site. Returns `None` if the plan must be repeated, because another job went first.
     async fn try_write(&mut self, session: &Session) -> Result<Option<WrittenSite>, Exit> {
         let patience = self.limit.unwrap_or(JOIN_TIMEOUT).min(JOIN_TIMEOUT);
+        if let Some(host) = args::text(self.matches, "first") {
+            consent::wait_for_first(session, self.site.name(), host, patience).await?;
+        }
+
         let missing = &self.allowed_missing;
         let mut comparison = compare(session, &self.site, missing, patience, &self.queue).await?;
         if let Some(checkout) = &self.checkout
@@ -242,6 +246,9 @@ impl<'a> SiteJob<'a> {
             checkout
                 .check_history(session, compiled, comparison, self.matches)
                 .await?;
+            if !self.matches.get_flag("allow-older") && !self.matches.get_flag("allow-unrelated") {
+                checkout.check_divergence(session, compiled).await?;
+            }
         }
         if is_new && !self.matches.get_flag("yes") {
             consent::ask(site, comparison, session.output).await?;

@@ -13,7 +13,7 @@ use oxetcd_fleet::site::Assignments;
 use oxetcd_fleet::site_names::{COMMIT_LABEL, DIRTY_MARK, split_commit};
 use oxetcd_site::git::{Difference, DifferenceKind, GitError, Relation, Repository};
 use oxetcd_site::plan::Action;
-use oxetcd_site::{Compiled, load};
+use oxetcd_site::{Check, Compiled, load};
 
 use super::clients::ClientCheck;
 use super::comparison::Comparison;
@@ -30,6 +30,8 @@ pub(super) struct Checkout {
     /// The checked-out commit, or `None` before the first one.
     commit: Option<String>,
     differences: Vec<Difference>,
+    /// The files elsewhere in the repository to which the site's links lead.
+    link_targets: Vec<PathBuf>,
     is_dirty: bool,
 }
 
@@ -70,6 +72,7 @@ impl Checkout {
             commit: repository.read_head()?,
             repository,
             directory,
+            link_targets: Vec::new(),
             is_dirty: false,
         }))
     }
@@ -77,7 +80,7 @@ impl Checkout {
     /// Returns the differences from the commit, by their paths in the site's directory. A link among the site's
     /// `files` has the differences of its target.
     fn list_differences<'f>(
-        &self,
+        &mut self,
         files: impl Iterator<Item = &'f String>,
     ) -> Result<Vec<(String, DifferenceKind)>, GitError> {
         let mut listed = Vec::new();
@@ -109,6 +112,7 @@ impl Checkout {
                 }
             }
         }
+        self.link_targets = targets;
         Ok(listed)
     }
 
@@ -123,7 +127,7 @@ impl Checkout {
         text.trim_start().to_owned()
     }
 
-    /// Says in the plan if it may take back the changes of a commit that this checkout does not contain.
+    /// Says in the plan if this checkout is older than the applied commit.
     pub(super) async fn annotate_plan(
         &self,
         session: &Session,
@@ -138,13 +142,46 @@ impl Checkout {
         let Ok(Some(applied)) = fetch_applied(session, site).await else {
             return;
         };
-        let plan = &mut comparison.plan;
-        match self.repository.relate(&applied) {
-            Ok(Relation::Diverged) => plan.warnings.extend(site.warn_of_divergence(&applied)),
-            Ok(Relation::Newer) => plan.notes.push(format!(
-                "this checkout is older than the applied commit {applied:.12}"
-            )),
-            Ok(Relation::Contained | Relation::Disconnected | Relation::Unknown) | Err(_) => {}
+        if matches!(self.repository.relate(&applied), Ok(Relation::Newer)) {
+            let note = format!("this checkout is older than the applied commit {applied:.12}");
+            comparison.plan.notes.push(note);
+        }
+    }
+
+    /// Fails if the plan would take back changes of the applied commit that this checkout has never had.
+    pub(super) async fn check_divergence(
+        &self,
+        session: &Session,
+        site: &Compiled,
+    ) -> Result<(), Exit> {
+        let Some(applied) = fetch_applied(session, site).await? else {
+            return Ok(());
+        };
+
+        let mut paths = self.link_targets.clone();
+        paths.push(self.directory.clone());
+        let remedy = match self.repository.relate(&applied)? {
+            Relation::Diverged if !self.repository.has_changes_of(&applied, &paths)? => {
+                "merge that commit"
+            }
+            // A shallow clone also lacks the commits from which it descends.
+            Relation::Unknown if !self.repository.is_shallow()? => {
+                "run git fetch, and merge that commit"
+            }
+            Relation::Contained
+            | Relation::Diverged
+            | Relation::Disconnected
+            | Relation::Newer
+            | Relation::Unknown => return Ok(()),
+        };
+
+        let message = format!(
+            "this branch does not contain the applied commit {applied:.12}, so the plan would take its changes back; \
+             {remedy}, or pass --allow-older"
+        );
+        match site.report(Check::DivergedBranch, 1, message) {
+            Some(error) => Err(vec![error].into()),
+            None => Ok(()),
         }
     }
 
@@ -186,9 +223,9 @@ impl Checkout {
                     )));
                 }
 
-                if !matches.get_flag("allow-older") {
+                if !matches.get_flag("allow-older") && self.repository.is_shallow()? {
                     let note = format!(
-                        "etcdctl: note: this checkout lacks the applied commit {applied:.12}, and may be older"
+                        "etcdctl: note: this shallow clone lacks the applied commit {applied:.12}, and may be older"
                     );
                     print_progress(session, &note);
                 }

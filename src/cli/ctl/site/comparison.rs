@@ -14,10 +14,11 @@ use oxetcd_fleet::history::{
 };
 use oxetcd_fleet::site::{SiteStatus, StoredSite};
 use oxetcd_site::plan::{CommandKind, Plan, PlanInput, PlannedCommand, list_missing, plan};
-use oxetcd_site::{Check, Header, Release};
+use oxetcd_site::{Check, Header};
 use oxetcd_template::site::SiteVars;
 
 use super::input::LoadedSite;
+use super::v3_port;
 use super::waits::add_cluster_waits;
 use crate::Exit;
 use crate::change::QueueWait;
@@ -46,8 +47,6 @@ pub(super) struct Comparison {
     pub(super) status: SiteStatus,
     /// The stored secrets that no service keeps, each with the services that have it now.
     pub(super) deleted_secrets: BTreeMap<String, Vec<String>>,
-    /// The release whose warnings `--strict` refuses.
-    checks: Release,
 }
 
 /// Plans `site`, and waits up to `patience` for hosts that have not joined. `session` must hide values.
@@ -90,6 +89,8 @@ pub(super) async fn compare(
         }
         plan.warnings
             .extend(site.clients.list_warnings(&site.compiled, &status));
+        plan.warnings
+            .extend(v3_port::warn_of_pending(&site.compiled, &status));
         mark_undone_prepares(session, site.name(), &mut plan).await?;
         add_cluster_waits(session, site.name(), queue, &difference.keys, &mut plan).await?;
         return Ok(Comparison {
@@ -99,7 +100,6 @@ pub(super) async fn compare(
             deleted_secrets: list_deleted_secrets(site, &stored),
             stored,
             status,
-            checks: site.compiled.checks,
         });
     }
     Err(Exit::refused(ChangeRefusal::Contended.to_string()))
@@ -116,8 +116,7 @@ impl Comparison {
 
     pub(super) fn refuse_warnings(&self) -> Result<(), Exit> {
         let warnings = self.plan.warnings.iter();
-        let refused = warnings.filter(|warning| warning.fails_strict(self.checks));
-        let names = BTreeSet::from_iter(refused.map(|warning| warning.check.map(Check::name)));
+        let names = BTreeSet::from_iter(warnings.map(|warning| warning.check.map(Check::name)));
         if names.is_empty() {
             return Ok(());
         }

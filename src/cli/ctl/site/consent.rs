@@ -2,13 +2,21 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
+use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
+
+use oxetcd_fleet::report::table::SILENCE;
 use oxetcd_site::plan::{Action, Plan};
 use oxetcd_system::host::stderr;
 
 use super::comparison::Comparison;
 use super::print::format_plan;
+use crate::rollout::print_progress;
+use crate::session::Session;
 use crate::{Exit, Output};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Fails if a known host has a new key that `--accept-key` does not cover.
 pub(super) fn check_keys(plan: &Plan, accepted: &[String]) -> Result<(), Exit> {
@@ -25,6 +33,31 @@ pub(super) fn check_keys(plan: &Plan, accepted: &[String]) -> Result<(), Exit> {
         "the key of {hosts} differs from the one in the site, so nothing was changed; \
          if you have reinstalled the host, pass --accept-key {hosts}"
     )))
+}
+
+/// Waits briefly if the host `name` is silent. A host that has just regained contact is silent until its next heartbeat.
+pub(super) async fn wait_for_first(
+    session: &Session,
+    site: &str,
+    name: &str,
+    patience: Duration,
+) -> Result<(), Exit> {
+    let deadline = Instant::now() + patience.min(SILENCE);
+    let mut has_waited = false;
+
+    loop {
+        let status = session.client.fetch_site_status(site).await?;
+        let is_silent = status.hosts.get(name).is_some_and(|host| host.is_silent);
+        if !is_silent || Instant::now() >= deadline {
+            return Ok(());
+        }
+
+        if !has_waited {
+            print_progress(session, &format!("waiting for {name} to report"));
+        }
+        has_waited = true;
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Fails unless `name` can be the first host to try the change.

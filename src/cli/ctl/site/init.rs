@@ -9,7 +9,7 @@ use serde_json::json;
 
 use oxetcd_base::access::site_layout::is_valid_name;
 use oxetcd_base::cluster::secret::Secret;
-use oxetcd_site::{NAME_RULE, Release, SERVICE_SCHEMA, SITE_FILE, SITE_SCHEMA, list_schemas};
+use oxetcd_site::{NAME_RULE, SERVICE_SCHEMA, SITE_FILE, SITE_SCHEMA, list_schemas};
 
 use super::credentials::{Credentials, read_given_secret, secret_file_option};
 use crate::security::secret::generate;
@@ -109,8 +109,7 @@ fn list_files(name: &str) -> Vec<(&'static str, String)> {
     for (path, text) in EXAMPLE {
         let text = if path == SITE_FILE {
             format!(
-                "{SCHEMA_COMMENT}{SITE_SCHEMA}\nchecks: {}\n{}",
-                Release::LATEST,
+                "{SCHEMA_COMMENT}{SITE_SCHEMA}\n{}",
                 text.replacen(DEFAULT_NAME, name, 1)
             )
         } else if path.ends_with("/service.yaml") {

@@ -5,6 +5,7 @@
 //! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
 //! - `join` brings `user_data` and the package to the hosts.
 //! - `clients` enrols the clients of the site file, and compares them with the cluster.
+//! - `v3_port` names the members whose v3 address differs from the site file.
 //! - `holder` connects with the fleet's secret, and `trusted` lists the hosts that outlast its replacement.
 
 mod adoption;
@@ -32,6 +33,7 @@ pub(super) mod select;
 pub(super) mod status;
 mod trusted;
 mod user_data;
+mod v3_port;
 mod waits;
 
 use clap::{ArgMatches, Command};

@@ -79,10 +79,15 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             comparison.refuse_warnings()?;
         }
         if comparison.is_empty() {
-            Ok(())
-        } else {
-            Err(Exit::different())
+            return Ok(());
         }
+
+        if let Some(checkout) = &checkout
+            && !matches.get_flag("allow-older")
+        {
+            checkout.check_divergence(session, &site.compiled).await?;
+        }
+        Err(Exit::different())
     });
     report.finish(outcome.map_err(|exit| name_keys_in_error(site.name(), exit)))
 }

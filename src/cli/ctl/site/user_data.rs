@@ -128,12 +128,12 @@ pub(super) fn is_generated(document: &str, header: &Header) -> bool {
 fn has_own_v3_address(document: &str, header: &Header) -> bool {
     let is_member = find_name(document).is_some_and(|name| header.members.contains_key(&name));
     let is_decided = is_member && header.v3.is_some();
-    find_option(document, "v3-addr").is_some() && !is_decided
+    find_v3_address(document).is_some() && !is_decided
 }
 
 /// Describes how the v3 address in the `document` that a member keeps differs from the site's `v3-port`.
 pub(super) fn describe_v3_difference(document: &str, header: &Header) -> Option<String> {
-    let written = find_option(document, "v3-addr");
+    let written = find_v3_address(document);
     let wanted = match header.v3 {
         Some(V3Port::Open(port)) => format!(":{port}"),
         Some(V3Port::Off) => String::from("off"),
@@ -151,6 +151,53 @@ pub(super) fn describe_v3_difference(document: &str, header: &Header) -> Option<
     Some(String::from(
         "`v3-port` was not applied to it; set v3-addr in its cloud-config",
     ))
+}
+
+/// Describes each setting in which the `user_data` of a host differs from the document that it has `kept`.
+pub(super) fn list_changes(kept: &str, user_data: &str) -> Vec<String> {
+    let (_, document) = user_data.split_once("content: |\n").unwrap_or_default();
+    let (old, new) = (list_settings(kept), list_settings(document));
+
+    let mut changes = Vec::new();
+    for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+        let is_credential = matches!(name.as_str(), "secret" | "join-token");
+        changes.push(match (old.get(name), new.get(name)) {
+            (before, after) if before == after => continue,
+            (_, None) => format!("remove {name}"),
+            _ if is_credential => format!("set a new {name}"),
+            (None, Some(after)) => format!("set {name} to {after}"),
+            (Some(before), Some(after)) => format!("change {name} from {before} to {after}"),
+        });
+    }
+    changes
+}
+
+/// Returns the site and the options of etcd in a generated document, each as text.
+fn list_settings(document: &str) -> BTreeMap<String, String> {
+    let Ok((root, _)) = read_first(document) else {
+        return BTreeMap::new();
+    };
+    let coreos = root.get("coreos");
+    let options = coreos.and_then(|coreos| coreos.get("etcd"));
+    let pairs = coreos.into_iter().chain(options).flat_map(Node::pairs);
+
+    let mut settings = BTreeMap::new();
+    for (name, value) in pairs {
+        let items = value.children().filter_map(Node::scalar);
+        let text = Vec::from_iter(value.scalar().into_iter().chain(items)).join(" ");
+        if let Some(name) = name.scalar()
+            && !value.is_map()
+            && !text.is_empty()
+        {
+            settings.insert(name.to_owned(), text);
+        }
+    }
+    settings
+}
+
+/// Returns the value of `v3-addr` in a member's `document`.
+pub(super) fn find_v3_address(document: &str) -> Option<String> {
+    find_option(document, "v3-addr")
 }
 
 /// Lists the sites whose roles a member's cloud-config creates.
@@ -426,6 +473,39 @@ mod tests {
             );
             assert!(compare(None).is_some_and(|text| text.contains("has v3-addr")));
         }
+    }
+
+    #[test]
+    fn each_changed_option_is_listed_without_a_secret() {
+        let mut header = Header {
+            name: String::from("production"),
+            members: BTreeMap::from([(String::from("h1"), String::from("10.0.0.1"))]),
+            v3: Some(V3Port::Open(2379)),
+            ..Header::default()
+        };
+        let format = |header: &Header, token| {
+            format_for_host(header, &Secret::from_token(token), "h1", None).expect("a member")
+        };
+
+        let before = format(&header, "old");
+        let (_, kept) = before.split_once("content: |\n").expect("a document");
+        assert!(list_changes(kept, &before).is_empty());
+
+        header.v3 = Some(V3Port::Off);
+        header.hosts.insert(String::from("h1"));
+        header
+            .members
+            .insert(String::from("h2"), String::from("10.0.0.2"));
+        assert_eq!(
+            list_changes(kept, &format(&header, "new")),
+            [
+                "set cluster-size to 2",
+                "set peers to 10.0.0.1:7001 10.0.0.2:7001",
+                "set a new secret",
+                "set site to production",
+                "change v3-addr from 10.0.0.1:2379 to off",
+            ]
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Serves the hooks, the keys and the hosts of a site. Callers must first await `Service::barrier`.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use oxetcd_rollout::coordinator::FleetHooks;
 use oxetcd_store::Store;
 
 use super::history::HistoryFailure;
+use super::hook_groups::list_hook_prefixes;
 use super::observations::{observe_hooks, to_primary};
 use super::rollout_rights::select_trusted;
 use super::{Service, unix_time};
@@ -63,7 +65,8 @@ fn survey(store: &Store, reports: &Reports, site: &str, cas: &[P256Key]) -> Site
         hosts: list_known_hosts(store),
         has_held_services: false,
         cluster_version: store.version().0,
-        clients: Some(list_clients(store, site, cas)),
+        clients: Some(list_clients(store, reports, site, cas)),
+        v3_urls: store.has_v3().then(|| list_v3_urls(store)),
     };
 
     for (heard, _) in select_trusted(store, &reports.list_heard()) {
@@ -117,8 +120,21 @@ fn list_known_hosts(store: &Store) -> BTreeMap<String, SiteHost> {
     hosts
 }
 
-fn list_clients(store: &Store, site: &str, cas: &[P256Key]) -> BTreeMap<String, SiteClient> {
+fn list_v3_urls(store: &Store) -> BTreeMap<String, String> {
+    let members = store.members();
+    members
+        .filter_map(|member| Some((member.name.clone(), store.v3_url(member.id)?.to_owned())))
+        .collect()
+}
+
+fn list_clients(
+    store: &Store,
+    reports: &Reports,
+    site: &str,
+    cas: &[P256Key],
+) -> BTreeMap<String, SiteClient> {
     let now = unix_time();
+    let hook_prefixes = LazyCell::new(|| list_hook_prefixes(store, reports));
     let mut clients = BTreeMap::new();
 
     for (name, host) in store.hosts().iter() {
@@ -130,6 +146,11 @@ fn list_clients(store: &Store, site: &str, cas: &[P256Key]) -> BTreeMap<String, 
 
         let role = store.access().roles.get(&identity.role);
         let permissions = role.cloned().unwrap_or_default();
+        let writable = hook_prefixes.iter().filter(|(api, prefix)| {
+            store
+                .access()
+                .may_write_within(store.grants(), &identity.role, *api, prefix)
+        });
         let client = SiteClient {
             key: identity.key.to_hex(),
             is_revoked: host.is_revoked,
@@ -140,6 +161,7 @@ fn list_clients(store: &Store, site: &str, cas: &[P256Key]) -> BTreeMap<String, 
             has_other_ranges: has_other_ranges(store, &identity.role, &permissions),
             read: permissions.read,
             write: permissions.write,
+            hook_prefixes: writable.map(|(_, prefix)| prefix.clone()).collect(),
         };
         clients.insert(name.clone(), client);
     }

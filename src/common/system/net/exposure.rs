@@ -102,6 +102,13 @@ pub fn is_shared(address: Ipv4Addr) -> bool {
     first == 100 && second & 0xc0 == 64
 }
 
+/// Returns whether an interface of this host has `address`. A successful `bind` would not show that, because with
+/// `ip_nonlocal_bind` the kernel accepts any address.
+pub fn is_own_address(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    address.is_loopback() || list_own_addresses().contains(&address)
+}
+
 fn list_own_addresses() -> Vec<IpAddr> {
     let addresses = getifaddrs().into_iter().flatten().filter_map(|entry| {
         let address = entry.address?;

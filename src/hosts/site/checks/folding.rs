@@ -1,4 +1,4 @@
-//! Warns of commands whose lines YAML joins. The shell would get the second command as arguments of the first.
+//! Finds commands whose lines YAML joins. The shell would get the second command as arguments of the first.
 
 use oxetcd_template::source::list_tags;
 

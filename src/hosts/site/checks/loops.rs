@@ -1,4 +1,4 @@
-//! Warns of variables that only the loop of an Ansible task would set.
+//! Finds variables that only the loop of an Ansible task would set.
 //!
 //! Reading one is an error, but `default` and `is defined` hide that, and the file then lacks a part.
 

@@ -21,8 +21,6 @@ pub(crate) mod unread;
 #[cfg(test)]
 mod tests;
 
-use std::fmt;
-
 pub(super) use policy::Extent;
 pub(crate) use policy::Policy;
 pub use table::Check;
@@ -31,22 +29,19 @@ pub use table::Check;
 struct Row {
     name: &'static str,
     severity: Severity,
-    since: Release,
     can_allow: bool,
     summary: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Severity {
+pub(crate) enum Severity {
+    /// A mistake that refuses the site.
     Error,
+    /// A mistake that refuses a change of the services that it affects. Until then it is a warning, because the hosts
+    /// already have it, and a refusal would block every other change and repair nothing.
+    Harm,
+    /// A guess, or a fact that no apply changes.
     Warning,
-}
-
-/// A release that may add checks. A patch release adds none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Release {
-    major: u16,
-    minor: u16,
 }
 
 impl Check {
@@ -67,51 +62,11 @@ impl Check {
         self.to_row().can_allow
     }
 
-    pub(super) fn is_error(self) -> bool {
-        self.to_row().severity == Severity::Error
-    }
-
-    /// Returns the release that introduced the check.
-    pub(super) fn since(self) -> Release {
-        self.to_row().since
+    pub(super) fn severity(self) -> Severity {
+        self.to_row().severity
     }
 
     pub(super) fn summary(self) -> &'static str {
         self.to_row().summary
-    }
-}
-
-impl Release {
-    const V0_5: Self = Self { major: 0, minor: 5 };
-    const V0_6: Self = Self { major: 0, minor: 6 };
-    const V0_7: Self = Self { major: 0, minor: 7 };
-    const V0_8: Self = Self { major: 0, minor: 8 };
-
-    /// The newest release that `checks` may name.
-    pub const LATEST: Self = Self::V0_8;
-
-    /// Parses `0.6.0` or `0.6`. Returns `None` for a release whose checks this program does not know.
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let numbers: Option<Vec<u16>> = text.split('.').map(|part| part.parse().ok()).collect();
-        let release = match numbers?.as_slice() {
-            &[major, minor] | &[major, minor, _] => Self { major, minor },
-            _ => return None,
-        };
-        (Self::V0_5..=Self::LATEST)
-            .contains(&release)
-            .then_some(release)
-    }
-}
-
-impl Default for Release {
-    /// Returns the release that a site file without `checks` has opted in to.
-    fn default() -> Self {
-        Self::V0_5
-    }
-}
-
-impl fmt::Display for Release {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.0", self.major, self.minor)
     }
 }

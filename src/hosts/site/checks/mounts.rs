@@ -1,4 +1,4 @@
-//! Warns of the paths that a listed mount would hide, because a turn writes its files before it starts its units.
+//! Finds the paths that a listed mount would hide, because a turn writes its files before it starts its units.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,6 +14,7 @@ use super::mentions::Mentions;
 use crate::diagnostic::findings::Findings;
 use crate::diagnostic::spelling::KnownNames;
 use crate::diagnostic::undefined::UnusedVariable;
+use crate::diagnostic::{Diagnostic, Reach};
 use crate::load::sources::Sources;
 use crate::settings::GROUP;
 
@@ -123,6 +124,29 @@ fn find_altered_number(text: &str) -> Option<String> {
     (printed != text).then_some(printed)
 }
 
+/// Returns whether a line has a single word after `#` in place of its value, as in `color: #fff`.
+fn has_commented_value(line: &str) -> bool {
+    let (_, value) = line.split_once(':').unwrap_or_default();
+    let comment = value.trim().strip_prefix('#');
+    comment.is_some_and(|word| !word.is_empty() && !word.contains(char::is_whitespace))
+}
+
+/// Returns whether two values have the same content, wherever they are written.
+fn are_equal(left: &Node, right: &Node) -> bool {
+    fn list_parts(node: &Node) -> Vec<&Node> {
+        let keys = node.pairs().iter().map(|(key, _)| key);
+        keys.chain(node.children()).collect()
+    }
+
+    let (left_parts, right_parts) = (list_parts(left), list_parts(right));
+    left.scalar() == right.scalar()
+        && left_parts.len() == right_parts.len()
+        && left_parts
+            .iter()
+            .zip(right_parts)
+            .all(|(left, right)| are_equal(left, right))
+}
+
 impl Definitions<'_, '_> {
     fn check(&self, findings: &mut Findings, unused: &mut Vec<UnusedVariable>) {
         for (key, value) in self.mapping.pairs() {
@@ -131,6 +155,7 @@ impl Definitions<'_, '_> {
             }
             let name = key.scalar().unwrap_or_default();
             let line = key.position.line;
+            self.check_repetition(name, key, value, findings);
 
             if self.site.used.contains(name) {
                 self.check_value(name, line, value, findings);
@@ -158,7 +183,41 @@ impl Definitions<'_, '_> {
         }
     }
 
-    /// Warns of the numbers in used variables that print differently. That includes the variables that `<<` merges.
+    /// Reports a variable that a later line defines again, and a name that is repeated inside its value.
+    fn check_repetition(&self, name: &str, key: &Node, value: &Node, findings: &mut Findings) {
+        let message = "this name is repeated, and only its last value counts; keep only one";
+        let reach = Reach::Variable(name.to_owned());
+        let mut report = |repeated: &Node, reach: Reach| {
+            let line = repeated.position.line;
+            let found = Diagnostic::new(Check::RepeatedName, self.file, line, message);
+            findings.add(found.with_reach(reach));
+        };
+
+        if let Some(repeated) = value.find_duplicate() {
+            report(repeated, reach.clone());
+        }
+        if let Some((last_key, last)) = self.last_pairs.get(name)
+            && last_key.position != key.position
+        {
+            let loses_value = !are_equal(value, last);
+            report(last_key, if loses_value { reach } else { Reach::Nothing });
+        }
+    }
+
+    /// Reports a mistake in the value of the variable `name`.
+    fn report(
+        &self,
+        check: Check,
+        name: &str,
+        line: usize,
+        message: String,
+        findings: &mut Findings,
+    ) {
+        let found = Diagnostic::new(check, self.file, line, message);
+        findings.add(found.with_reach(Reach::Variable(name.to_owned())));
+    }
+
+    /// Reports the numbers in used variables that print differently. That includes the variables that `<<` merges.
     fn check_numbers(&self, findings: &mut Findings) {
         let entries = self.mapping.quiet_entries();
         let values = BTreeMap::from_iter(entries.iter().map(|entry| (entry.written, entry.value)));
@@ -171,13 +230,13 @@ impl Definitions<'_, '_> {
                 .and_then(|(_, last)| last.plain())
                 .is_some_and(loses_digits);
             if self.site.used.contains(name) && !has_own_check {
-                pending.push(value);
+                pending.push((name, value));
             }
         }
 
-        while let Some(node) = pending.pop() {
-            pending.extend(node.children());
-            pending.extend(node.pairs().iter().map(|(key, _)| key));
+        while let Some((name, node)) = pending.pop() {
+            let keys = node.pairs().iter().map(|(key, _)| key);
+            pending.extend(node.children().chain(keys).map(|inner| (name, inner)));
 
             if let Some(text) = node.plain()
                 && let Some(number) = find_altered_number(text)
@@ -185,7 +244,13 @@ impl Definitions<'_, '_> {
                 let message = format!(
                     "YAML reads {text} as the number {number}; put it in quotes, or write {number}"
                 );
-                findings.report(Check::AlteredValue, self.file, node.position.line, message);
+                self.report(
+                    Check::AlteredValue,
+                    name,
+                    node.position.line,
+                    message,
+                    findings,
+                );
             }
         }
     }
@@ -200,7 +265,7 @@ impl Definitions<'_, '_> {
             } else {
                 Check::DoubtfulNumber
             };
-            findings.report(check, self.file, line, message);
+            self.report(check, name, line, message, findings);
         }
 
         if value
@@ -240,10 +305,12 @@ impl Definitions<'_, '_> {
         );
         let check = if self.is_site_file() {
             Check::EmptyVariable
+        } else if has_commented_value(written) {
+            Check::AlteredValue
         } else {
             Check::DoubtfulNull
         };
-        findings.report(check, self.file, line, message);
+        self.report(check, name, line, message, findings);
     }
 
     /// Returns the remedy for an unused variable that was evidently meant as something else.

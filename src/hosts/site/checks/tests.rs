@@ -6,7 +6,7 @@ use std::path::Path;
 use oxetcd_hookfile::offline::OfflineHost;
 use oxetcd_template::site::{Layer, VarValue};
 
-use super::{Check, Release};
+use super::{Check, Severity};
 use crate::plan::render_site;
 use crate::tests::edit_example;
 use crate::{Diagnostic, SourceFile, Sources, SuppliedSecrets, compile};
@@ -65,14 +65,17 @@ fn expect(file: &str, line: Option<usize>, name: &str) -> Vec<String> {
 
 #[test]
 fn the_reference_follows_from_the_table() {
-    let mut table = String::from(
-        "| check | severity | since | can be allowed | finds |\n|---|---|---|---|---|\n",
-    );
+    let mut table =
+        String::from("| check | severity | can be allowed | finds |\n|---|---|---|---|\n");
     for check in Check::ALL {
-        let severity = if check.is_error() { "error" } else { "warning" };
+        let severity = match check.severity() {
+            Severity::Error => "error",
+            Severity::Harm => "error in a change",
+            Severity::Warning => "warning",
+        };
         let can_allow = if check.can_allow() { "yes" } else { "no" };
-        let (name, since, summary) = (check.name(), check.since(), check.summary());
-        table += &format!("| `{name}` | {severity} | {since} | {can_allow} | {summary} |\n");
+        let (name, summary) = (check.name(), check.summary());
+        table += &format!("| `{name}` | {severity} | {can_allow} | {summary} |\n");
     }
 
     let path = Path::new(oxetcd_testing::REPOSITORY).join("docs/reference/site-checks.md");
@@ -94,40 +97,33 @@ fn names_are_unique_and_every_warning_can_be_allowed() {
     assert_eq!(names.len(), Check::ALL.len());
 
     for check in Check::ALL {
-        assert!(check.is_error() || check.can_allow(), "{check:?}");
-        assert!(check.since() <= Release::LATEST, "{check:?}");
+        assert!(
+            check.severity() == Severity::Error || check.can_allow(),
+            "{check:?}"
+        );
     }
 }
 
 #[test]
-fn a_site_can_opt_in_to_this_release() {
-    assert!(Release::parse(env!("CARGO_PKG_VERSION")).is_some());
-}
-
-#[test]
-fn strict_refuses_a_newer_warning_only_after_the_opt_in() {
-    for (setting, expected) in [
-        ("", vec!["skipped-file"]),
-        ("checks: 0.5.0", vec!["skipped-file"]),
-        ("checks: 0.6", vec!["altered-value", "skipped-file"]),
-        ("checks: 0.6.1", vec!["altered-value", "skipped-file"]),
-    ] {
-        let sources = edit_example(&[
-            (SITE, &format!("{HEAD}{setting}")),
-            ("host_vars/h2.yml", "version: 22:22"),
-            ("services/shop/files/a.bak", ""),
-        ]);
-        let compiled = compile(&sources).expect(setting);
-
-        let warnings = compiled.warnings.iter();
-        let refused = warnings.filter(|warning| warning.fails_strict(compiled.checks));
-        let names = refused.filter_map(|warning| warning.check.map(Check::name));
-        assert_eq!(Vec::from_iter(names), expected, "{setting}");
-    }
-
-    for release in ["0.4.0", "99.0.0", "6", "latest", "[0.6.0]"] {
+fn the_setting_checks_has_no_effect() {
+    let plain = compile(&edit_example(&[(SITE, HEAD)])).expect("a valid site");
+    for release in ["0.5.0", "0.8", "99.0.0"] {
         let site = format!("{HEAD}checks: {release}");
-        assert_eq!(list(&[(SITE, &site)]), ["site.yaml:6 -"], "{release}");
+        let compiled = compile(&edit_example(&[(SITE, &site)])).expect(release);
+        assert_eq!(compiled, plain);
+    }
+}
+
+#[test]
+fn a_v3_port_needs_no_privileges() {
+    for (port, line) in [
+        ("379", Some(6)),
+        ("1023", Some(6)),
+        ("1024", None),
+        ("off", None),
+    ] {
+        let site = format!("{HEAD}v3-port: {port}");
+        assert_eq!(list(&[(SITE, &site)]), expect(SITE, line, "-"), "{port}");
     }
 }
 
@@ -179,10 +175,10 @@ fn an_allowed_error_hides_no_other() {
 }
 
 #[test]
-fn exemptions_and_the_opt_in_change_no_key() {
+fn exemptions_change_no_key() {
     let plain = compile(&edit_example(&[(SHOP, SETTINGS)])).expect("a valid site");
     let example = edit_example(&[]).files[SITE].to_lossy_text();
-    let site = format!("checks: 0.6.0\nallow: [unused-variable]\n{example}");
+    let site = format!("allow: [unused-variable]\n{example}");
     let settings = format!(
         "{SETTINGS}allow: [shell-syntax]\nfiles: {{/srv/shop/index.html: {{allow: [unopened-tag]}}}}"
     );

@@ -18,7 +18,7 @@ use oxetcd_template::sandbox::Batch;
 
 use crate::checks::hidden_hooks::{self, HiddenHook};
 use crate::checks::mentions::Mentions;
-use crate::checks::{Check, Policy, Release, conflicts, folding, mounts, siblings, slips, unread};
+use crate::checks::{Check, Policy, conflicts, folding, mounts, siblings, slips, unread};
 use crate::diagnostic::Diagnostic;
 use crate::diagnostic::findings::Findings;
 use crate::diagnostic::undefined::UnusedVariable;
@@ -50,8 +50,8 @@ pub struct Compiled {
     pub(crate) hidden_hooks: Vec<HiddenHook>,
     /// The variables of each service as release 0.5.0 has stored them, if the addresses alter them.
     pub(crate) vars_without_addresses: BTreeMap<String, ByteString>,
-    /// The release whose warnings `--strict` refuses.
-    pub checks: Release,
+    /// The names that the templates and the settings of each service can reach, if a host runs it.
+    pub(crate) variables: BTreeMap<String, BTreeSet<String>>,
     places: Places,
 }
 
@@ -258,22 +258,13 @@ impl Compiled {
             .unwrap_or_default()
     }
 
-    /// Returns the warning for a checkout whose history lacks the `applied` commit, unless the site allows that.
-    pub fn warn_of_divergence(&self, applied: &str) -> Option<Diagnostic> {
-        let message = format!(
-            "this branch does not contain the applied commit {applied:.12}, so the plan may take its changes back; \
-             merge that commit, or apply with --allow-older if a rebase or a squashed merge has replaced it"
-        );
-        self.warn(Check::DivergedBranch, 1, message)
-    }
-
-    /// Returns a warning at a line of the site file, unless the site allows `check`.
-    pub fn warn(&self, check: Check, line: usize, message: String) -> Option<Diagnostic> {
-        let warning = Diagnostic::new(check, &self.places.site_file, line, message);
-        if self.policy.allows(&warning) {
+    /// Returns a diagnostic at a line of the site file, unless the site allows `check`.
+    pub fn report(&self, check: Check, line: usize, message: String) -> Option<Diagnostic> {
+        let found = Diagnostic::new(check, &self.places.site_file, line, message);
+        if self.policy.allows(&found) {
             return None;
         }
-        Some(warning)
+        Some(found)
     }
 
     /// Returns an error at each of the largest files if `keys` do not fit into a cluster of `cluster_version`.
@@ -320,7 +311,7 @@ impl Compiled {
             addresses: inventory.addresses,
             hidden_hooks: Vec::new(),
             vars_without_addresses: BTreeMap::new(),
-            checks: inventory.checks,
+            variables: BTreeMap::new(),
             places: Places {
                 site_file: inventory.file,
                 hosts: inventory.lines,
@@ -336,6 +327,8 @@ impl Compiled {
             return;
         };
 
+        self.variables
+            .insert(service.name.to_owned(), resolved.usage.words.clone());
         self.places
             .services
             .insert(service.name.to_owned(), Origins::new(service));

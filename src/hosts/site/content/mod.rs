@@ -25,8 +25,8 @@ use super::checks::Check;
 
 pub(super) use boot::{advise_boot_link, is_oneshot};
 pub(super) use environment::{
-    Alteration, Marks, QUOTED_APOSTROPHE, Reader, Readers, TagSyntax, is_unusable,
-    list_altered_outputs, list_lossy_lines, mark_tags, may_be_environment_file,
+    Alteration, Marks, QUOTED_APOSTROPHE, Reader, Readers, TagSyntax, is_package_environment,
+    is_unusable, list_altered_outputs, list_lossy_lines, mark_tags, may_be_environment_file,
 };
 pub(super) use unit_file::{find_unit_type, strip_unit_directory};
 pub(super) use unit_kind::UnitKind;

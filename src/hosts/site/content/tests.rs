@@ -2,6 +2,7 @@
 
 use super::{HostFile, ListedUnit, check};
 use crate::Check;
+use crate::checks::Severity;
 
 const UNIT: &str = "/etc/systemd/system/a.service";
 const HEAD: &str = "[Install]\n[Service]\nExecStart=/opt/run\n";
@@ -19,9 +20,11 @@ fn list_errors(files: &[(&str, &str)]) -> Vec<String> {
         has_probe: true,
     };
 
-    let errors = check(&files, &[main], |problem| problem.check.is_error())
-        .into_iter()
-        .filter(|problem| problem.check.is_error());
+    let errors = check(&files, &[main], |problem| {
+        problem.check.severity() == Severity::Error
+    })
+    .into_iter()
+    .filter(|problem| problem.check.severity() == Severity::Error);
     errors
         .map(|error| format!("{}:{}", error.file.dest, error.line))
         .collect()

@@ -54,7 +54,7 @@ impl Findings {
         self.policy.judge(sorted)
     }
 
-    fn add(&mut self, diagnostic: Diagnostic) {
+    pub(crate) fn add(&mut self, diagnostic: Diagnostic) {
         if !self.ignored_files.contains(&diagnostic.file) {
             self.diagnostics.push(diagnostic);
         }

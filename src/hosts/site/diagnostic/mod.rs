@@ -9,7 +9,7 @@ use std::fmt;
 
 use oxetcd_base::yaml::report::escape_controls;
 
-use crate::checks::{Check, Release};
+use crate::checks::{Check, Severity};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Diagnostic {
@@ -19,6 +19,20 @@ pub struct Diagnostic {
     /// The check that has found the mistake. An error in the format, or a failure on a host, has none.
     pub check: Option<Check>,
     pub message: String,
+    pub(crate) reach: Reach,
+    /// Whether this harm affects a service that changes, which makes it an error.
+    pub(crate) is_imminent: bool,
+}
+
+/// The part of a site through which a mistake reaches services.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reach {
+    /// The diagnostic's file. One outside `services/` reaches all services.
+    File,
+    Variable(String),
+    Secret(String),
+    /// None, because the mistake is probably harmless in this place.
+    Nothing,
 }
 
 impl Diagnostic {
@@ -27,12 +41,14 @@ impl Diagnostic {
     }
 
     /// Creates an error that has no name, because nothing could exempt it.
-    pub(crate) fn error(file: &str, line: usize, message: impl Into<String>) -> Self {
+    pub fn error(file: &str, line: usize, message: impl Into<String>) -> Self {
         Self {
             file: file.to_owned(),
             line: line.max(1),
             check: None,
             message: message.into(),
+            reach: Reach::File,
+            is_imminent: false,
         }
     }
 
@@ -43,8 +59,21 @@ impl Diagnostic {
         }
     }
 
+    pub(crate) fn with_reach(self, reach: Reach) -> Self {
+        Self { reach, ..self }
+    }
+
     pub fn is_error(&self) -> bool {
-        self.check.is_none_or(Check::is_error)
+        self.is_imminent || self.severity() == Severity::Error
+    }
+
+    pub(crate) fn severity(&self) -> Severity {
+        self.check.map_or(Severity::Error, Check::severity)
+    }
+
+    /// Returns the service in whose directory the diagnostic's file is.
+    pub(crate) fn find_service(&self) -> Option<&str> {
+        self.file.strip_prefix("services/")?.split('/').next()
     }
 
     /// Returns a note on how to allow this, if that is possible.
@@ -58,12 +87,6 @@ impl Diagnostic {
         Some(format!(
             "note: if you mean it, add `allow: [{name}]` to {place}"
         ))
-    }
-
-    /// Returns whether `--strict` refuses this in a site that has opted in to the checks of `release`.
-    pub fn fails_strict(&self, release: Release) -> bool {
-        self.check
-            .is_none_or(|check| check.is_error() || check.since() <= release)
     }
 }
 

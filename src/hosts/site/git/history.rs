@@ -1,6 +1,10 @@
 //! Relates the checked-out commit to another one.
 
-use super::repository::{GitError, Repository};
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::path::PathBuf;
+
+use super::repository::{GitError, Repository, split_records};
 
 /// The place of a commit in a repository, as seen from `HEAD`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +19,9 @@ pub enum Relation {
     Disconnected,
     Unknown,
 }
+
+/// The path of a file, and the ID of its content.
+type Version = (Vec<u8>, Vec<u8>);
 
 impl Repository {
     /// Returns the ID of `HEAD`, or `None` before the first commit.
@@ -56,12 +63,64 @@ impl Repository {
         }
 
         // A CI runner that reuses its shallow clone keeps the commits of earlier jobs, without the ones between them.
-        let shallow = self.run(["rev-parse", "--is-shallow-repository"])?;
-        let is_shallow = shallow.trim_ascii_end() == b"true";
-        if is_shallow {
+        if self.is_shallow()? {
             return Ok(Relation::Disconnected);
         }
         Ok(Relation::Diverged)
+    }
+
+    /// Returns whether `HEAD` has the changes that the diverged `commit` has made at or below the absolute `paths`, as
+    /// after a rebase or a squashed merge. A later commit may have edited those files again.
+    pub fn has_changes_of(&self, commit: &str, paths: &[PathBuf]) -> Result<bool, GitError> {
+        let Some(base) = self.ask(&["merge-base", commit, "HEAD"])? else {
+            return Ok(false);
+        };
+
+        let wanted = self.list_versions(&["diff-tree", "-r", &base, commit], paths)?;
+        let range = format!("{base}..HEAD");
+        let log = [
+            "log",
+            "--format=",
+            "--no-show-signature",
+            "--no-follow",
+            "--full-history",
+            "-m",
+            &range,
+        ];
+        Ok(wanted.is_subset(&self.list_versions(&log, paths)?))
+    }
+
+    /// Lists the path and the object of each version of a file that the diffs of a git `command` lead to.
+    fn list_versions(
+        &self,
+        command: &[&str],
+        paths: &[PathBuf],
+    ) -> Result<BTreeSet<Version>, GitError> {
+        let options = [
+            "--raw",
+            "-z",
+            "--no-abbrev",
+            "--no-renames",
+            "--ignore-submodules=none",
+            "--",
+        ];
+        let words = command.iter().chain(&options).map(OsStr::new);
+        let output = self.run(words.chain(paths.iter().map(|path| path.as_os_str())))?;
+
+        // Each change has two records: `:MODE MODE OBJECT OBJECT STATUS`, and the path.
+        let mut versions = BTreeSet::new();
+        let mut records = split_records(&output);
+        while let Some((summary, path)) = records.next().zip(records.next()) {
+            let object = summary.rsplit(|byte| *byte == b' ').nth(1);
+            versions.insert((path.to_vec(), object.unwrap_or_default().to_vec()));
+        }
+        Ok(versions)
+    }
+
+    /// Returns whether the repository is a clone with only a part of the history.
+    pub fn is_shallow(&self) -> Result<bool, GitError> {
+        let answer = self.run(["rev-parse", "--is-shallow-repository"])?;
+        Ok(answer.trim_ascii_end() == b"true")
     }
 
     /// Returns whether the repository shows that `descendant` descends from `commit`. It must have both.

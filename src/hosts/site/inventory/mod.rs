@@ -13,7 +13,7 @@ use oxetcd_base::cluster::address::PEER_PORT;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::report::suggestion;
 
-use crate::checks::{Extent, Release};
+use crate::checks::Extent;
 use crate::diagnostic::findings::Findings;
 use crate::load::sources::{Sources, is_yaml};
 use crate::settings::document::{Document, Names, read_exemptions, read_names, read_pairs};
@@ -26,6 +26,9 @@ pub(super) const ALL: &str = "all";
 
 /// The group that Ansible always defines, for the hosts that have no other.
 const UNGROUPED: &str = "ungrouped";
+
+/// The lowest port at which a program without privileges may listen.
+pub const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 
 /// The part of a site that a client needs to reach its cluster and to join hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,8 +57,6 @@ pub(super) struct Inventory {
     pub(super) file: String,
     pub(super) name_line: usize,
     pub(super) header: Header,
-    /// The release whose warnings `--strict` refuses.
-    pub(super) checks: Release,
     /// The groups, always including [`ALL`].
     pub(super) groups: BTreeMap<String, Group>,
     /// The groups of each target, with the lowest precedence first.
@@ -101,8 +102,6 @@ impl Inventory {
         }
 
         read_exemptions(root, &Extent::Site, findings);
-        let checks = root.get("checks").and_then(Node::scalar);
-        inventory.checks = checks.and_then(Release::parse).unwrap_or_default();
 
         for (key, section) in read_pairs(root, "groups") {
             document.check_literal("a group", key, Kind::Group, findings);
@@ -247,6 +246,13 @@ impl Inventory {
             return;
         };
         self.header.v3 = Some(V3Port::Open(port));
+
+        if (1..UNPRIVILEGED_PORT_MIN).contains(&port) {
+            let message = format!(
+                "`v3-port`: etcd does not run as root, so it cannot listen at {port}; choose a port from {UNPRIVILEGED_PORT_MIN} on, usually 2379"
+            );
+            findings.error(&self.file, node.position.line, message);
+        }
 
         let is_client_port =
             |text: &String| parse_member_address(text).is_ok_and(|member| member.port == port);

@@ -242,14 +242,6 @@ pub(crate) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
     };
     if let Ok((root, _)) = read_first(&text) {
         check_names(file, &root, findings);
-        if let Some(key) = root.find_duplicate() {
-            findings.report(
-                Check::RepeatedName,
-                file,
-                key.position.line,
-                "this name is repeated, and only its last value counts",
-            );
-        }
     }
     Some(
         entries

@@ -8,8 +8,8 @@ use super::DIRECTORIES;
 use super::foreign::can_use;
 use super::sources::{ANSIBLE_CONFIG, Sources, is_ignored, is_leftover};
 use crate::checks::Check;
-use crate::diagnostic::Diagnostic;
 use crate::diagnostic::findings::Findings;
+use crate::diagnostic::{Diagnostic, Reach};
 use crate::git::DifferenceKind;
 use crate::inventory::Inventory;
 
@@ -50,7 +50,11 @@ impl Sources {
                 DifferenceKind::Edited => is_dirty = true,
                 DifferenceKind::Ignored if path.is_empty() => {
                     is_dirty = true;
-                    findings.report(Check::IgnoredFile, &self.site_file, 1, IGNORED_SITE);
+
+                    // No other checkout has any part of this site, so it is like a directory outside a repository.
+                    let found =
+                        Diagnostic::new(Check::IgnoredFile, &self.site_file, 1, IGNORED_SITE);
+                    findings.add(found.with_reach(Reach::Nothing));
                 }
                 DifferenceKind::Ignored => {
                     let is_covered = |file: &str| Path::new(file).starts_with(path);

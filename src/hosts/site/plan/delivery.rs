@@ -99,6 +99,9 @@ impl Delivery<'_> {
             let (check, subject) = match reader {
                 Reader::Systemd => (Check::AlteredEnvironmentSecret, "systemd"),
                 Reader::Podman => (Check::AlteredEnvironmentSecret, "Podman"),
+                Reader::Guessed if content::is_package_environment(file.dest) => {
+                    (Check::AlteredEnvironmentSecret, "systemd or a shell")
+                }
                 Reader::Guessed => (
                     Check::DoubtfulEnvironmentSecret,
                     "if systemd reads this file, it",

@@ -9,6 +9,7 @@
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
+//! - `harms` makes errors of the findings that would harm a service that changes.
 //! - `delivery` checks that secrets reach their programs unaltered, and stay private.
 //! - `survey` renders services whether or not they change.
 //! - `effect` compares two renderings, and `diff` formats the difference of a file.
@@ -31,6 +32,7 @@ mod delivery;
 mod diff;
 mod effect;
 mod former_values;
+mod harms;
 mod inspection;
 mod model;
 mod modes;
@@ -48,6 +50,8 @@ mod template_inputs;
 mod units;
 mod version;
 
+#[cfg(test)]
+mod harm_tests;
 #[cfg(test)]
 mod secrecy_tests;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Warns of adopted files that are private on a host but not in the site, or the reverse.
+//! Finds adopted files that are private on a host but not in the site, or the reverse.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -12,7 +12,7 @@ use super::inspection::inspect;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::secret_faults::{confirm_doubt, list_confirmed};
 use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
-use super::{secrets, survey};
+use super::{harms, secrets, survey};
 use crate::{Check, Compiled, Diagnostic, SuppliedSecrets};
 
 const NEEDS_SECRETS: &str =
@@ -22,7 +22,7 @@ const NEEDS_SECRETS: &str =
 ///
 /// # Errors
 ///
-/// A secret is unusable, or a template fails for a target.
+/// A secret is unusable, a template fails for a target, or a check predicts harm.
 pub fn render_site(
     compiled: &Compiled,
     supplied: &SuppliedSecrets,
@@ -47,6 +47,10 @@ pub fn render_site(
         paths = render_services(compiled, &site, supplied, selected, &mut findings)
             .map_err(|fault| vec![fault.locate(compiled)])?;
     }
+
+    // Without a cluster every service is new.
+    let services = site.services.keys().map(String::as_str).collect();
+    harms::raise(compiled, &services, &mut findings);
     let warnings = compiled.policy.judge(findings)?;
 
     paths.sort_by(|left, right| left.dest.cmp(&right.dest));

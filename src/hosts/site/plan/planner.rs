@@ -23,7 +23,8 @@ use super::survey::{self, SiteReaders};
 use super::units::replace_impossible_reloads;
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
 use super::{
-    addresses, binding, compat, copies, delivery, former_values, modes, releases, secrets, takeover,
+    addresses, binding, compat, copies, delivery, former_values, harms, modes, releases, secrets,
+    takeover,
 };
 use crate::supplied::Misreading;
 use crate::{Check, Diagnostic, Place};
@@ -107,6 +108,12 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     findings.extend(releases::check_hosts(input, &new));
     findings.extend(binding::check_hosts(input, &bound));
     findings.extend(addresses::check_reported(input));
+    findings.extend(modes::warn_of_kept_modes(input));
+
+    // Do not block a rebuild. The cluster has then lost the site, so every service only seems new.
+    if !input.status.has_held_services {
+        harms::raise(compiled, &harms::list_changed(&plan), &mut findings);
+    }
     let warnings = compiled.policy.judge(findings)?;
 
     plan.follows = transition.list_follows();
@@ -117,7 +124,6 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
         .extend(releases::note_system_files(input.status, &plan.changes));
     plan.rights = binding::compare_rights(&stored, &bound);
     plan.warnings = warnings;
-    plan.warnings.extend(modes::warn_of_kept_modes(input));
     plan.missing_secrets = merged.missing;
     plan.notes.extend(describe_hosts(input, &stored, &bound));
     plan.hosts = old.hosts.keys().chain(new.hosts.keys()).cloned().collect();

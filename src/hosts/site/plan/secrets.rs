@@ -10,6 +10,7 @@ use oxetcd_template::site::{SiteVars, VarValue};
 use oxetcd_template::source::{Tag, list_tags};
 
 use super::version::Keys;
+use crate::diagnostic::Reach;
 use crate::diagnostic::spelling::KnownNames;
 use crate::supplied::Misreading;
 use crate::{Check, Compiled, Diagnostic, Place, SuppliedSecrets};
@@ -78,7 +79,8 @@ pub(super) fn check(
                  write the whole value, or combine the secrets in a variable"
             );
             let found = compiled.locate(Place::Secret(name), message);
-            findings.push(found.with_check(Check::TagInSecret));
+            let reach = Reach::Secret(name.clone());
+            findings.push(found.with_check(Check::TagInSecret).with_reach(reach));
         }
 
         // Refuse a misspelled name, because the secret would keep its old value after a rotation.

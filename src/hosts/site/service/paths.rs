@@ -10,9 +10,9 @@ use oxetcd_fleet::site::is_sandboxed;
 
 use super::links;
 use crate::checks::{Check, Extent};
-use crate::diagnostic::find_line;
 use crate::diagnostic::findings::Findings;
-use crate::load::sources::{LOCKED, SourceFile, Sources, find_invalid_line, is_leftover};
+use crate::diagnostic::{Diagnostic, Reach, find_line};
+use crate::load::sources::{LOCKED, SourceFile, Sources, find_invalid_line, is_leftover, is_yaml};
 use crate::settings::document::{Document, read_exemptions, read_pairs};
 use crate::settings::{Kind, is_path};
 
@@ -214,13 +214,25 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
     let is_read_by_system =
         file.contains("/files/etc/") || text.trim_start_matches(BOM).starts_with("#!");
     if (is_read_by_system || is_template) && text.starts_with(BOM) {
-        findings.report(Check::ByteOrderMark, file, 1, "the file begins with a byte order mark, which most programs misread; save it without one");
+        let message = "the file begins with a byte order mark, which most programs misread; save it without one";
+        let reach = if is_read_by_system {
+            Reach::File
+        } else {
+            Reach::Nothing
+        };
+        findings.add(Diagnostic::new(Check::ByteOrderMark, file, 1, message).with_reach(reach));
     }
 
     // A stored HTTP response, such as an error file of HAProxy, needs its CRLF.
     let is_http_response = text.starts_with("HTTP/1.");
     if is_read_by_system && !is_template && !is_http_response && text.contains("\r\n") {
-        findings.report(Check::CarriageReturn, file, 1, "the file is copied with its CRLF line ends, which most programs misread; save it with LF");
+        let message = "the file is copied with its CRLF line ends, which most programs misread; save it with LF";
+        let reach = if accepts_crlf(file) {
+            Reach::Nothing
+        } else {
+            Reach::File
+        };
+        findings.add(Diagnostic::new(Check::CarriageReturn, file, 1, message).with_reach(reach));
     }
     if is_read_by_system && !is_template && text.contains('\r') && !text.contains('\n') {
         findings.report(
@@ -230,6 +242,11 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
             "the file has CR line ends, which most programs read as one line; save it with LF",
         );
     }
+}
+
+/// Returns whether the format of a file defines CRLF as a line end.
+fn accepts_crlf(file: &str) -> bool {
+    file.contains("/systemd/") || file.ends_with(".json") || is_yaml(file)
 }
 
 /// Checks an entry of the setting `files`, and adds its path unless `files/` provides it.

@@ -20,7 +20,7 @@ use oxetcd_hookfile::schema::unit_action::to_unit_name;
 use oxetcd_template::quote::is_name;
 use oxetcd_template::site::is_reserved;
 
-use crate::checks::{Check, Release};
+use crate::checks::Check;
 
 pub const NAME_RULE: &str =
     "a name of up to 30 lower-case letters, digits, - and _ that begins with a letter";
@@ -89,7 +89,7 @@ pub(super) enum Kind {
     Owner,
     Link,
     Check,
-    Release,
+    Ignored,
 }
 
 pub(super) const SITE_REQUIRED: [&str; 3] = ["name", "members", "groups"];
@@ -114,8 +114,8 @@ pub(super) const SITE: &[Setting] = &[
     ),
     scalar(
         "checks",
-        Kind::Release,
-        "The release whose warnings --strict refuses (default: 0.5.0).",
+        Kind::Ignored,
+        "Has no effect, and can be removed.",
     ),
     setting(
         "allow",
@@ -359,7 +359,7 @@ impl Kind {
             }
             Self::Unit => "the name of one systemd unit, such as nginx, or a list such as [a, b]",
             Self::Port => "a port from 1 to 65535",
-            Self::PortOrOff => "a port from 1 to 65535, or off",
+            Self::PortOrOff => "a port from 1024 to 65535, or off",
             Self::Pattern => {
                 "a key such as /db/leader or a prefix such as /db/*, without a variable, // or .., and with * only at its end"
             }
@@ -390,7 +390,7 @@ impl Kind {
             Self::Check => {
                 "the name of a check that can be allowed, as a message shows it in brackets"
             }
-            Self::Release => "a release from 0.5.0 to that of this etcdctl",
+            Self::Ignored => "any text",
         }
     }
 
@@ -472,7 +472,7 @@ impl Kind {
                 keep_if(is_literal_path(text) && (is_string || parse_bool(text).is_none()))
             }
             Self::Check => keep_if(Check::from_name(text).is_some_and(Check::can_allow)),
-            Self::Release => Release::parse(text).map(|release| release.to_string()),
+            Self::Ignored => keep_if(true),
         }
     }
 }

@@ -104,9 +104,7 @@ fn describe_scalar(kind: Kind) -> Value {
         Kind::AtOnce => or_template(&["integer", "string"], "^[0-9]+%?$"),
         Kind::Minimum => or_template(&["integer", "string"], r"^(\+?[0-9]+|majority)$"),
         Kind::Boolean | Kind::True => json!({"type": ["boolean", "string"]}),
-        Kind::Release => {
-            json!({"type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+){1,2}$"})
-        }
+        Kind::Ignored => json!({"type": ["string", "number"]}),
         Kind::Check => {
             let choices = Check::list_allowable()
                 .map(|check| json!({"const": check.name(), "description": check.summary()}));

@@ -31,14 +31,8 @@ impl Certificate {
             return Ok(None);
         };
 
-        let certificate = Self::parse(read_certificate(site_file, path)?).map_err(|message| {
-            Exit::from(vec![Diagnostic {
-                file: path.clone(),
-                line: 1,
-                check: None,
-                message: message.to_owned(),
-            }])
-        })?;
+        let certificate = Self::parse(read_certificate(site_file, path)?)
+            .map_err(|message| Exit::from(vec![Diagnostic::error(path, 1, message)]))?;
         Ok(Some(certificate))
     }
 

@@ -87,14 +87,29 @@ impl ClientCheck {
                         compare_grants(&role, declared, enrolled),
                     ];
                     for message in differences.into_iter().flatten() {
-                        warnings.extend(site.warn(Check::DifferingClient, declared.line, message));
+                        warnings.extend(site.report(
+                            Check::DifferingClient,
+                            declared.line,
+                            message,
+                        ));
+                    }
+                    for prefix in &enrolled.hook_prefixes {
+                        let message = format!(
+                            "the client {name} may write below {prefix}, from which hosts take hooks, and so can become root there; \
+                             revoke that grant of the role {role}, or move the hooks"
+                        );
+                        warnings.extend(site.report(
+                            Check::PrivilegedClient,
+                            declared.line,
+                            message,
+                        ));
                     }
                 }
                 Err(Absence { mut text, remedy }) => {
                     if let Some((purpose, arguments)) = remedy {
                         text += &format!("; {purpose}, run {} {arguments}", self.program);
                     }
-                    warnings.extend(site.warn(Check::MissingClient, declared.line, text));
+                    warnings.extend(site.report(Check::MissingClient, declared.line, text));
                 }
             }
         }

@@ -43,9 +43,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time from the banner to the shell, apart from prompts. It is the default `LoginGraceTime` of sshd.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The time for a whole login through a proxy, apart from prompts, unless the user has set `ConnectTimeout`.
-const PROXY_TIMEOUT: Duration = Duration::from_secs(30);
-
 /// The time that ssh gets to exit after the end of its input or output.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -136,7 +133,7 @@ impl Target {
         let patience = match get("connecttimeout").and_then(|text| text.parse().ok()) {
             Some(seconds) => Duration::from_secs(seconds) + LOGIN_TIMEOUT,
             // Do not set ConnectTimeout, because it would include the time at the prompts of the proxy.
-            None if has_proxy => PROXY_TIMEOUT,
+            None if has_proxy => CONNECT_TIMEOUT + LOGIN_TIMEOUT,
             None => {
                 options.push(format!("-oConnectTimeout={}", CONNECT_TIMEOUT.as_secs()));
                 CONNECT_TIMEOUT + LOGIN_TIMEOUT
@@ -334,7 +331,7 @@ mod tests {
 
         for proxy in ["proxyjump bastion", "proxycommand ssh -W %h:%p bastion"] {
             let unset = format!("connecttimeout none\n{proxy}\n");
-            assert_eq!(choose(&unset), (String::new(), 30));
+            assert_eq!(choose(&unset), (String::new(), 140));
 
             let set = format!("connecttimeout 300\n{proxy}\n");
             assert_eq!(choose(&set), (String::new(), 420));

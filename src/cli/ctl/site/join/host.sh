@@ -11,8 +11,6 @@ umask 022
 cd /
 
 kept_document=/etc/credstore/etcd.cloud-config
-# Avoid /tmp, which is often mounted with noexec.
-work=/var/cache/oxetcd-join
 
 # The prefix tells a fact from the output of a login script.
 fact() { printf '\noxetcd-join %s %s\n' "$1" "${2-}"; }
@@ -32,6 +30,23 @@ check() {
     try "$@" || { obstacle "$problem" "$(print_output)"; return 1; }
 }
 
+# Set `work` to an empty directory from which the programs of a package can run.
+make_work_directory() {
+    parents='/var/cache /var/lib /root'
+    for parent in $parents; do
+        work=$parent/oxetcd-join
+        rm -rf "$work"
+        mkdir -m 700 "$work" || continue
+        echo '#!/bin/sh' >"$work/probe"
+        chmod 700 "$work/probe"
+        if "$work/probe" 2>/dev/null; then return; fi
+        rm -rf "$work"
+    done
+    fail "the package cannot be checked, because each of these directories is mounted with noexec, or is not writable: $parents"
+}
+
+stop_listeners() { systemctl stop 'oxetcd-join-*.service'; }
+
 # Wait for the step of an interrupted run, and make an empty directory for this one.
 begin() {
     [ -d /run/systemd/system ] || fail "systemd does not run on this host"
@@ -40,10 +55,10 @@ begin() {
     flock -n 9 || fact progress "waiting up to 600 s for another etcdctl site join"
     flock -w 600 9 || fail "another etcdctl site join has been working on this host for 10 minutes"
 
-    trap 'rm -rf "$work"' EXIT
+    stop_listeners
+    trap 'rm -rf "${work-}"' EXIT
     trap 'exit 1' HUP INT PIPE TERM
-    rm -rf "$work"
-    mkdir -m 700 "$work"
+    make_work_directory
 }
 
 receive_package() {
@@ -203,6 +218,12 @@ check_v3_port() {
     [ -z "$holder" ] || obstacle "$holder listens at port $v3_port; stop that program, or choose another v3-port"
 }
 
+# Report the addresses of the clients that are connected to etcd at a port that is about to close.
+list_callers() {
+    fact callers "$(ss -Htnp state established "sport = :$closing_port" 2>/dev/null |
+        sed -nE '/"etcd"/s/.* ([^ ]+):[0-9]+ +users:.*/\1/p' | sed -E 's/^\[(::ffff:)?(.*)\]$/\2/' | sort -u | paste -s -d ' ')"
+}
+
 # printf is built into the shell, so the document's secret is in no command line.
 apply_document() {
     [ "$changes_site" = false ] || set -- "$@" --change-site
@@ -238,16 +259,28 @@ install_package() {
     done
 }
 
-# try_port HOST PORT: report why none of the host's addresses accepts or refuses a connection.
+# try_port HOST PORT: report why none of the host's addresses accepts a connection. A refusal outweighs other causes.
 try_port() {
     cause="the name has no address"
     for address in $(getent ahosts "$1" | sed -n 's/ *STREAM.*//p'); do
         # shellcheck disable=SC2016 # bash expands them.
         error=$(timeout "$seconds" bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$address" "$2" 2>&1) && return
-        cause=${error##*: }
-        [ "$cause" != "Connection refused" ] || return 0
+        [ "$cause" = "Connection refused" ] || cause=${error##*: }
     done
     fact "blocked:$1:$2" "${cause:-no connection within $seconds s}"
+}
+
+# list_listeners PORT: print the sockets that listen at a port.
+list_listeners() { ss -Hltn "sport = :$1" 2>/dev/null; }
+
+# start_listener PORT: accept and close the connections to a port, for at most two minutes.
+start_listener() {
+    systemd-run --quiet --collect --unit "oxetcd-join-$1" --property RuntimeMaxSec=120 --property DynamicUser=yes \
+        systemd-socket-activate --accept --listen "$1" /bin/true || return 0
+    for _ in $(seq 50); do
+        [ -z "$(list_listeners "$1")" ] || return 0
+        sleep 0.1
+    done
 }
 
 # Needs `is_member`.
@@ -265,14 +298,15 @@ step_inspect() {
     if [ "$is_member" = true ] && has_quorum; then fact quorum; fi
 }
 
-# Needs `format`, `size`, `allows_older`, `document`, `keeps_document`, `changes_site` and `v3_port`. An empty `format`,
-# `document` or `v3_port` leaves that part of the host alone.
+# Needs `format`, `size`, `allows_older`, `document`, `keeps_document`, `changes_site`, `v3_port` and `closing_port`.
+# An empty `format`, `document` or port leaves that part of the host alone.
 step_check() {
     begin
     root=
     [ -z "$format" ] || check_package
     check_other_etcd
     [ -z "$v3_port" ] || check_v3_port
+    [ -z "$closing_port" ] || list_callers
 
     if [ -n "$root" ]; then
         check_installation
@@ -285,6 +319,21 @@ step_check() {
     # etcd-cloudinit would only repeat the obstacle of other data.
     [ "$has_other_data" = true ] || check_document
 }
+
+# Needs `ports`. Reports those at which a server listens at every address.
+step_listen() {
+    begin
+    command -v ss >/dev/null || return 0
+    for port in $ports; do
+        # Leave a free port to an etcd that is just starting.
+        if [ -z "$(list_listeners "$port")" ] && [ "$(systemctl is-active etcd.service)" != activating ]; then
+            start_listener "$port"
+        fi
+        if list_listeners "$port" | grep -qE " (\*|0\.0\.0\.0):$port "; then fact "served:$port"; fi
+    done
+}
+
+step_unlisten() { stop_listeners; }
 
 # Needs `seconds`, and `targets` with a host and a port on each line.
 step_reach() {

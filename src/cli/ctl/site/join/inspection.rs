@@ -80,15 +80,17 @@ impl InspectedHost {
         })
     }
 
+    /// Returns whether the host's cloud-config already gives it this client address.
+    pub(super) fn has_joined_with(&self, address: &Address) -> bool {
+        let quoted = format!(" addr: \"{address}\"");
+        let kept = self.document.as_ref();
+        kept.is_some_and(|kept| kept.contains(&quoted))
+    }
+
     /// Fails if `wanted` is a private address that the host lacks. A public one may reach the host through NAT.
     pub(super) fn check_address(&self, wanted: &Address) -> Result<(), String> {
         // Trust an address that the host already uses, whatever leads there.
-        let quoted = format!(" addr: \"{wanted}\"");
-        if self
-            .document
-            .as_ref()
-            .is_some_and(|kept| kept.contains(&quoted))
-        {
+        if self.has_joined_with(wanted) {
             return Ok(());
         }
 

@@ -1,10 +1,11 @@
 //! `etcdctl site join`: installs or upgrades the package on a site's hosts, joins them, and logs in.
 //!
 //! The command keeps no record, so a rerun continues from what it finds. `inspection` reads each host, `naming` refuses
-//! a mistaken machine, and `ownership` sets other sites' members aside. `plan` checks what the rest need, and `ports` that
-//! they reach each other. `sequence` makes the changes while `cluster` judges their health. `ssh` runs the steps of
-//! `host.sh` over one `connection` for each host.
+//! a mistaken machine, and `ownership` sets other sites' members aside. `plan` checks what the rest need, `closing` that
+//! no client loses its port, and `ports` that the hosts reach each other. `sequence` makes the changes while `cluster` judges
+//! their health. `ssh` runs the steps of `host.sh` over one `connection` for each host.
 
+mod closing;
 mod cluster;
 mod connection;
 mod inspection;
@@ -101,6 +102,7 @@ pub(crate) fn command() -> Command {
             args::switch("allow-older", "Accept a package that is older than the installed one."),
             args::switch("change-site", "Rename the host, or take it from its site, although it runs that site's services.")
                 .requires("host"),
+            args::switch("close-v3-port", "Close or move the members' v3 port, although it has clients."),
             args::switch("dry-run", "Check the hosts, and print what would change."),
             accept_option(),
             name_option(),
@@ -228,6 +230,8 @@ impl Join<'_> {
                     .fold(refusal, |exit, problem| exit.with_note(problem)));
             }
         };
+        let running = matches!(standing, Standing::Accepted).then(|| self.session());
+        let enrolled = closing::list_clients(running, self.login.header).await?;
         let planner = Planner {
             header: self.login.header,
             secret: &self.login.holder.secret,
@@ -235,6 +239,8 @@ impl Join<'_> {
             packages: &self.packages,
             allows_older: self.matches.get_flag("allow-older"),
             changes_site,
+            clients: &enrolled,
+            closes_v3_port: self.matches.get_flag("close-v3-port"),
         };
 
         let site = self.login.header.name.as_str();
@@ -242,8 +248,7 @@ impl Join<'_> {
         let ownership = if has_named_hosts {
             Ownership::for_named_hosts(site)
         } else {
-            let is_running = matches!(standing, Standing::Accepted);
-            Ownership::read(site, hosts, is_running.then(|| self.session())).await?
+            Ownership::read(site, hosts, running).await?
         };
 
         let mut own_hosts = Vec::new();

@@ -1,14 +1,17 @@
 //! Decides what a host needs, and checks on the host that this can work. Nothing changes there.
 
 use oxetcd_base::cluster::secret::Secret;
-use oxetcd_site::{Header, V3Port, parse_member_address};
+use oxetcd_site::{Header, UNPRIVILEGED_PORT_MIN, V3Port, parse_member_address};
 
+use super::closing::ClosingPort;
 use super::cluster::Cluster;
 use super::inspection::{DOCUMENT_PATH, InspectedHost};
 use super::naming::describe_mismatch;
 use super::package::Package;
 use super::ssh::{Facts, SshError};
-use crate::site::user_data::{find_token, format_for_host, has_other_secret, is_generated};
+use crate::site::user_data::{
+    find_token, format_for_host, has_other_secret, is_generated, list_changes,
+};
 
 pub(super) struct Planner<'a> {
     pub(super) header: &'a Header,
@@ -17,6 +20,10 @@ pub(super) struct Planner<'a> {
     pub(super) packages: &'a [Package],
     pub(super) allows_older: bool,
     pub(super) changes_site: bool,
+    /// The enrolled clients of the site.
+    pub(super) clients: &'a [String],
+    /// Whether a member may lose a v3 port that has clients.
+    pub(super) closes_v3_port: bool,
 }
 
 pub(super) struct HostPlan<'a> {
@@ -71,8 +78,11 @@ impl<'a> Planner<'a> {
             Some(V3Port::Open(port)) if host.is_member && !keeps_document => port.to_string(),
             Some(_) | None => String::new(),
         };
+        let closing = self.find_closing_port(host, keeps_document);
+        let closing_port = closing.as_ref().map(|closing| closing.port.to_string());
         let variables = [
             ("v3_port", v3_port),
+            ("closing_port", closing_port.unwrap_or_default()),
             ("document", checked.unwrap_or_default()),
             ("keeps_document", keeps_document.to_string()),
             ("allows_older", self.allows_older.to_string()),
@@ -84,6 +94,10 @@ impl<'a> Planner<'a> {
             Vec::new()
         });
         let check = choose_check(checks, &mut obstacles);
+        if let Some((closing, check)) = closing.zip(check.as_ref()) {
+            let callers = check.facts.get("callers").unwrap_or_default();
+            obstacles.extend(closing.find_obstacle(self.clients, callers));
+        }
 
         let Some(Check { package, facts }) = check.filter(|_| obstacles.is_empty()) else {
             let mismatch = host
@@ -111,6 +125,14 @@ impl<'a> Planner<'a> {
         })
     }
 
+    /// Returns the v3 port that `host` would lose without the operator's consent.
+    fn find_closing_port(&self, host: &InspectedHost, keeps_document: bool) -> Option<ClosingPort> {
+        if !host.is_member || keeps_document || self.closes_v3_port {
+            return None;
+        }
+        ClosingPort::find(self.header.v3?, host.document.as_deref())
+    }
+
     /// Lists the obstacles that only a member can have.
     fn check_member(&self, host: &InspectedHost) -> Vec<String> {
         let written = self.header.members.get(&host.name);
@@ -119,6 +141,11 @@ impl<'a> Planner<'a> {
         };
 
         let mut obstacles = Vec::from_iter(host.check_address(&address).err());
+        if address.port < UNPRIVILEGED_PORT_MIN && !host.has_joined_with(&address) {
+            obstacles.push(format!(
+                "etcd does not run as root, so it cannot listen at {address}; in `members`, choose a port from {UNPRIVILEGED_PORT_MIN} on"
+            ));
+        }
         if host.has_quorum && self.cluster.role(&host.name).is_none() {
             obstacles.push(format!(
                 "it runs in a cluster, but no member that responds with this fleet's secret knows it; check its name, \
@@ -272,6 +299,10 @@ impl HostPlan<'_> {
                     .iter()
                     .map(|earlier| format!("give up the name {earlier}")),
             );
+            if let Some((kept, document)) = self.host.document.as_ref().zip(self.document.as_ref())
+            {
+                steps.extend(list_changes(kept, document));
+            }
         }
         steps.join(", ")
     }

@@ -1,6 +1,7 @@
 //! Finds the firewalls that would stop a join halfway.
 //!
-//! A refused connection passes, because that is how a port responds before etcd listens on it.
+//! A firewall that rejects or resets a connection looks like a port without a server. So a stand-in listens at the ports
+//! of a new member during the check, and a refusal passes only where nothing could be made to listen.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -24,6 +25,9 @@ const OPTIONS: ConnectOptions = ConnectOptions {
     keepalive: None,
 };
 
+/// The cause that a host reports for a refused connection.
+const REFUSED: &str = "Connection refused";
+
 pub(super) struct PortCheck<'a> {
     session: &'a Session,
     cluster: &'a Cluster,
@@ -37,6 +41,8 @@ struct Member<'a> {
     address: Address,
     /// Whether this run must bring the member into the cluster.
     is_absent: bool,
+    /// The member's ports at which etcd or its stand-in is known to listen.
+    served_ports: Vec<u16>,
 }
 
 impl<'a> PortCheck<'a> {
@@ -61,6 +67,10 @@ impl<'a> PortCheck<'a> {
             if is_up {
                 members.push(Member {
                     name,
+                    served_ports: match host {
+                        Some(_) => Vec::new(),
+                        None => vec![address.port, PEER_PORT],
+                    },
                     address,
                     is_absent: host.is_some_and(|host| !cluster.is_running(host)),
                 });
@@ -76,11 +86,55 @@ impl<'a> PortCheck<'a> {
     }
 
     /// Tries all connections at once, and describes those that are blocked.
-    pub(super) async fn list_obstacles(&self) -> Vec<String> {
+    pub(super) async fn list_obstacles(mut self) -> Vec<String> {
+        let is_needed = self.hosts.iter().any(|host| !self.cluster.is_running(host));
+        let mut obstacles = Vec::new();
+        if is_needed {
+            obstacles = self.start_listeners().await;
+        }
+
         let from_hosts = join_all(self.hosts.iter().map(|host| self.check_from_host(host)));
-        let (mut obstacles, from_hosts) = tokio::join!(self.check_from_here(), from_hosts);
+        let (from_here, from_hosts) = tokio::join!(self.check_from_here(), from_hosts);
+        obstacles.extend(from_here);
         obstacles.extend(from_hosts.into_iter().flatten());
+
+        if is_needed {
+            // Ignore a failure, because the next step on the host ends the stand-ins too, and so does their time limit.
+            let members = self.hosts.iter().filter(|host| host.is_member);
+            join_all(members.map(|host| host.ssh.run("unlisten", &[], None))).await;
+        }
         obstacles
+    }
+
+    /// Starts a stand-in at each free port of a member, and records the ports that have a server. Returns the failures.
+    async fn start_listeners(&mut self) -> Vec<String> {
+        let mut failures = Vec::new();
+        for member in &mut self.members {
+            let Some(host) = self.hosts.iter().find(|host| host.name == member.name) else {
+                continue;
+            };
+
+            let ports = [member.address.port, PEER_PORT];
+            let variables = [("ports", format!("{} {PEER_PORT}", member.address.port))];
+            match host.ssh.run("listen", &variables, None).await {
+                Ok(facts) => {
+                    let is_served = |port: &u16| facts.has(&format!("served:{port}"));
+                    member
+                        .served_ports
+                        .extend(ports.into_iter().filter(is_served));
+                }
+                Err(error) => failures.push(label_with_host(member.name, error)),
+            }
+        }
+        failures
+    }
+
+    /// Returns whether a server is known to listen at `address`, so that only a firewall can refuse a connection.
+    fn is_served(&self, address: &Address) -> bool {
+        let mut members = self.members.iter();
+        members.any(|member| {
+            member.address.host == address.host && member.served_ports.contains(&address.port)
+        })
     }
 
     /// Checks the endpoints of the login. One of them must be open, and so must that of each absent member.
@@ -141,7 +195,7 @@ impl<'a> PortCheck<'a> {
             );
             return is_silent.then(|| String::from("no response"));
         }
-        find_tcp_block(endpoint).await
+        find_tcp_block(endpoint, self.is_served(endpoint)).await
     }
 
     /// Checks the connections of `host` that do not exist yet: a worker uses the client port, and a member the peer port.
@@ -178,7 +232,9 @@ impl<'a> PortCheck<'a> {
         let mut obstacles = Vec::new();
         for (member, address) in targets {
             let Address { host: ip, port, .. } = &address;
-            if let Some(cause) = facts.get(&format!("blocked:{ip}:{port}")) {
+            if let Some(cause) = facts.get(&format!("blocked:{ip}:{port}"))
+                && (cause != REFUSED || self.is_served(&address))
+            {
                 let name = &host.name;
                 obstacles.push(label_with_host(
                     name,
@@ -190,8 +246,9 @@ impl<'a> PortCheck<'a> {
     }
 }
 
-/// Returns the reason why none of the addresses of `endpoint` accepts or refuses a connection.
-async fn find_tcp_block(endpoint: &Address) -> Option<String> {
+/// Returns the reason why none of the addresses of `endpoint` accepts a connection. Unless the endpoint
+/// `is_served`, a refusal passes too.
+async fn find_tcp_block(endpoint: &Address, is_served: bool) -> Option<String> {
     let Ok(resolved) = lookup_host((endpoint.host.as_str(), endpoint.port)).await else {
         return Some(String::from("the name has no address"));
     };
@@ -203,7 +260,8 @@ async fn find_tcp_block(endpoint: &Address) -> Option<String> {
             ..endpoint.clone()
         };
         match connect_tcp(&address, OPTIONS).await {
-            Ok(_) | Err(ConnectError::Refused) => return None,
+            Ok(_) => return None,
+            Err(ConnectError::Refused) if !is_served => return None,
             Err(error) => cause = Some(error.to_string()),
         }
     }

@@ -11,7 +11,7 @@ mod sock_diag;
 mod tests;
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use oxetcd_base::cluster::Address;
 use oxetcd_base::util::mutex::lock;
+use oxetcd_system::net::exposure::is_own_address;
 use oxetcd_system::net::{ConnectError, ConnectOptions, connect_tcp};
 
 pub(super) use self::own_sockets::OwnSockets;
@@ -143,10 +144,8 @@ impl DirectRoute {
 
     /// Returns whether an own socket listens, and has an empty or shrinking queue of connections.
     async fn is_accepting(&self) -> bool {
-        // A wildcard socket matches any address, even one that this host has lost and so cannot bind.
-        let mut local = self.resolved;
-        local.set_port(0);
-        if UdpSocket::bind(local).is_err() {
+        // A wildcard socket matches any address, even one that this host has lost.
+        if !is_own_address(self.resolved.ip()) {
             return false;
         }
 

@@ -16,7 +16,7 @@ use crate::Check;
 use crate::settings::is_identifier;
 
 pub(crate) use marks::{Alteration, Marks, QUOTED_APOSTROPHE};
-pub(crate) use readers::{Reader, Readers, may_be_environment_file};
+pub(crate) use readers::{Reader, Readers, is_package_environment, may_be_environment_file};
 pub(crate) use tags::{TagSyntax, list_altered_outputs, mark_tags};
 
 /// The length from which Linux refuses an environment variable, in bytes.
@@ -86,7 +86,7 @@ pub(crate) fn list_lossy_lines(text: &str) -> Vec<&str> {
     lossy
 }
 
-/// Returns the first line that systemd ignores, or else the first that it probably misreads.
+/// Returns the first line that systemd ignores, or else the first that it misreads.
 fn check_lines<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
     let reading = Reading::new(file.text);
     let mut doubt = None;
@@ -158,7 +158,7 @@ fn check_value(line: &str, states: &[State]) -> Option<&'static str> {
     })
 }
 
-/// Warns of commands that have one of `variables` as an argument.
+/// Finds the commands that have one of `variables` as an argument.
 fn check_commands<'a>(file: &'a HostFile<'a>, variables: &[&str]) -> Vec<Problem<'a>> {
     let mut problems = Vec::new();
     for setting in list_directives(file.text) {

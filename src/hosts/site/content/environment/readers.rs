@@ -82,10 +82,13 @@ pub(crate) fn may_be_environment_file(dest: &str, template: &str, files: &[HostF
     (has_usual_path(dest) || has_assignments(template)) && !files.iter().any(is_read_otherwise)
 }
 
+/// Returns whether `dest` is in a directory from which the units and scripts of packages read their variables.
+pub(crate) fn is_package_environment(dest: &str) -> bool {
+    dest.starts_with("/etc/default/") || dest.starts_with("/etc/sysconfig/")
+}
+
 fn has_usual_path(dest: &str) -> bool {
-    dest.ends_with(".env")
-        || dest.starts_with("/etc/default/")
-        || dest.starts_with("/etc/sysconfig/")
+    dest.ends_with(".env") || is_package_environment(dest)
 }
 
 /// Returns whether a template has a line `NAME=value`, and is neither a script nor a file with sections.

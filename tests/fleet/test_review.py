@@ -201,11 +201,11 @@ def test_a_secret_that_looks_like_a_template_needs_a_copy(programs, processes):
     site.ctl("set", "--secret", "/config/vault/password", stdin="ab{#cd#}ef")
     item = {"dest": str(site.shared / "a"), "mode": "0600"}
 
-    def review(setting):
+    def review(setting, **options):
         files = [item | {setting: "/config/vault/password"}]
-        return site.review(site.commit(site.to_hook(key="/config/vault", templates=None, files=files)))
+        return site.review(site.commit(site.to_hook(key="/config/vault", templates=None, files=files)), **options)
 
-    assert "use `copy: /config/vault/password`" in review("source-key")[0]
+    assert "use `copy: /config/vault/password`" in review("source-key", status=REFUSED)[0]
     assert review("copy") == []
 
 

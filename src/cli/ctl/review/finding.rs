@@ -2,8 +2,7 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
-    /// A mistake for which the change is refused. New checks use `Warning`, because a change that an
-    /// earlier release accepted must keep working.
+    /// A mistake for which the change is refused.
     Error,
     /// A mistake for which `--strict` refuses the change.
     Warning,

@@ -6,7 +6,7 @@ use oxetcd_base::api::Api;
 use oxetcd_base::util::ciphertext::find_ciphertext;
 
 use super::Checker;
-use super::finding::{Finding, Place};
+use super::finding::{Finding, Place, Severity};
 use super::hooks::{CheckedHook, CheckedTemplate};
 use super::keys::HookKeys;
 use super::vars::{list_variables, list_vars_keys};
@@ -104,7 +104,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Warns of a secret that serves as its own template, and has what Jinja takes for a comment.
+    /// Refuses a secret that serves as its own template, and has what Jinja takes for a comment.
     async fn check_comment(&mut self, hook: &CheckedHook, template: &CheckedTemplate) {
         let key = &template.key;
         let has_comment = template
@@ -118,7 +118,7 @@ impl Checker<'_> {
                 "the secret {key} would not arrive unchanged, because `source-key` reads it as a template; \
                  use `copy: {key}` in `files`"
             );
-            let finding = Finding::warning(text)
+            let finding = Finding::new(Severity::Error, text)
                 .at(hook.locate_setting(Some(template.index), "source-key"))
                 .at(Place::new(key, None));
             self.add(finding.with_origin(&hook.describe()));

@@ -221,7 +221,7 @@ fn a_wrong_setting_gets_its_remedy() {
 }
 
 #[test]
-fn joined_commands_get_a_warning() {
+fn joined_commands_are_found() {
     for (setting, line) in [
         (
             "prepare:\n  mkdir /opt/envs\n  touch /opt/envs/ready",
@@ -263,7 +263,7 @@ fn joined_commands_get_a_warning() {
 
 /// The numbers are those that PyYAML reads.
 #[test]
-fn a_number_that_prints_differently_gets_a_warning() {
+fn a_number_that_prints_differently_is_found() {
     for (value, printed) in [
         ("22:22", "1342"),
         ("1:30.5", "90.5"),
@@ -323,7 +323,7 @@ fn a_merge_key_is_no_variable() {
 }
 
 #[test]
-fn a_variable_of_a_tasks_loop_gets_a_warning() {
+fn a_variable_of_a_tasks_loop_is_found() {
     let variables = "ports: {a: 1}\nkey: a\nlabel: '{{ item | default(1) }}'";
     for (template, line) in [
         (

@@ -23,6 +23,8 @@ pub(super) struct Environment {
     pub undecided: BTreeSet<String>,
     /// Whether something that is not understood may set any variable.
     pub is_opaque: bool,
+    /// The arguments in `ExecStart=`. Empty if it runs a wrapper, or if only systemd can expand them.
+    pub arguments: Vec<String>,
 }
 
 /// The environment defined by the texts of unit files, in the order in which they are read. `specifier` returns
@@ -105,7 +107,14 @@ fn apply(
             let is_ours = |program: &String| {
                 matches!(program.rsplit('/').next(), Some("etcd" | "etcd-discovery"))
             };
-            environment.is_opaque |= !decode_words(value).first().is_none_or(is_ours);
+            let words = decode_words(value);
+            let is_wrapper = !words.first().is_none_or(is_ours);
+            environment.is_opaque |= is_wrapper;
+
+            let arguments = words.iter().skip(1).map(|word| expand(word, &specifier));
+            let arguments: Option<_> = arguments.collect();
+            let is_known = !is_wrapper && !value.contains('$');
+            environment.arguments = arguments.filter(|_| is_known).unwrap_or_default();
         }
         // The service sees other files than systemd does, or gets variables from PAM.
         "RootDirectory"

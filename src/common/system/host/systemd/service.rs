@@ -22,6 +22,8 @@ pub struct ServiceOptions {
     pub values: BTreeMap<String, String>,
     /// For each variable that comes from an environment file, the path of that file. Such a variable overrides every drop-in.
     pub files: BTreeMap<String, String>,
+    /// The arguments in the service's command, as far as its files decide them.
+    pub arguments: Vec<String>,
     /// Whether variables may be missing, because a file is unreadable or only systemd can expand them.
     is_partial: bool,
 }
@@ -52,6 +54,7 @@ impl ServiceOptions {
         Self {
             values,
             files,
+            arguments: unit.arguments,
             is_partial,
         }
     }

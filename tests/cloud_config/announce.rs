@@ -30,6 +30,9 @@ fn drop_in(name: &str) -> String {
     format!("/run/systemd/system/etcd-announce@{name}.service.d/20-cloudinit.conf")
 }
 
+/// The private file with the commands of the announcer of `web`.
+const COMMANDS: &str = "/run/etcd-cloudinit/etcd-announce@web.service.env";
+
 /// Applies a document, and returns its commands without `systemctl`.
 fn apply(host: &Host, text: &str, options: &[&str]) -> Vec<String> {
     let output = run(host, text, options);
@@ -44,7 +47,7 @@ fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
     assert_eq!(
         apply(&host, WEB, &[]),
         [
-            "enable --force --no-reload --runtime etcd-announce@web.service",
+            "enable --force --no-reload etcd-announce@web.service",
             "daemon-reload",
             "start --no-block etcd-announce@web.service",
         ]
@@ -54,18 +57,20 @@ fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
         ("VALUE", r#"{"host": "host1", "text": "100% $hostname"}"#),
         ("API", "v3"),
         ("TTL", "8"),
-        ("CHECK", "test \"$HOME\" # why not\n"),
         ("CHECK_INTERVAL", "2"),
         ("CHECK_TIMEOUT", "5"),
         ("CHECK_FAILURES", "3"),
         ("CHECK_SUCCESSES", "2"),
-        ("PRIMARY", "test -e /run/primary"),
         ("REDUNDANT", "false"),
         ("EPHEMERAL", "true"),
     ];
     let expected = expected.map(|(name, value)| (format!("ETCD_ANNOUNCE_{name}"), value.into()));
     let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");
     assert_eq!(systemd::environment(&text), BTreeMap::from(expected));
+    assert_eq!(
+        fs::read_to_string(host.path(COMMANDS)).expect("a file"),
+        "ETCD_ANNOUNCE_CHECK=\"test \\\"\\$HOME\\\" # why not\n\"\nETCD_ANNOUNCE_PRIMARY=\"test -e /run/primary\"\n"
+    );
     let again = run(&host, WEB, &["--dry-run"]);
     let printed = String::from_utf8_lossy(&again.stdout);
     assert!(again.status.success() && printed.lines().all(|line| line.starts_with("run ")));
@@ -157,10 +162,11 @@ fn a_longer_name_is_not_the_host_name() {
     let said = stderr_of(&run(&host, &text, &[]));
     assert!(said.contains(":3: warning: \"$hostname_1\" in"), "{said}");
     assert!(!said.contains(":4:"), "{said}");
-    let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");
     assert_eq!(
-        systemd::environment(&text)["ETCD_ANNOUNCE_CHECK"],
-        r"echo $hostname_f $hostnames \$hostname2 host1host1-a $hostname"
+        fs::read_to_string(host.path(COMMANDS))
+            .expect("a file")
+            .trim_end(),
+        r#"ETCD_ANNOUNCE_CHECK="echo \$hostname_f \$hostnames \\\$hostname2 host1host1-a \$hostname""#
     );
 }
 

@@ -12,6 +12,16 @@ use crate::case::{Blob, Case, Host};
 use crate::commands;
 use crate::http_server::Server;
 
+const ENABLE_HOOKS: &[&str] = &[
+    "systemctl",
+    "enable",
+    "--force",
+    "--no-reload",
+    "etcd-hooks.service",
+];
+const RELOAD: &[&str] = &["systemctl", "daemon-reload"];
+const START_HOOKS: &[&str] = &["systemctl", "start", "--no-block", "etcd-hooks.service"];
+
 pub fn case(text: &str) -> Case {
     let text = serde_json::json!({"name": "", "input": text, "validate": []});
     serde_json::from_value(text).expect("a case")
@@ -172,10 +182,7 @@ fn hooks_become_files_and_are_started() {
          # An edit is kept until this hook changes there.\n\
          key: /k\ncommand:\n- echo\n- yes\nrecursive: true\non-failure: stop\n"
     );
-    assert_eq!(
-        commands(&output),
-        [["systemctl", "start", "--no-block", "etcd-hooks.service"]]
-    );
+    assert_eq!(commands(&output), [ENABLE_HOOKS, RELOAD, START_HOOKS]);
     let bad = text.replace("stop", "perhaps");
     let output = run(&host, &bad, &[]);
     assert_eq!(output.status.code(), Some(1));
@@ -207,7 +214,6 @@ fn hooks_that_left_the_document_are_removed() {
         assert!(output.status.success(), "{}", stderr_of(&output));
         output
     };
-    let start = ["systemctl", "start", "--no-block", "etcd-hooks.service"];
     done(&document(&["a", "b", "c"]), &[]);
     fs::write(host.path("/etc/etcd/hooks.d/c.yaml"), "key: /mine\n").expect("a file");
 
@@ -222,7 +228,10 @@ fn hooks_that_left_the_document_are_removed() {
 
     let output = done(&document(&["a"]), &[]);
     let stop = ["systemctl", "stop", "--no-block", "etcd-hook@b.service"];
-    assert_eq!(commands(&output), [stop, start]);
+    assert_eq!(
+        commands(&output),
+        [ENABLE_HOOKS, RELOAD, &stop, START_HOOKS]
+    );
     assert!(
         stderr_of(&output).contains("hooks.d/c.yaml was changed since"),
         "{}",
@@ -231,7 +240,7 @@ fn hooks_that_left_the_document_are_removed() {
     assert_eq!(there(), ["a.yaml", "c.yaml"]);
     // The next run removes and reports nothing.
     let output = done(&document(&["a"]), &[]);
-    assert_eq!(commands(&output), [start]);
+    assert_eq!(commands(&output), [ENABLE_HOOKS, RELOAD, START_HOOKS]);
     assert_eq!(stderr_of(&output), "");
 
     // Unselected sections leave the hooks alone, and so does an empty document.
@@ -366,7 +375,8 @@ fn a_mounted_file_is_overwritten() {
     fs::write(&hosts, "below\n").expect("a file");
     let mounted = host.path("/tmp/mounted");
     fs::write(mounted, "what was there before, longer\n").expect("a file");
-    fs::write(&document, "#cloud-config\nmanage_etc_hosts: localhost\n").expect("a file");
+    let text = "#cloud-config\nwrite_files: [{path: /etc/hosts, content: \"127.0.0.1 host1\\n\"}]";
+    fs::write(&document, text).expect("a file");
     let script = "mount --bind \"$1/tmp/mounted\" \"$1/etc/hosts\" || exit 77\n\
                   \"$2\" --from-file \"$1/tmp/input\" --root \"$1\" && cat \"$1/etc/hosts\" && ls -A \"$1/etc\"";
     let output = in_a_namespace(&host, script);
@@ -489,9 +499,8 @@ fn a_path_with_two_writers_is_written_once() {
     let output = run(&host, text, &["--validate"]);
     let report = String::from_utf8_lossy(&output.stdout).into_owned();
     let lines: Vec<&str> = report.lines().collect();
-    assert_eq!(lines.len(), 4, "{report}");
+    assert_eq!(lines.len(), 3, "{report}");
     for (line, part) in lines.iter().zip([
-        ":2: warning: /etc/hosts is written by manage_etc_hosts and by write_files;",
         ":4: warning: /etc/systemd/system/a.service is written by write_files and by unit a.service;",
         ":6: warning: /run/systemd/system/m.service is written by write_files and by unit m.service;",
         ":10: warning: duplicate unit a.service, first on line 9:",
@@ -510,7 +519,7 @@ fn a_path_with_two_writers_is_written_once() {
         let at = |path: &str| fs::read_to_string(host.path(path)).expect("a file");
         assert_eq!(
             (at("/etc/systemd/system/a.service"), at("/etc/hosts")),
-            (String::from("won"), String::from("mine"))
+            (String::from("won"), String::from("mine\n127.0.0.1 h\n"))
         );
     }
 }

@@ -11,7 +11,7 @@ use crate::edits::{apply, write};
 /// (A document with `@` in place of a value, the mistaken value, the correct one.)
 #[rustfmt::skip]
 const EFFECTIVE: &[(&str, &str, &str)] = &[
-    ("{hostname: @, manage_etc_hosts: localhost}", "a", "b"),
+    ("{hostname: @, coreos: {etcd: {name: $hostname}}}", "a", "b"),
     ("write_files: [{path: /a, content: @}]", "a", "b"),
     ("write_files: [{path: /a, content: YQ==, encoding: @}]", "''", "b64"),
     ("write_files: [{path: /a, permissions: @}]", "'0600'", "'0755'"),

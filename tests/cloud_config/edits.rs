@@ -20,6 +20,13 @@ pub fn apply(host: &Host, text: &str) -> String {
     stderr_of(&output)
 }
 
+/// Applies a document of which an item must be skipped, and returns the messages.
+pub fn apply_in_part(host: &Host, text: &str) -> String {
+    let output = run(host, text, &[]);
+    assert_eq!(output.status.code(), Some(3), "{text}: {output:?}");
+    stderr_of(&output)
+}
+
 pub fn read(host: &Host, path: &str) -> String {
     fs::read_to_string(host.path(path)).expect("a file")
 }

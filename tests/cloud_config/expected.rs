@@ -36,6 +36,9 @@ const REFUSED: [(&str, &str); 8] = [
     ("units-path-traversal", "a unit's name is a path"),
 ];
 
+/// Cases with items that are skipped here because a part of them is ignored, with the files that are therefore missing.
+const SKIPPED: [(&str, &[&str]); 1] = [("files-unknown-key", &["/etc/x", "/etc/y"])];
+
 /// Files that sections of other tools wrote.
 const FOREIGN: [&str; 5] = [
     "/etc/coreos",
@@ -91,6 +94,10 @@ pub fn expected(case: &Case, environment: bool) -> Expected {
             .filter(|line| line.contains("locksmithd.service.d"));
         changes.extend(drop_in.map(|line| line.replace("locksmithd.", "etcd-reboot.")));
     }
+    let skipped = SKIPPED.iter().find(|(name, _)| *name == case.name);
+    for path in skipped.iter().flat_map(|(_, paths)| *paths) {
+        changes.retain(|line| !line.ends_with(&format!(" {path}")));
+    }
     let update = case.name == "locksmith-bad-window";
     let of_update = |call: &Value| {
         let unit = call["args"][0].as_str().unwrap_or_default();
@@ -111,7 +118,7 @@ pub fn expected(case: &Case, environment: bool) -> Expected {
         commands.insert(at, ["systemctl", "daemon-reload"].map(String::from).into());
     }
     Expected {
-        exit: 0,
+        exit: if skipped.is_some() { 3 } else { 0 },
         changes,
         commands,
         keys: keys(&new.calls),

@@ -5,7 +5,8 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 
 use crate::case::Host;
 use crate::command_line::{case, run, stderr_of};
-use crate::edits::{apply, read, write};
+use crate::commands;
+use crate::edits::{apply, apply_in_part, read, write};
 
 fn with_files(items: &str) -> String {
     format!("#cloud-config\nwrite_files: [{items}]\n")
@@ -90,7 +91,7 @@ fn a_deferred_item_is_written_last() {
 }
 
 #[test]
-fn an_item_with_an_ignored_part_leaves_an_existing_file_alone() {
+fn an_item_with_an_ignored_part_is_skipped() {
     const PATH: &str = "/etc/systemd/system/a.service.d/a.conf";
     let files = [
         "apend: true, content: b",
@@ -98,6 +99,10 @@ fn an_item_with_an_ignored_part_leaves_an_existing_file_alone() {
         "contents: b",
         "content: {a: b}",
         "source: {uri: b}",
+        "content: b, permisions: '0600'",
+        "content: b, mode: '0600'",
+        "content: b, permissions: ~",
+        "content: b, ownr: core",
     ]
     .map(|rest| with_files(&format!("{{path: {PATH}, {rest}}}")));
     let drop_ins = ["contents: b", "content: [Service]"]
@@ -105,12 +110,84 @@ fn an_item_with_an_ignored_part_leaves_an_existing_file_alone() {
 
     for document in files.iter().chain(&drop_ins) {
         let host = Host::new(&case(""));
+        apply_in_part(&host, document);
+        assert!(!host.path(PATH).exists(), "{document}");
+
         write(&host, PATH, "kept");
-        assert!(
-            apply(&host, document).contains("a.conf is left unchanged"),
-            "{document}"
-        );
+        apply_in_part(&host, document);
         assert_eq!(read(&host, PATH), "kept");
+    }
+}
+
+#[test]
+fn an_item_with_a_misspelled_key_is_skipped_alone() {
+    let hook = "hooks: [{name: a, key: /a, reload: a, @}]";
+    let unit = "units: [{name: a.service, command: start, @}]";
+    for (section, slip) in [
+        (hook, "verfy: 'true'"),
+        (hook, "verify: {command: 'true'}"),
+        (hook, "wait: {min: 1, max: 2, mxa: 9}"),
+        (hook, "templates: [{dest: /a, inline: a, chek: 'true'}]"),
+        (unit, "contents: '[Service]'"),
+        (unit, "dropins: [{name: a.conf, content: User=a}]"),
+        (unit, "drop-ins: {name: a.conf, content: User=a}"),
+        (unit, "drop-ins: [{nmae: a.conf, content: User=a}]"),
+    ] {
+        let host = Host::new(&case(""));
+        let section = section.replace('@', slip);
+        let document = format!("#cloud-config\ncoreos: {{etcd: {{name: m}}, {section}}}");
+        let output = run(&host, &document, &["--sections=coreos"]);
+
+        assert_eq!(output.status.code(), Some(3), "{slip}: {output:?}");
+        assert_eq!(
+            commands(&output),
+            [["systemctl", "daemon-reload"]],
+            "{slip}"
+        );
+        assert!(!host.path("/etc/etcd/hooks.d/a.yaml").exists(), "{slip}");
+        assert!(read(&host, crate::waiting::DROP_IN).contains("ETCD_NAME=m"));
+    }
+
+    let host = Host::new(&case(""));
+    let users = "#cloud-config\nusers: [{name: a, sytem: true}, {name: b}]";
+    let output = run(&host, users, &[]);
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    let names = Vec::from_iter(commands(&output).iter_mut().filter_map(Vec::pop));
+    assert_eq!(names, ["b"]);
+}
+
+#[test]
+fn a_misspelled_key_keeps_the_earlier_version_of_a_hook() {
+    let host = Host::new(&case(""));
+    let document =
+        "#cloud-config\ncoreos: {hooks: [{name: a, key: /a, reload: a, verify: 'true'}]}";
+    apply(&host, document);
+
+    apply_in_part(&host, &document.replace("verify", "verfy"));
+    assert!(read(&host, "/etc/etcd/hooks.d/a.yaml").contains("verify:"));
+}
+
+#[test]
+fn what_a_member_or_a_service_needs_to_start_is_not_skipped() {
+    let host = Host::new(&case(""));
+    apply(
+        &host,
+        &with_files("{path: /etc/default/etcd, content: ETCD_NAME=m, comment: a}"),
+    );
+    assert_eq!(read(&host, "/etc/default/etcd"), "ETCD_NAME=m");
+
+    for (unit, slip) in [
+        ("etcd.service", "contents: a"),
+        ("a.service", "enabled: true"),
+    ] {
+        let document =
+            format!("#cloud-config\ncoreos: {{units: [{{name: {unit}, command: start, {slip}}}]}}");
+        let output = run(&host, &document, &[]);
+        assert_eq!(output.status.code(), Some(3), "{output:?}");
+        assert_eq!(
+            commands(&output),
+            [["systemctl", "start", "--no-block", unit]]
+        );
     }
 }
 
@@ -170,7 +247,7 @@ fn a_hook_is_not_applied_without_an_essential_part() {
     ] {
         let host = Host::new(&case(""));
         let document = format!("#cloud-config\ncoreos: {{hooks: [{{name: a, key: /a, {rest}}}]}}");
-        assert!(apply(&host, &document).contains("hook a is not applied"));
+        assert!(apply_in_part(&host, &document).contains("hook a is not applied"));
         assert!(!host.path("/etc/etcd/hooks.d/a.yaml").exists());
     }
 }

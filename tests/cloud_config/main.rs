@@ -17,11 +17,15 @@ mod drop_in;
 mod edits;
 mod embedded;
 mod examples;
+mod expansion;
 mod expected;
 mod http_server;
 mod ignored;
+mod lasting;
 mod lockout;
 mod origins;
+mod parts;
+mod privacy;
 mod properties;
 mod spellings;
 mod systemd;
@@ -186,6 +190,8 @@ fn check_contents(case: &Case, host: &Host, after: &case::Manifest) -> Result<()
         // The addresses of the drive are used, as by the older version.
         let drives = case.name == "configdrive" && path == "/etc/environment";
         let ours = !path.contains("20-cloudinit.conf") && !drives && !path.contains("/etc/coreos");
+        // The recorded version replaced this file. `spellings.rs` has our result.
+        let ours = ours && path != "/etc/hosts";
         if there(path) && ours && case.newer().exit == 0 {
             let content = case::read_despite_mode(&host.path(path)).expect("a file");
             let shown = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -2,9 +2,11 @@
 
 use std::fs;
 
+use oxetcd_testing::process::isolated;
+
 use crate::case::Host;
 use crate::command_line::{case, stderr_of};
-use crate::edits::{read, write};
+use crate::edits::{apply_in_part, read, write};
 
 const KEPT: &str = "/etc/credstore/etcd.cloud-config";
 const OPT_IN: &str = "/etc/etcd/hooks.d/hooks-from";
@@ -149,15 +151,37 @@ fn the_kept_document_is_the_boots_by_its_path_and_when_it_is_embedded() {
 }
 
 #[test]
-fn a_replaced_item_still_belongs_to_the_boot() {
+fn a_change_that_the_next_boot_would_undo_is_refused() {
+    for set_up in [join, boot] {
+        let host = new_host();
+        let own = format!(
+            "{}, units: [{{name: a.service, content: first}}]",
+            to_sections("first")
+        );
+        set_up(&host, &own);
+
+        for (old, new) in [
+            ("'true'", "'false'"),
+            ("value: v", "value: w"),
+            ("/hooks/first", "/hooks/second"),
+            ("content: first", "content: second"),
+        ] {
+            let output = crate::command_line::run(&host, &to_document(&own.replace(old, new)), &[]);
+            assert_eq!(output.status.code(), Some(1), "{new}: {output:?}");
+            assert!(
+                stderr_of(&output).contains("give it to --join"),
+                "{output:?}"
+            );
+        }
+        assert_eq!(list_items(&host), FIRST);
+    }
+}
+
+#[test]
+fn a_repeated_item_still_belongs_to_the_boot() {
     let host = new_host();
     join(&host, &to_hook("first"));
-    apply(
-        &host,
-        "/tmp/a",
-        &to_hook("first").replace("'true'", "'false'"),
-    );
-    assert!(read(&host, "/etc/etcd/hooks.d/first.yaml").contains("false"));
+    apply(&host, "/tmp/a", &to_hook("first"));
 
     apply(&host, "/tmp/a", "hooks: []");
     assert_eq!(list_items(&host), ["hook first"]);
@@ -166,20 +190,66 @@ fn a_replaced_item_still_belongs_to_the_boot() {
 }
 
 #[test]
-fn among_documents_by_hand_a_missing_section_removes_only_its_own_items() {
+fn only_the_same_source_or_an_empty_list_removes_an_item_given_by_hand() {
     let host = new_host();
     apply(&host, "/tmp/a", &to_sections("first"));
     give(&host, "--from-file", "/tmp/b", NOTE);
     assert_eq!(list_items(&host), FIRST);
 
-    apply(&host, "/tmp/b", &to_hook("second"));
+    let second = format!(
+        "{}, announce: [{{unit: second, value: v}}]",
+        to_hook("second")
+    );
+    apply(&host, "/tmp/b", &second);
     assert_eq!(
         list_items(&host),
-        ["announcer first", "hook second", "prefix first"]
+        [
+            "announcer first",
+            "announcer second",
+            "hook first",
+            "hook second",
+            "prefix first"
+        ]
     );
 
     give(&host, "--from-file", "/tmp/../tmp/./a", NOTE);
-    assert_eq!(list_items(&host), ["hook second"]);
+    assert_eq!(list_items(&host), ["announcer second", "hook second"]);
+    apply(&host, "/tmp/c", "hooks: [], announce: []");
+    assert_eq!(list_items(&host), [""; 0]);
+}
+
+#[test]
+fn documents_from_standard_input_are_different_sources() {
+    let host = new_host();
+    let pipe = |sections: &str| {
+        write(&host, "/tmp/piped", &to_document(sections));
+        let input = fs::File::open(host.path("/tmp/piped")).expect("a file");
+        let mut program = isolated(env!("CARGO_BIN_EXE_etcd-cloudinit"));
+        program
+            .args(["--from-file", "-", "--root"])
+            .arg(host.path("/"));
+        let output = program.stdin(input).output().expect("the program runs");
+        assert!(output.status.success(), "{output:?}");
+    };
+
+    pipe(&to_hook("first"));
+    pipe(&to_hook("second"));
+    assert_eq!(list_items(&host), ["hook first", "hook second"]);
+    pipe("hooks: []");
+    assert_eq!(list_items(&host), [""; 0]);
+}
+
+#[test]
+fn a_second_document_does_not_displace_the_prefixes_of_the_first() {
+    let host = new_host();
+    apply(&host, "/tmp/a", "hooks-from: [/hooks/first]");
+
+    let said = apply_in_part(&host, &to_document("hooks-from: [/hooks/second]"));
+    assert!(said.contains("list that prefix too"), "{said}");
+    assert_eq!(list_items(&host), ["prefix first"]);
+
+    apply(&host, "/tmp/b", "hooks-from: [/hooks/first, /hooks/second]");
+    assert_eq!(list_items(&host), ["prefix first", "prefix second"]);
 }
 
 #[test]
@@ -229,7 +299,8 @@ fn an_item_without_an_origin_is_the_boots_only_if_the_kept_document_names_it() {
         };
 
         let host = upgraded();
-        give(&host, "--from-file", "/tmp/b", NOTE);
+        assert!(give(&host, "--from-file", "/tmp/b", NOTE).contains("hook second is kept"));
+        apply(&host, "/tmp/b", "hooks: []");
         assert_eq!(list_items(&host), FIRST);
 
         let host = upgraded();

@@ -62,6 +62,7 @@ const SAME: &[(&str, &[&str])] = &[
         "[{name: a}, {name: b}]",
         "[a, b]",
         "[default, a, {name: b}]",
+        "[{name: default, shell: /bin/sh, ssh_authorized_keys: [ssh-rsa A]}, a, b]",
         "['a, b']",
         "[[a, b]]",
         "a, b",
@@ -160,34 +161,61 @@ fn every_option_of_coreos_cloudinit_is_known() {
 }
 
 #[test]
-fn a_mode_in_decimal_is_converted_unless_it_makes_sense_in_octal_or_gains_readers() {
-    for (written, mode) in [
-        ("420", Some(0o420)),
-        ("432", Some(0o432)),
-        ("416", Some(0o640)),
-        ("384", Some(0o600)),
-        ("256", Some(0o400)),
-        ("493", Some(0o755)),
-        ("438", Some(0o666)),
-        ("511", Some(0o511)),
-        ("'420'", Some(0o420)),
-        ("'493'", None),
-        ("778", None),
+fn a_number_never_gives_others_a_right_that_the_owner_lacks() {
+    for (written, status, mode) in [
+        ("420", 0, Some(0o644)),
+        ("432", 0, Some(0o660)),
+        ("436", 0, Some(0o664)),
+        ("416", 0, Some(0o640)),
+        ("384", 0, Some(0o600)),
+        ("256", 0, Some(0o400)),
+        ("365", 0, Some(0o555)),
+        ("493", 0, Some(0o755)),
+        ("438", 0, Some(0o666)),
+        ("440", 0, Some(0o440)),
+        ("604", 0, Some(0o604)),
+        ("511", 0, Some(0o511)),
+        ("'0420'", 0, Some(0o420)),
+        ("0420", 3, None),
+        ("64", 3, None),
+        ("466", 3, None),
+        ("'432'", 3, None),
+        ("'493'", 1, None),
+        ("778", 1, None),
     ] {
         let host = Host::new(&case(""));
-        let text = format!(
-            "#cloud-config\nwrite_files: [{{path: /etc/hostname, permissions: {written}}}]"
-        );
+        let text = format!("#cloud-config\nwrite_files: [{{path: /a, permissions: {written}}}]");
         let output = run(&host, &text, &[]);
-        let file = host.path("/etc/hostname").metadata().expect("a file");
 
-        let applied = output.status.success().then_some(file.mode() & 0o7777);
-        assert_eq!(applied, mode, "{written}");
-        assert!(
-            stderr_of(&output).contains("permissions are "),
-            "{output:?}"
+        let applied = host
+            .path("/a")
+            .metadata()
+            .ok()
+            .map(|file| file.mode() & 0o7777);
+        assert_eq!(
+            (output.status.code(), applied),
+            (Some(status), mode),
+            "{written}"
         );
     }
+}
+
+#[test]
+fn the_host_name_is_added_to_the_other_hosts_once() {
+    const OTHERS: &str = "127.0.0.1\tlocalhost\n10.0.0.5 db\n";
+    let host = Host::new(&case(""));
+    let read = || fs::read_to_string(host.path("/etc/hosts")).expect("a file");
+    fs::write(host.path("/etc/hosts"), OTHERS).expect("a file");
+
+    let text = "#cloud-config\nhostname: u1\nmanage_etc_hosts: localhost\n";
+    for _ in 0..2 {
+        assert!(run(&host, text, &[]).status.success());
+        assert_eq!(read(), format!("{OTHERS}127.0.0.1 u1\n"));
+    }
+
+    let text = format!("{text}write_files: [{{path: /etc/hosts, content: '::1 localhost'}}]");
+    assert!(run(&host, &text, &[]).status.success());
+    assert_eq!(read(), "::1 localhost\n127.0.0.1 u1\n");
 }
 
 #[test]

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 from fixture.fleet import Fleet, Host
-from fixture.packaged_root import DOCUMENT, DROP_IN, PackagedRoot, embed, to_document
+from fixture.packaged_root import DOCUMENT, DROP_IN, KEPT_DROP_IN, PackagedRoot, embed, to_document
 from fixture.processes import run
 from fixture.sites import SiteFleet
 
@@ -53,7 +53,7 @@ def add_file(document, path, content, **settings):
 @by_hand_and_by_join
 def test_a_member_must_start_again(member, flag):
     member.write("etc/machine-id", "0123456789abcdef0123456789abcdef\n")
-    member.join(to_document("name: a"))
+    member.give(flag, to_document("name: a"))
     make_certificate(member, "one")
     make_certificate(member, "two")
 
@@ -61,6 +61,8 @@ def test_a_member_must_start_again(member, flag):
         ("snapshot-count: 5000", "set name: a"),
         ("name: a, secret: '@SECRET@'", "would not start"),
         ("name: a, addr: 127.0.0.1:4001, peer-addr: 127.0.0.1:4001", "would not start"),
+        ("name: a, bind-addr: '0.0.0.0:4001', peer-bind-addr: '127.0.0.1:4001'", "would use port 4001"),
+        ("name: a, addr: 192.0.2.7:7001", "would use port 7001"),
         ("name: a, addr: 192.0.2.7", "would not start"),
         ("name: a, cert-file: /etc/none.crt, key-file: /etc/one.key", "/etc/none.crt does not exist"),
         ("name: a, cert-file: /etc/one.crt, key-file: /etc/two.key", "would not start again"),
@@ -91,9 +93,68 @@ def test_options_count_wherever_the_document_puts_them(member):
     member.give("--from-file", add_file(header, "/etc/default/etcd", "ETCD_CORS=*\n"))
 
 
+def test_the_data_counts_whichever_source_names_it(member):
+    member.join(to_document("name: a"))
+    header, drop_in = "#cloud-config\n", "/etc/systemd/system/etcd.service.d/50-own.conf"
+    member.write("etc/etcd/peers", "127.0.0.1:1\n")
+
+    for path, content, reason in [
+        ("/etc/default/etcd", 'DAEMON_ARGS="-data-dir /srv/etcd"\n', "has another data-dir"),
+        ("/etc/default/etcd", "DAEMON_ARGS=-force\n", "sets force"),
+        ("/etc/etcd/etcd.conf", "proxy = 'on'\npeers = ['127.0.0.1:1']\n", "makes the host a worker"),
+        ("/etc/etcd/etcd.conf", "peers = ['127.0.0.1:1']\n", "names another cluster"),
+        ("/etc/etcd/etcd.conf", "peers_file = '/etc/etcd/peers'\n", "names another cluster"),
+        (drop_in, "[Service]\nExecStart=\nExecStart=/usr/bin/etcd -data-dir /srv/etcd\n", "has another data-dir"),
+    ]:
+        assert reason in member.refuse(add_file(header, path, content), "--from-file")
+
+
+def test_a_member_with_the_yaml_file_of_etcd_is_compared(member):
+    options = "name: a\ndata-dir: /srv/etcd\n"
+    member.write("etc/default/etcd", "ETCD_CONFIG_FILE=/etc/etcd/etcd.yaml\n")
+    member.write("etc/etcd/etcd.yaml", options)
+    shutil.copytree(member.root / "var/lib/etcd", member.root / "srv/etcd")
+    member.daemon.kill()
+    member.daemon.wait()
+    shutil.rmtree(member.root / "var/lib/etcd")
+
+    def to_change(content):
+        return add_file("#cloud-config\n", "/etc/etcd/etcd.yaml", content)
+
+    assert "would not start" in member.refuse(to_change(f"{options}heartbeat-interval: nonsense\n"), "--from-file")
+    assert "has another data-dir" in member.refuse(to_change("name: a\n"), "--from-file")
+    member.give("--from-file", to_change(f"{options}snapshot-count: 5000\n"))
+
+
+def test_an_option_is_missed_wherever_it_was_set(member):
+    member.write("etc/etcd/etcd.conf", "name = 'a'\naddr = '192.0.2.7:4001'\nbind_addr = '192.0.2.7'\n")
+    opening = add_file("#cloud-config\n", "/etc/etcd/etcd.conf", "name = 'a'\naddr = '192.0.2.7:4001'\n")
+    assert "leaves out bind-addr" in member.refuse(opening, "--from-file")
+
+
+def test_the_next_boot_must_not_take_a_member_from_its_moved_data(member):
+    member.join(to_document("name: a"))
+    shutil.copytree(member.root / "var/lib/etcd", member.root / "srv/etcd")
+    member.daemon.kill()
+    member.daemon.wait()
+    shutil.rmtree(member.root / "var/lib/etcd")
+
+    moved = to_document("name: a, data-dir: /srv/etcd")
+    assert "give it to --join" in member.refuse(moved, "--from-file")
+    temporary = add_file("#cloud-config\n", "/run/systemd/system/etcd.service.d/50.conf", "[Service]\nEnvironment=ETCD_DATA_DIR=/srv/etcd\n")
+    assert "at the next boot, this host would lose its own data" in member.refuse(temporary, "--from-file")
+    member.join(moved)
+
+
+def test_only_a_drop_in_that_provides_files_excuses_a_missing_one(member):
+    for line in "[Unit]\nBindsTo=srv.mount", "[Service]\nUser=root", "[Service]\nLoadCredential=k:/etc/k", "[Service]\nExecStartPost=true":
+        member.write("etc/systemd/system/etcd.service.d/50-own.conf", f"{line}\n")
+        assert "/etc/a.crt does not exist" in member.refuse(to_document("name: a, cert-file: /etc/a.crt, key-file: /etc/a.key"))
+
+
 def test_the_service_must_be_able_to_read_its_key(member):
     member.write("etc/passwd", "root:x:0:0::/root:\netcd:x:232:232::/var/lib/etcd:\n")
-    member.join(to_document("name: a"))
+    member.give("--from-file", to_document("name: a"))
     document = to_document(f"name: a, {make_certificate(member, 'one')}")
     assert "the user etcd cannot read /etc/one.key" in member.refuse(document, "--from-file")
 
@@ -137,7 +198,7 @@ def test_a_document_that_replaces_the_kept_one_must_last_through_a_boot(member):
 
 def test_a_drop_in_may_provide_the_files(member):
     member.write("etc/passwd", "root:x:0:0::/root:\netcd:x:232:232::/var/lib/etcd:\n")
-    member.join(to_document("name: a"))
+    member.give("--from-file", to_document("name: a"))
     certificate = make_certificate(member, "one")
 
     for line, key in ("User=root", "/etc/one.key"), ("LoadCredential=k:/etc/one.key", "/run/credentials/etcd.service/k"):
@@ -147,7 +208,7 @@ def test_a_drop_in_may_provide_the_files(member):
 
 @by_hand_and_by_join
 def test_a_member_follows_its_copied_data(member, flag):
-    member.join(to_document("name: a"))
+    member.give(flag, to_document("name: a"))
     shutil.copytree(member.root / "var/lib/etcd", member.root / "srv/etcd")
     member.give(flag, to_document("name: a, data-dir: /srv/etcd"))
 
@@ -156,6 +217,7 @@ def test_a_member_follows_its_copied_data(member, flag):
 def test_protection_and_addresses_end_only_by_a_stated_value(member, flag):
     certificate = make_certificate(member, "one")
     managed = f"tls: managed, secret: '{make_secret(member)}'"
+    guarded = f"{ADDRESSES}, {certificate}, ca-file: /etc/one.crt"
 
     for before, omitted, stated, loss in [
         (ADDRESSES, "addr: 192.0.2.7:4001", "addr: 192.0.2.7:4001, peer-addr: 127.0.0.1:7001", "its address 192.0.2.7:7001"),
@@ -163,11 +225,14 @@ def test_protection_and_addresses_end_only_by_a_stated_value(member, flag):
         ("v3-addr: 192.0.2.7:2379", "", "v3-addr: 'off'", "leaves out v3-addr"),
         (f"{ADDRESSES}, bind-addr: 192.0.2.7", ADDRESSES, f"{ADDRESSES}, bind-addr: 0.0.0.0", "leaves out bind-addr"),
         (f"{certificate}, ca-file: /etc/one.crt", certificate, f"{certificate}, ca-file: ''", "clients' certificates"),
+        (f"{guarded}, bind-addr: '0.0.0.0:14001'", guarded, f"{guarded}, bind-addr: '0.0.0.0:4001'", "leaves out bind-addr"),
+        (f"{guarded}, peer-bind-addr: 192.0.2.7", guarded, f"{guarded}, peer-bind-addr: 0.0.0.0", "leaves out peer-bind-addr"),
         (certificate, "", "cert-file: ''", "TLS on its client port"),
         (certificate, "", managed, "TLS on its client port"),
         (managed, "", "tls: off", "managed TLS"),
     ]:
-        (member.root / DROP_IN).unlink(missing_ok=True)
+        for path in DROP_IN, KEPT_DROP_IN:
+            (member.root / path).unlink(missing_ok=True)
         member.give(flag, to_document(f"name: a, {before}"))
         assert loss in member.refuse(to_document(f"name: a, {omitted}"), flag)
         member.give(flag, to_document(f"name: a, {stated}"))
@@ -183,8 +248,9 @@ def test_a_member_keeps_a_secret_that_its_fleet_knows(member, flag):
     member.write("var/lib/cloud/instance/user-data.txt", to_managed(old))
     run(member.programs / "etcd-cloudinit", "--from-cloud-init", "--root", member.root)
     assert "another secret" in member.refuse(to_managed(new), flag)
+    assert "give it to --join" in member.refuse(to_managed(old, new), "--from-file")
     for secrets in [old, new], [new, old], [new]:
-        member.give(flag, to_managed(*secrets))
+        member.join(to_managed(*secrets))
 
 
 @by_hand_and_by_join
@@ -192,7 +258,7 @@ def test_a_worker_stays_one(empty, flag, programs, processes):
     other = PackagedRoot(programs, processes, "b")
     other.start()
     empty.start("-proxy", "on", "-peers", other.peer)
-    empty.join(to_document(f"name: a, proxy: 'on', peers: [{other.peer}]"))
+    empty.give(flag, to_document(f"name: a, proxy: 'on', peers: [{other.peer}]"))
     for options in "name: a", f"name: a, peer-addr: {empty.peer}", f"name: a, peers: [{other.peer}]":
         assert "whose worker it is" in empty.refuse(to_document(options), flag)
     assert "would not start" in empty.refuse(to_document("name: a, proxy: 'on', peers: [a]"), flag)
@@ -231,8 +297,7 @@ def test_a_worker_takes_a_token_of_another_secret_only_if_its_members_have_that(
 
     # Nothing shows whose token it is.
     member.stop()
-    command = [programs / "etcd-cloudinit", "--join", "-", "--root", empty.root]
-    assert "no host in `peers` confirms it" in run("sh", "-c", '"$@" 2>&1', "-", *command, stdin=foreign)
+    assert "no host in `peers` confirms" in empty.refuse(foreign)
 
 
 def test_another_etcd_is_not_renamed_while_it_runs(empty):
@@ -293,4 +358,4 @@ def test_a_host_with_services_keeps_its_name_and_its_fleet(empty, programs, proc
     empty.give("--from-file", "#cloud-config\ncoreos: {hooks-from: [/hooks/web]}\n")
     assert "production" in (empty.root / "etc/etcd/hooks.d/hooks-from").read_text()
 
-    empty.give("--from-file", to_worker("w2", token=foreign), "--change-site")
+    empty.give("--join", to_worker("w2", token=foreign), "--change-site")

@@ -156,3 +156,41 @@ DOCUMENT
   has_word later.service ran
   host_run h1 systemctl kill --signal KILL stuck
 }
+
+# What documents given by hand have set up is back after a reboot, also on a host without a boot document.
+case_by_hand() {
+  local name
+  install_on_disk h1
+  printf '[Service]\nExecStart=/bin/sleep infinity\n' >"$(host_disk h1)/etc/systemd/system/web.service"
+  host_boot h1
+  within 60 is_active h1 etcd
+  name=$(host_run h1 cat /proc/sys/kernel/hostname)
+
+  # shellcheck disable=SC2016 # Replaced by etcd-cloudinit.
+  host_run h1 'etcd-cloudinit --from-file -' <<<'#cloud-config
+coreos: {etcd: {name: $hostname, cors: "*"}, hooks: [{name: a, key: /a, templates: [{dest: /run/a, inline: "{{ get(\"/a\") }}"}]}]}'
+  correct_by hand <<DOCUMENT
+coreos:
+  announce: [{unit: web, value: up, check: 'test "\$ETCD_ANNOUNCE_VALUE" = up'}]
+  units:
+    - {name: daemon.service, command: start, content: $(print_word_unit daemon)}
+    - {name: job.service, command: start, content: "[Service]\\nExecStart=/bin/touch /run/job"}
+DOCUMENT
+  within 30 host_run h1 etcdctl get "/services/web/$name"
+  host_run h1 test -e /run/job
+  is "" host_run h1 'etcd-cloudinit --from-file /root/document 2>&1 | grep -v "hook a is kept" || true'
+
+  host_reboot h1
+  within 60 host_run h1 etcdctl set /a after
+  within 30 host_run h1 grep -x after /run/a
+  within 30 host_run h1 "journalctl -b -u etcd-announce@web | grep announc && systemctl is-active etcd-announce@web"
+  is up host_run h1 etcdctl get "/services/web/$name"
+  has_word daemon.service daemon
+  host_run h1 'test ! -e /run/job && systemctl show -P Environment etcd | grep ETCD_CORS'
+
+  # The same file still removes its announcer, and leaves the hook of the other document.
+  correct_by hand <<<'coreos: {units: []}'
+  is inactive print_property h1 etcd-announce@web ActiveState
+  is disabled print_property h1 etcd-announce@web UnitFileState
+  is_active h1 etcd-hooks
+}

@@ -32,7 +32,7 @@ Exit status:
   0  The document was applied; with --validate, there are no errors and no warnings.
   1  The document was rejected or would break this host, and nothing was changed, or a step failed; with --validate, there are errors or warnings.
   2  The command line is invalid.
-  3  The document was applied in part; stderr names what was skipped, such as a unit that this host does not have.";
+  3  The document was applied in part; stderr names what was skipped, such as an item with a misspelled key, or a unit that this host does not have.";
 
 /// Builds the argument parser of `etcd-cloudinit`, from which its man page is also generated.
 pub fn command() -> Command {

@@ -9,7 +9,7 @@ use clap::error::ErrorKind;
 
 use oxetcd_base::yaml::report::{Report, escape_controls};
 use oxetcd_system::config::{argv, summary};
-use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
 use oxetcd_system::host::{exit, stderr, systemd};
 
 use super::addresses::{Addresses, Kind};
@@ -23,11 +23,12 @@ use super::existing_files::Existing;
 use super::host_addresses;
 use super::interfaces;
 use super::join;
+use super::lost_settings::LostSettings;
 use super::merge::HostState;
 use super::origins::{Origin, Origins, report_removal};
-use super::paths::{ENVIRONMENT, ORIGIN_RECORD};
+use super::paths::{self, ENVIRONMENT, ORIGIN_RECORD, USER_DATA_COPY};
 use super::plan::{Plan, Step};
-use super::prepare::{Context, Outcome, Prepared, prepare_with};
+use super::prepare::{Context, EtcdOptions, Outcome, Prepared, prepare_with};
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
 use super::templates;
@@ -123,6 +124,21 @@ impl Options {
         let mut host = Host::new(&self.root, self.dry_run, &mut out);
         host.is_by_hand = !self.wait && !host.is_part_of_boot();
         host.retried_path = previous.and_then(Wait::unwritten_path);
+
+        let lost = LostSettings::find(&loaded.parts, loaded.bytes.as_deref().unwrap_or_default());
+        if self.sections.has_top("coreos")
+            && let Some(description) = lost.describe()
+        {
+            if self.validate || lost.endangers_etcd() && !self.has_booted_with(&loaded) {
+                let message = format!("{} lacks {description}", loaded.name);
+                return Ok(fail(&message, REJECTED));
+            }
+            if loaded.bytes.is_none() {
+                return Ok(fail(&format!("skipped {description}"), INCOMPLETE));
+            }
+            host.add_skipped(vec![description]);
+        }
+
         let Some(bytes) = &loaded.bytes else {
             if self.keeps_copy(&loaded) {
                 user_data_copy::update(&host, None);
@@ -151,6 +167,15 @@ impl Options {
         let may_wait = previous.is_some() || self.wait && wait::read_drop_in(&host).is_none();
         self.apply(&mut host, &loaded, bytes, may_wait, printed)
             .map_err(|need| Wait::new(need, &host))
+    }
+
+    /// Returns whether etcd has already run with this user-data. It must then start again, whatever the user-data has lost.
+    fn has_booted_with(&self, loaded: &Loaded) -> bool {
+        let copy = std::fs::read(paths::below(&self.root, USER_DATA_COPY)).ok();
+        let is_changed = loaded.shared && copy.is_some() && copy != loaded.bytes;
+        let directory = comparison::find_data_directory(&self.root);
+        let has_started = comparison::has_started(&self.root, &directory);
+        !is_changed && (has_started || copy.is_some())
     }
 
     /// Returns whether this run applies cloud-init's user-data at boot.
@@ -211,7 +236,7 @@ impl Options {
         if let Outcome::Plan(plan) = &prepared.outcome
             && self.is_attended(host)
         {
-            let losses = self.list_losses(host, loaded, &context.host, &origins, plan);
+            let losses = self.list_losses(host, loaded, &context.host, &prepared, plan);
             if !losses.is_empty() {
                 return Ok(self.refuse(&losses));
             }
@@ -224,6 +249,7 @@ impl Options {
 
         // Save the origins first, because they may follow from a kept document that this run replaces.
         save_origins(host, &prepared, printed);
+        host.add_skipped(std::mem::take(&mut prepared.skipped));
         if let Outcome::Plan(plan) = &prepared.outcome
             && self.is_join
         {
@@ -235,7 +261,9 @@ impl Options {
             && loaded.shared
             && let Some(document) = embedded::extract(bytes)
         {
-            plan.update_copy(&String::from_utf8_lossy(&document.content), &read_file);
+            plan.update_copy(&String::from_utf8_lossy(&document.content), &|path| {
+                host.text(path)
+            });
         }
         if self.export_addresses {
             export_addresses(host, &context.addresses, printed);
@@ -246,9 +274,7 @@ impl Options {
             return Ok(ExitCode::SUCCESS);
         };
         // A member must start on a full disk, even if its hooks are outdated.
-        host.may_skip_hooks = self.wait
-            && (comparison::has_member(&self.root, &prepared.etcd_options)
-                || comparison::has_member(&self.root, &ServiceOptions::read(&self.root).values));
+        host.may_skip_hooks = self.wait && self.has_member(&prepared.etcd_options);
         host.footprint = prepared.footprint;
         let applied = host.apply(&plan);
         if may_wait && let Some(need) = applied.as_ref().err().and_then(Need::from_error) {
@@ -259,6 +285,12 @@ impl Options {
             user_data_copy::update(host, Some(bytes));
         }
         Ok(to_exit_code(applied))
+    }
+
+    /// Returns whether the host has a member's data, in the directory of the document's `options` or in the present one.
+    fn has_member(&self, options: &EtcdOptions) -> bool {
+        comparison::has_member(&self.root, comparison::get_data_directory(options))
+            || comparison::has_member(&self.root, &comparison::find_data_directory(&self.root))
     }
 
     fn origin(&self) -> Origin {
@@ -281,7 +313,7 @@ impl Options {
         host: &Host<'_>,
         loaded: &Loaded,
         state: &HostState,
-        origins: &Origins,
+        prepared: &Prepared,
         plan: &Plan,
     ) -> Vec<Loss> {
         let mut losses = Vec::new();
@@ -299,7 +331,8 @@ impl Options {
             root: &self.root,
             host: state,
             boot_addresses,
-            origins,
+            origin_record: prepared.origin_record.as_deref().unwrap_or_default(),
+            is_boot_document: prepared.is_boot_document,
             plan,
             is_join: self.is_join,
             may_change_site: self.may_change_site,

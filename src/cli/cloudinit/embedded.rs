@@ -11,9 +11,10 @@ use oxetcd_base::yaml::report::{Position, Report, Severity, quoted};
 use super::addresses::Addresses;
 use super::document::secured_files::list_items;
 use super::document::{self, FileEntry, Sections};
-use super::form::{self, Form};
+use super::expansion::Decoder;
+use super::form::{self, DOCUMENT_BYTES_MAX, Form};
 use super::paths::{self, DOCUMENT};
-use super::{check, substitute};
+use super::substitute;
 
 /// The settings that cloud-init accepts in an item of `write_files`.
 const KEYS: &[&str] = &[
@@ -58,7 +59,10 @@ pub(super) fn lift(
 
     match (item, outer.get("coreos")) {
         (None, Some(_)) => {}
-        (None, None) => report_misplaced(&written, &list_items(&written), report),
+        (None, None) => {
+            let items = list_items(&written);
+            report_misplaced(&written, &items, &mut Decoder::default(), report);
+        }
         (Some(item), Some(_)) => report.warning(
             item.position.without_column(),
             format!("{DOCUMENT} overrides the top-level coreos section at each boot; keep only one of them"),
@@ -79,7 +83,7 @@ pub(super) fn extract(user_data: &[u8]) -> Option<Embedded> {
     };
     let (node, _) = read::read_first(&text).ok()?;
     Some(Embedded {
-        content: decode(find_item(&node)?),
+        content: decode(find_item(&node)?, &mut Decoder::default()),
         has_rival: node.get("coreos").is_some(),
     })
 }
@@ -97,7 +101,7 @@ fn find_item(document: &Node) -> Option<&Node> {
         .rfind(|item| has_path(item))
 }
 
-fn has_path(item: &Node) -> bool {
+pub(super) fn has_path(item: &Node) -> bool {
     let path = item.get("path").and_then(Node::scalar).map(paths::clean);
     // Treat `/run/credstore` like `/etc/credstore`, because systemd loads credentials from both.
     path.is_some_and(|path| path.replacen("/run/", "/etc/", 1) == DOCUMENT)
@@ -108,8 +112,10 @@ fn to_entry(item: &Node) -> FileEntry {
     entry
 }
 
-fn decode(item: &Node) -> Vec<u8> {
-    check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
+pub(super) fn decode(item: &Node, decoder: &mut Decoder) -> Vec<u8> {
+    decoder
+        .decode(&to_entry(item), &mut Report::default())
+        .unwrap_or_default()
 }
 
 /// Undoes variable substitution in the `write_files` item that contains the embedded cloud-config.
@@ -133,13 +139,14 @@ fn restore_variables(outer: &mut Node, written: &Node) {
 /// Reports a cloud-config that is embedded in the user-data but would not be written to
 /// [`DOCUMENT`], for example because of a typo in its path. Without that file, the host would start
 /// an unsecured cluster of its own.
-fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
+fn report_misplaced(node: &Node, items: &[&Node], decoder: &mut Decoder, report: &mut Report) {
     for child in node.children() {
-        report_misplaced(child, items, report);
+        report_misplaced(child, items, decoder, report);
     }
 
-    let content = decode(node);
-    let is_document = form::is_cloud_config(&content) && has_section(&content);
+    let content = decode(node, decoder);
+    let is_document =
+        content.starts_with(b"#") && form::is_cloud_config(&content) && has_section(&content);
     let has_name = |(_, value): &(Node, Node)| value.scalar() == Some(DOCUMENT);
     if !is_document && !node.pairs().iter().any(has_name) {
         return;
@@ -187,11 +194,7 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
     }
 
     let mode = entry.permissions.as_ref();
-    // Also accept 384 and 256, which are 0600 and 0400 in decimal. cloud-init converts an unquoted
-    // mode to decimal when it merges user-data.
-    let is_private = mode.is_some_and(|mode| {
-        mode.value.ends_with("00") || ["384", "256"].contains(&mode.value.as_str())
-    });
+    let is_private = mode.is_some_and(|mode| mode.value.ends_with("00"));
     if !is_private {
         let message = format!("{DOCUMENT} may hold secrets; set permissions: \"0600\"");
         report.warning(mode.map_or(entry.position, |mode| mode.position), message);
@@ -202,7 +205,7 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
         .unwrap_or(item)
         .position
         .without_column();
-    let content = check::decode_file(&entry, report)?;
+    let content = Decoder::default().decode(&entry, report)?;
     let Some(Form::CloudConfig(text)) = form::detect(&content, &mut Report::default()) else {
         let message = format!(
             "{DOCUMENT} is no cloud-config; expected content: | and below it the line #cloud-config"
@@ -243,7 +246,8 @@ fn align(block: &str, outer: &str, start: usize) -> Option<String> {
         .lines()
         .nth(start)?
         .strip_suffix(block.lines().next()?)?;
-    if !indent.trim().is_empty() {
+    let added_bytes = indent.len().saturating_mul(block.lines().count());
+    if !indent.trim().is_empty() || added_bytes > DOCUMENT_BYTES_MAX {
         return None;
     }
 

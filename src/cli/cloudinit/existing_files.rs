@@ -1,11 +1,16 @@
 //! Resolves the items of a document whose effect depends on a file that the host already has. This module does no I/O.
 
-use oxetcd_base::yaml::node::Located;
-use oxetcd_base::yaml::report::{Position, Report};
+use std::collections::BTreeMap;
 
-use super::check::{self, Checked};
+use memchr::memmem;
+
+use oxetcd_base::yaml::node::Located;
+use oxetcd_base::yaml::report::Report;
+use oxetcd_system::config::sources::file::SYSTEM_PATH;
+
 use super::document::{Document, FileEntry, IfExists};
-use super::paths::clean;
+use super::expansion::Decoder;
+use super::paths::{clean, is_credential};
 
 /// The current state of a path on the host.
 pub(crate) enum Existing {
@@ -29,37 +34,54 @@ pub(crate) struct ExistingFile {
 /// A function that returns what the host has at a path.
 pub(crate) type Inspect<'a> = &'a dyn Fn(&str) -> Existing;
 
-/// Rewrites `write_files`, so that each remaining item replaces its whole file. Returns the paths whose new content
-/// continues the host's own.
+/// Rewrites `write_files`, so that each remaining item has the whole content of its file, without an encoding. Returns
+/// the paths whose new content continues the host's own.
 pub(super) fn resolve(
     document: &mut Document,
     inspect: Inspect<'_>,
     report: &mut Report,
 ) -> Vec<String> {
-    let entries = std::mem::take(&mut document.write_files);
-    let mut items = Vec::from_iter(
-        entries
-            .into_iter()
-            .zip(std::mem::take(&mut document.file_policies)),
-    );
+    let entries = std::mem::take(&mut document.write_files).into_iter();
+    let mut items = Vec::from_iter(entries.zip(std::mem::take(&mut document.file_policies)));
     items.sort_by_key(|(_, policy)| policy.is_deferred);
+
+    let mut decoder = Decoder::default();
+    for (entry, _) in &mut items {
+        let value = decoder.decode(entry, report).unwrap_or_default();
+        let position = entry.position;
+        entry.content = Some(Located { value, position });
+        entry.encoding = None;
+    }
+
+    // Find the next item of each file, because it may continue the last line of an item that appends.
+    let mut later = BTreeMap::new();
+    let mut successors = Vec::new();
+    for (entry, _) in items.iter().rev() {
+        successors.push(later.insert(to_path(entry), entry));
+    }
 
     let mut resolver = Resolver {
         inspect,
         report,
+        decoder,
         files: Vec::new(),
+        last_items: BTreeMap::new(),
         extended: Vec::new(),
     };
-    let mut items = items.into_iter();
-    while let Some((entry, policy)) = items.next() {
-        match (to_path(&entry), policy.if_exists) {
-            (Some(path), IfExists::Append) => {
-                let mut later = items.as_slice().iter().map(|(item, _)| item);
-                let next = later.find(|item| to_path(item).as_ref() == Some(&path));
+    for ((entry, policy), next) in items.iter().zip(successors.into_iter().rev()) {
+        match to_path(entry) {
+            Some(path) if policy.is_faulty => {
+                if is_read_by_etcd(&path, document) && resolver.is_new(&path) {
+                    resolver.push(entry.clone());
+                } else {
+                    let item = format!("the file {path}, because a part of its item is ignored");
+                    document.ignored.items.push(item);
+                }
+            }
+            Some(path) if policy.if_exists == IfExists::Append => {
                 resolver.append(entry, &path, next);
             }
-            (Some(path), IfExists::Keep) => resolver.create(entry, &path),
-            (None, _) | (_, IfExists::Replace) => resolver.files.push(entry),
+            Some(_) | None => resolver.push(entry.clone()),
         }
     }
 
@@ -67,68 +89,66 @@ pub(super) fn resolve(
     resolver.extended
 }
 
-/// Leaves out each drop-in that would empty an existing file only because its content was ignored.
-pub(super) fn keep_drop_ins(
-    document: &Document,
-    checked: &mut Checked,
-    inspect: Inspect<'_>,
-    report: &mut Report,
-) {
-    let ignored = &document.ignored.drop_ins;
-    for name in ignored.iter().filter_map(|drop_in| drop_in.name.as_ref()) {
-        let is_emptied =
-            |drop_in: &check::DropIn| drop_in.name == name.value && drop_in.content.is_empty();
-        for unit in &mut checked.units {
-            let path = unit.drop_in_path(&name.value);
-            if unit.drop_ins.iter().any(is_emptied) && !matches!(inspect(&path), Existing::Missing)
-            {
-                unit.drop_ins.retain(|drop_in| !is_emptied(drop_in));
-                report_kept(&path, name.position, report);
-            }
-        }
-    }
+/// Returns whether etcd takes its options or its certificates from `path`. Without that file, etcd would not start, or
+/// would found a cluster of its own.
+fn is_read_by_etcd(path: &str, document: &Document) -> bool {
+    let mut options = document.etcd.values.values();
+    [SYSTEM_PATH, "/etc/default/etcd"].contains(&path)
+        || is_credential(path)
+        || path.contains("/systemd/system/etcd.service")
+        || options.any(|option| option.value == path)
 }
 
 struct Resolver<'a> {
     inspect: Inspect<'a>,
     report: &'a mut Report,
+    decoder: Decoder,
     /// The items that are resolved so far. Of several with one path, the last counts.
     files: Vec<FileEntry>,
+    /// The index in `files` of the last item with each path.
+    last_items: BTreeMap<String, usize>,
     /// The paths whose new content continues the host's own.
     extended: Vec<String>,
 }
 
 impl Resolver<'_> {
-    /// Adds `entry` only if its file is new.
-    fn create(&mut self, entry: FileEntry, path: &str) {
-        if self.find_earlier(path).is_none() && matches!((self.inspect)(path), Existing::Missing) {
-            self.files.push(entry);
-        } else {
-            report_kept(path, entry.position, self.report);
+    fn push(&mut self, entry: FileEntry) {
+        if let Some(path) = to_path(&entry) {
+            self.last_items.insert(path, self.files.len());
         }
+        self.files.push(entry);
+    }
+
+    fn is_new(&self, path: &str) -> bool {
+        !self.last_items.contains_key(path) && matches!((self.inspect)(path), Existing::Missing)
     }
 
     /// Adds an item that has the content of the file, followed by that of `entry`. `next` is the next item for that file.
-    fn append(&mut self, entry: FileEntry, path: &str, next: Option<&FileEntry>) {
-        let position = entry.position;
-        let Some(added) = check::decode_file(&entry, self.report) else {
+    fn append(&mut self, entry: &FileEntry, path: &str, next: Option<&FileEntry>) {
+        if self.decoder.is_exhausted() {
             return;
-        };
-        let Some(base) = self.find_earlier(path).or_else(|| self.read(&entry, path)) else {
+        }
+        let Some(base) = self.find_earlier(path).or_else(|| self.read(entry, path)) else {
             return;
         };
 
-        // The check of the earlier item reports its own errors.
-        let content = check::decode_file(&base, &mut Report::default()).unwrap_or_default();
-        let next = next.and_then(|item| check::decode_file(item, &mut Report::default()));
-        let value = append_once(content, &added, &next.unwrap_or_default());
-        self.files.push(FileEntry {
+        let (position, content) = (entry.position, get_content(&base));
+        if self
+            .decoder
+            .charge(content.len(), position, self.report)
+            .is_none()
+        {
+            return;
+        }
+        let next = next.map(get_content).unwrap_or_default();
+        let value = append_once(content, get_content(entry), next);
+        self.push(FileEntry {
             position,
             path: base.path,
             content: Some(Located { value, position }),
             encoding: None,
-            permissions: entry.permissions.or(base.permissions),
-            owner: entry.owner.or(base.owner),
+            permissions: entry.permissions.clone().or(base.permissions),
+            owner: entry.owner.clone().or(base.owner),
         });
     }
 
@@ -179,8 +199,7 @@ impl Resolver<'_> {
     }
 
     fn find_earlier(&self, path: &str) -> Option<FileEntry> {
-        let has_path = |entry: &&FileEntry| to_path(entry).as_deref() == Some(path);
-        self.files.iter().rfind(has_path).cloned()
+        self.files.get(*self.last_items.get(path)?).cloned()
     }
 }
 
@@ -188,36 +207,37 @@ fn to_path(entry: &FileEntry) -> Option<String> {
     entry.path.as_ref().map(|path| clean(&path.value))
 }
 
-fn report_kept(path: &str, position: Position, report: &mut Report) {
-    let message = format!(
-        "{path} is left unchanged, because a part of this item is ignored; correct or remove that part"
-    );
-    report.warning(position, message);
+fn get_content(entry: &FileEntry) -> &[u8] {
+    entry.content.as_ref().map_or(&[], |content| &content.value)
 }
 
 /// Returns `content` followed by `added`, unless it contains that already.
 ///
 /// A match of text must end at the end of a line, or where `next`, the content of the next item, continues that line.
-fn append_once(content: Vec<u8>, added: &[u8], next: &[u8]) -> Vec<u8> {
-    let is_lines = added.ends_with(b"\n") && str::from_utf8(added).is_ok();
+fn append_once(content: &[u8], added: &[u8], next: &[u8]) -> Vec<u8> {
+    let is_text = str::from_utf8(added).is_ok();
+    let is_lines = is_text && added.ends_with(b"\n");
     // Compare whole lines, so that `#10.0.0.1 db` does not pass for `10.0.0.1 db`.
     let needs_own_line = is_lines && !added.starts_with(b"\n");
 
-    let mut extended = content.clone();
+    let mut extended = content.to_vec();
     if needs_own_line && !content.is_empty() && !content.ends_with(b"\n") {
         extended.push(b'\n');
     }
 
-    let may_start_at = |at: usize| !needs_own_line || at == 0 || extended[at - 1] == b'\n';
-    let needs_line_end = !is_lines && str::from_utf8(added).is_ok();
-    let may_precede = |rest: &[u8]| {
-        let is_line_end = matches!(rest, [] | [b'\n' | b'\r', ..]);
-        let is_continued = !next.is_empty() && rest.starts_with(next);
-        !needs_line_end || is_line_end || is_continued
+    let has = |before: &[u8], after: &[u8]| {
+        memmem::find(&extended, &[before, added, after].concat()).is_some()
     };
-    let is_match = |at: usize| extended[at..].strip_prefix(added).is_some_and(may_precede);
-    if (0..extended.len()).any(|at| may_start_at(at) && is_match(at)) {
-        return content;
+    let is_contained = if needs_own_line {
+        extended.starts_with(added) || has(b"\n", b"")
+    } else if is_text && !is_lines {
+        let is_continued = !next.is_empty() && has(b"", next);
+        extended.ends_with(added) || has(b"", b"\n") || has(b"", b"\r") || is_continued
+    } else {
+        has(b"", b"")
+    };
+    if is_contained {
+        return content.to_vec();
     }
 
     extended.extend(added);

@@ -10,6 +10,7 @@ use oxetcd_base::yaml::report::Report;
 
 use super::check::{self, Checked, Verb};
 use super::document::{Document, IfExists, Sections};
+use super::expansion::Decoder;
 use super::origins::{Origin, Origins};
 use super::paths::{DOCUMENT, clean};
 use super::plan::{File, Plan, Step};
@@ -103,6 +104,7 @@ impl Footprint {
             origins: origins.clone(),
             ..Self::default()
         };
+        let mut decoder = Decoder::default();
         for (entry, policy) in document.write_files.iter().zip(&document.file_policies) {
             let path = entry.path.as_ref().map(|path| clean(&path.value));
             // The kept document is meant to outlive the run that writes it.
@@ -111,7 +113,9 @@ impl Footprint {
             };
 
             let item = if policy.if_exists == IfExists::Append {
-                let added = check::decode_file(entry, &mut Report::default()).unwrap_or_default();
+                let added = decoder
+                    .decode(entry, &mut Report::default())
+                    .unwrap_or_default();
                 Item::new(Kind::Appended, &path, &String::from_utf8_lossy(&added))
             } else {
                 Item::new(Kind::File, &path, "")
@@ -154,6 +158,16 @@ impl Footprint {
         }
         for name in &document.disabled_units {
             self.obstacles.insert(Item::new(Kind::Enabled, name, ""));
+        }
+    }
+
+    /// Adds the units that `plan` enables although the document only starts them.
+    pub(crate) fn add_autostarts(&mut self, plan: &Plan) {
+        for autostart in &plan.autostarts {
+            self.add(
+                "coreos.units",
+                Item::new(Kind::Enabled, &autostart.unit, ""),
+            );
         }
     }
 
@@ -238,10 +252,7 @@ impl Footprint {
             None => self.selected.has_top(section),
         };
         let origin = argument.clone().map_or(Origin::Boot, Origin::Argument);
-        is_selected
-            && self
-                .origins
-                .can_remove(Some(&origin), self.sections.contains_key(section))
+        is_selected && self.origins.can_remove(Some(&origin), false)
     }
 
     /// Leaves out the items that the document has too, or that `plan` replaces.
@@ -389,6 +400,9 @@ mod tests {
         );
 
         footprint.origins.current = Origin::Argument(String::from("/y"));
+        assert_eq!(list_dropped(&footprint), []);
+
+        footprint.origins.current = Origin::Argument(String::from("/x"));
         assert_eq!(list_dropped(&footprint), [Item::new(Kind::User, "b", "")]);
     }
 }

@@ -13,7 +13,7 @@ use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 
 use super::embedded;
 use super::form::{self, Form};
-use super::paths::DOCUMENT;
+use super::paths::{self, DOCUMENT};
 use super::plan::Plan;
 use super::prepare::{EtcdOptions, Outcome, Prepared};
 
@@ -73,9 +73,11 @@ fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refus
     }
 
     let service = ServiceOptions::read(root);
+    let own_files = [paths::secrets, paths::kept_secrets].map(|to_path| to_path(PACKAGED_UNIT));
     for (variable, file) in &service.files {
         let value = &service.values[variable];
-        if wanted.get(variable).is_some_and(|wanted| wanted != value) {
+        let is_replaced = own_files.contains(file);
+        if !is_replaced && wanted.get(variable).is_some_and(|wanted| wanted != value) {
             return Err(Refusal::Overridden {
                 variable: variable.clone(),
                 file: file.clone(),

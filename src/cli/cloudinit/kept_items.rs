@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use oxetcd_base::yaml::report::Report;
+use oxetcd_hookfile::schema::opt_in::parse_opt_in;
 
 use super::check::{self, Announcement};
 use super::document::{Document, HooksFrom};
@@ -20,6 +21,8 @@ pub(super) struct KeptItems {
     pub(super) wanted: BTreeSet<Item>,
     /// The new record of origins, or `None` if the host has no item.
     pub(super) record: Option<String>,
+    /// Whether the document is, or becomes, the one that the host boots with.
+    pub(super) is_boot_document: bool,
 }
 
 /// Returns the kept hooks and announcers, and adds the kept parts of the opt-in to `document`.
@@ -38,9 +41,11 @@ pub(super) fn find(
         origins.current = Origin::Boot;
     }
 
+    let is_boot_document = origins.current == Origin::Boot;
+    let announced = list_announced(&origins, read_file);
     let mut selection = Selection::new(origins, report);
     let hooks = find_hooks(document, &written, hooks, &mut selection);
-    let announcers = find_announcers(document, announcements, read_file, &mut selection);
+    let announcers = find_announcers(document, announcements, announced, &mut selection);
     let removed = keep_opt_in(document, &written, read_file, &mut selection);
 
     let (wanted, record) = selection.finish();
@@ -52,13 +57,23 @@ pub(super) fn find(
         announcers,
         wanted,
         record,
+        is_boot_document,
     }
 }
 
-/// Lists the services for which earlier runs have set up an announcer since the boot.
-pub(super) fn list_announced(read_file: &dyn Fn(&str) -> Option<String>) -> BTreeSet<String> {
+/// Lists the services for which earlier runs have set up an announcer: since the boot, or so that it outlasts a boot.
+pub(super) fn list_announced(
+    origins: &Origins,
+    read_file: &dyn Fn(&str) -> Option<String>,
+) -> BTreeSet<String> {
     let record = read_file(ANNOUNCE_RECORD).unwrap_or_default();
-    let names = record.lines().filter(|name| check::is_service_name(name));
+    let has_copy =
+        |name: &&str| read_file(&paths::kept_variables(&plan::announcer(name))).is_some();
+
+    let names = record
+        .lines()
+        .chain(origins.list_announced().filter(has_copy));
+    let names = names.filter(|name| check::is_service_name(name));
     names.map(String::from).collect()
 }
 
@@ -78,7 +93,7 @@ fn find_hooks(
         let names = hooks.iter().filter_map(|hook| hook.name.as_ref());
         names.map(|name| Item::Hook(name.value.clone())).collect()
     });
-    let kept = selection.select(&present, wanted, document.listed.hooks);
+    let kept = selection.select(&present, wanted, document.emptied.hooks);
 
     let recorded = host.recorded.clone().into_iter();
     recorded
@@ -90,17 +105,16 @@ fn find_hooks(
 fn find_announcers(
     document: &Document,
     announcements: Option<&[Announcement]>,
-    read_file: &dyn Fn(&str) -> Option<String>,
+    mut names: BTreeSet<String>,
     selection: &mut Selection<'_>,
 ) -> BTreeSet<String> {
-    let mut names = list_announced(read_file);
     let present = names.iter().cloned().map(Item::Announcer).collect();
     let wanted = announcements.map(|items| {
         let names = items.iter().map(|item| item.name.clone());
         names.map(Item::Announcer).collect()
     });
 
-    let kept = selection.select(&present, wanted, document.listed.announcements);
+    let kept = selection.select(&present, wanted, document.emptied.announcements);
     names.retain(|name| kept.contains(&Item::Announcer(name.clone())));
     names
 }
@@ -118,18 +132,30 @@ fn keep_opt_in(
     let present = generated.map_or(HooksFrom::Absent, HooksFrom::OptIn);
     let is_selected = document.hooks_from != HooksFrom::Skipped;
 
+    // The host has only one list of prefixes, so a second document must not displace those of the first.
+    let mut prefix_lines = document.hooks_from.to_prefix_lines();
+    if !prefix_lines.is_empty()
+        && drops_prefix(&present.to_prefix_lines(), &prefix_lines)
+        && let Some(owner) = selection.find_other_owner(&Item::HooksFrom)
+    {
+        prefix_lines.clear();
+        document.ignored.items.push(format!(
+            "hooks-from, which lacks a prefix from the document {owner}; list that prefix too, or first apply hooks-from: []"
+        ));
+    }
+
     let mut text = String::new();
     let mut removed = Vec::new();
-    for (item, has_section, old, new) in [
+    for (item, is_emptied, old, new) in [
         (
             Item::HooksFrom,
-            document.listed.hooks_from,
+            document.emptied.hooks_from,
             present.to_prefix_lines(),
-            document.hooks_from.to_prefix_lines(),
+            prefix_lines,
         ),
         (
             Item::Site,
-            document.site.is_some(),
+            false,
             present.to_site_line(),
             document.hooks_from.to_site_line(),
         ),
@@ -137,7 +163,7 @@ fn keep_opt_in(
         let to_items = |lines: &str| BTreeSet::from_iter((!lines.is_empty()).then(|| item.clone()));
         let wanted = is_selected.then(|| to_items(&new));
         let is_kept = selection
-            .select(&to_items(&old), wanted, has_section)
+            .select(&to_items(&old), wanted, is_emptied)
             .contains(&item);
 
         if is_selected && !is_kept && !old.is_empty() && new.is_empty() {
@@ -150,4 +176,14 @@ fn keep_opt_in(
         document.hooks_from = HooksFrom::OptIn(text);
     }
     removed
+}
+
+/// Returns whether the opt-in `new` lacks a prefix of `old`, or has it in the other keyspace.
+fn drops_prefix(old: &str, new: &str) -> bool {
+    let parse = |text| parse_opt_in(text).ok()?.prefixes;
+    let (Some(old), Some(new)) = (parse(old), parse(new)) else {
+        return false;
+    };
+    let is_dropped = |prefix| old.api != new.api || !new.prefixes.contains(prefix);
+    old.prefixes.iter().any(is_dropped)
 }

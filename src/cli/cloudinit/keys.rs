@@ -32,12 +32,12 @@ pub(crate) enum Shape {
 pub(crate) const TOP: &[Key] = &[
     key("coreos", Shape::Mapping(COREOS), "Settings of etcd, its hooks and systemd units, which are applied at each boot."),
     key("hostname", Shape::Text, "Host name."),
-    key("manage_etc_hosts", Shape::Text, "With the value localhost, replace all of /etc/hosts by the line 127.0.0.1 HOSTNAME."),
+    key("manage_etc_hosts", Shape::Text, "With the value localhost, add the line 127.0.0.1 HOSTNAME to /etc/hosts."),
     key("ssh_authorized_keys", Shape::Texts, "Public keys to add for the user of --ssh-user (default: core)."),
     key("users", Shape::Any, "Users to create, each a name or a mapping. An existing user only receives the password and the keys; \
         a warning names any other difference."),
     key("write_files", Shape::Items(FILE), "Files to write. An item with an unknown key, or with a value of the wrong type, \
-        never changes an existing file."),
+        is skipped."),
 ];
 
 #[rustfmt::skip]
@@ -95,7 +95,7 @@ pub(crate) const FILE: &[Key] = &[
     key("defer", Shape::LooseSwitch, "Write this item after the others."),
     key("encoding", Shape::Text, "Encoding of the content: base64, gzip, gzip+base64 or text/plain."),
     key("owner", Shape::Text, "Owner, as user or user:group (default: root)."),
-    key("permissions", Shape::Text, "Mode in octal digits (default: 0644)."),
+    key("permissions", Shape::Text, "Mode in octal digits (default: 0644, or 0600 in /etc/credstore)."),
 ];
 
 #[rustfmt::skip]

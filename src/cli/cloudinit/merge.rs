@@ -144,5 +144,6 @@ pub(super) fn to_host_name(text: &str) -> String {
         c if c.is_ascii_alphanumeric() || "-._".contains(c) => Some(c),
         _ => None,
     };
-    text.trim().chars().filter_map(simplify).collect()
+    // One character more than a valid name has is enough to refuse a long one.
+    text.trim().chars().filter_map(simplify).take(254).collect()
 }

@@ -60,7 +60,13 @@ impl Origins {
         }
     }
 
-    /// Returns the origin of an item that the host has. An item without one belongs to the next run by hand.
+    /// Lists the services whose announcers have a recorded origin.
+    pub(crate) fn list_announced(&self) -> impl Iterator<Item = &str> {
+        let items = self.recorded.keys();
+        items.filter_map(|item| item.strip_prefix("announcer "))
+    }
+
+    /// Returns the origin of an item that the host has. An item without one was probably given by hand.
     fn find(&self, item: &Item) -> Option<Origin> {
         match self.recorded.get(&item.to_string()) {
             Some(argument) => Some(argument.clone().map_or(Origin::Boot, Origin::Argument)),
@@ -72,14 +78,24 @@ impl Origins {
         }
     }
 
-    /// Returns whether the current document removes an item of `origin` by leaving it out.
-    pub(crate) fn can_remove(&self, origin: Option<&Origin>, has_section: bool) -> bool {
+    /// Returns whether the current document removes an item of `origin` by leaving it out. `is_emptied` says that the
+    /// document has an empty list for such items.
+    pub(crate) fn can_remove(&self, origin: Option<&Origin>, is_emptied: bool) -> bool {
         match (&self.current, origin) {
             (Origin::Boot, origin) => origin == Some(&Origin::Boot),
             (Origin::Argument(_), Some(Origin::Boot)) => false,
-            (Origin::Argument(_), None) => true,
-            (current, Some(earlier)) => has_section || current == earlier,
+            (current, origin) => is_emptied || origin == Some(current) && !current.is_stream(),
         }
+    }
+}
+
+impl Origin {
+    /// Returns whether the document came through a pipe, whose name says nothing about which document it is.
+    fn is_stream(&self) -> bool {
+        let Self::Argument(argument) = self else {
+            return false;
+        };
+        argument == "-" || argument.starts_with("/dev/std") || argument.contains("/fd/")
     }
 }
 
@@ -99,7 +115,7 @@ impl<'a> Selection<'a> {
         &mut self,
         present: &BTreeSet<Item>,
         wanted: Option<BTreeSet<Item>>,
-        has_section: bool,
+        is_emptied: bool,
     ) -> BTreeSet<Item> {
         for item in present {
             if let Some(origin) = self.origins.find(item) {
@@ -122,7 +138,7 @@ impl<'a> Selection<'a> {
         let mut kept = BTreeSet::new();
         for item in present.difference(&wanted) {
             let origin = self.origins.find(item);
-            if !self.origins.can_remove(origin.as_ref(), has_section) {
+            if !self.origins.can_remove(origin.as_ref(), is_emptied) {
                 let message = format!("{item} is kept, because {}", explain(origin.as_ref()));
                 self.report.note(Position::default(), message);
                 kept.insert(item.clone());
@@ -131,6 +147,17 @@ impl<'a> Selection<'a> {
 
         self.wanted.extend(wanted);
         kept
+    }
+
+    /// Returns the other document given by hand that has set up `item`, if the current one is given by hand too.
+    pub(crate) fn find_other_owner(&self, item: &Item) -> Option<String> {
+        let origin = self.origins.find(item)?;
+        let is_foreign =
+            self.origins.current != Origin::Boot && !self.origins.can_remove(Some(&origin), false);
+        match origin {
+            Origin::Argument(argument) if is_foreign => Some(argument),
+            Origin::Argument(_) | Origin::Boot => None,
+        }
     }
 
     fn set_origin(&mut self, item: &Item, origin: Origin) {
@@ -160,11 +187,11 @@ fn explain(origin: Option<&Origin>) -> String {
         Some(Origin::Boot) => String::from(
             "it belongs to the document that this host boots with; to remove it, edit that document and give it to --join",
         ),
-        Some(Origin::Argument(argument)) => format!(
+        Some(origin @ Origin::Argument(argument)) if !origin.is_stream() => format!(
             "it was given by hand in {argument}; to remove it, edit that document and give it to --from-file again"
         ),
-        None => String::from(
-            "it may have been given by hand; to remove it, give --from-file a new document without it",
+        Some(Origin::Argument(_)) | None => String::from(
+            "another document may have set it up; to remove all such items, give --from-file an empty list, as in hooks: []",
         ),
     }
 }

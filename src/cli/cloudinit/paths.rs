@@ -13,7 +13,7 @@ pub const ENVIRONMENT: &str = "/etc/environment";
 /// The file with the host's name.
 pub(super) const HOSTNAME: &str = "/etc/hostname";
 
-/// The static host name table, written for `manage_etc_hosts`.
+/// The static host name table, which gets a line for `manage_etc_hosts`.
 pub const HOSTS: &str = "/etc/hosts";
 
 /// The environment file generated from `coreos.flannel`.
@@ -86,6 +86,28 @@ pub fn variables(service: &str) -> String {
 /// service's drop-ins, which are world-readable.
 pub fn secrets(service: &str) -> String {
     format!("/run/etcd-cloudinit/{service}.env")
+}
+
+/// Returns the path of the copy of [`variables`] that outlasts a boot. Its name sorts earlier, so that it never hides
+/// what the boot's document writes.
+pub(super) fn kept_variables(service: &str) -> String {
+    format!("/etc/systemd/system/{service}.d/19-cloudinit.conf")
+}
+
+/// Returns the path of the copy of [`secrets`] that outlasts a boot.
+pub(super) fn kept_secrets(service: &str) -> String {
+    format!("/var/lib/etcd-cloudinit/{service}.env")
+}
+
+/// Returns whether `path` is one of the records in which a run lists what it has written.
+pub(super) fn is_record(path: &str) -> bool {
+    [HOOK_RECORD, FILE_RECORD, ANNOUNCE_RECORD, CREDENTIAL_RECORD].contains(&path)
+}
+
+/// Returns whether `path` is in a directory from which systemd passes credentials to services.
+pub(super) fn is_credential(path: &str) -> bool {
+    let mut stores = [CREDENTIAL_STORE].iter().chain(&OTHER_CREDENTIAL_STORES);
+    stores.any(|store| path.starts_with(store))
 }
 
 /// Returns `/etc/etcd/hooks.d/<name>.yaml`.

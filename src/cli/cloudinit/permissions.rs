@@ -23,19 +23,15 @@ pub(crate) fn parse_octal(text: &str) -> Option<u32> {
 pub(crate) fn parse_number(text: &str) -> Option<u32> {
     let mode = u32::try_from(parse_integer(text, true)?).ok()?;
     let is_meant = match parse_octal(text) {
-        // Earlier releases have applied the octal digits, and an upgrade must not disclose a file.
-        Some(octal) if has_more_readers(mode, octal) => false,
         Some(octal) => !is_sensible(octal) && find_decimal(text).is_some(),
         None => is_sensible(mode),
     };
     is_meant.then_some(mode)
 }
 
-/// Returns whether `mode` opens a file to a wider circle of readers than `earlier`: to its group, or to everybody.
-fn has_more_readers(mode: u32, earlier: u32) -> bool {
-    [0o044, 0o004]
-        .into_iter()
-        .any(|read| mode & read != 0 && earlier & read == 0)
+/// Returns whether the group or other users have a right that the owner lacks.
+pub(crate) fn exceeds_owner(mode: u32) -> bool {
+    (mode >> 3 | mode) & !(mode >> 6) & 0o7 != 0
 }
 
 /// Returns whether the owner may read, the group has no more rights than the owner, and others have no more than the group.

@@ -17,7 +17,9 @@ use super::merge::{HostState, Metadata, is_localhost, to_host_name};
 use super::origins::{Item, Origins, report_removal};
 use super::paths::ENVIRONMENT;
 use super::plan::{self, Announcements, Notify, Plan, Step};
-use super::{embedded, host_addresses, kept_items, specifiers, substitute, templates};
+use super::{
+    embedded, etc_hosts, expansion, host_addresses, kept_items, specifiers, substitute, templates,
+};
 
 /// The options and host state needed to turn a document into a plan.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +61,10 @@ pub(super) struct Prepared {
     pub(super) items: BTreeSet<Item>,
     /// The record of where the host's items come from after this run, or `None` if it has no item.
     pub(super) origin_record: Option<String>,
+    /// Whether the document is, or becomes, the one that the host boots with.
+    pub(super) is_boot_document: bool,
+    /// The items that are left out or applied only in part, each with its reason.
+    pub(super) skipped: Vec<String>,
     /// The notes on what the plan keeps and removes, which are true only once it is accepted.
     pub(super) decisions: Report,
     pub(super) footprint: Footprint,
@@ -122,7 +128,8 @@ pub(super) fn prepare_with(
                 &context.sections,
                 report,
             );
-            expand_specifiers(&mut node, context, report);
+            expansion::check_lists(&node, &context.sections, report)?;
+            expand_specifiers(&mut node, context, report)?;
             let mut document = document::parse(&node, &context.sections, report);
             texts = templates::list_texts(&node);
             document.ignored.add_later_documents(&text);
@@ -145,6 +152,8 @@ pub(super) fn prepare_with(
                 foreign_files: Vec::new(),
                 items: BTreeSet::new(),
                 origin_record: kept.record,
+                is_boot_document: kept.is_boot_document,
+                skipped: Vec::new(),
                 decisions: Report::default(),
                 footprint: Footprint::default(),
                 templates: Vec::new(),
@@ -155,10 +164,11 @@ pub(super) fn prepare_with(
     };
 
     check::drop_faulty_forms(&mut document, &context.host.accounts, report);
-    let mut footprint = Footprint::from_files(&document, &context.sections, origins);
-    let extended = existing_files::resolve(&mut document, inspect, report);
     plan::keep_site(&mut document, read_file, report);
     let mut merged = document.merge(&context.metadata, &context.host);
+    etc_hosts::add_item(&mut merged, report);
+    let mut footprint = Footprint::from_files(&merged.document, &context.sections, origins);
+    let extended = existing_files::resolve(&mut merged.document, inspect, report);
     document::secured_files::check_written(&merged.document, read_file, report);
     let mut wanted = check::announcements(&merged.document, report);
     if merged.document.ignored.announcements && wanted.as_ref().is_some_and(Vec::is_empty) {
@@ -180,16 +190,16 @@ pub(super) fn prepare_with(
         host.hooks.recorded.remove(&hook.name);
     }
 
-    let mut checked = check::check(&merged, &host, &context.ssh_user, report)?;
+    let checked = check::check(&merged, &host, &context.ssh_user, report)?;
     footprint.complete(&merged.document, &checked);
     let templates = templates::list(&merged.document, &checked, &texts);
-    existing_files::keep_drop_ins(&merged.document, &mut checked, inspect, report);
 
-    let earlier = &kept_items::list_announced(read_file);
+    let earlier = &kept_items::list_announced(origins, read_file);
     let announcements = wanted.as_deref().map(|wanted| Announcements {
         wanted,
         earlier,
         kept: &kept.announcers,
+        read_file,
     });
     report_removals(&checked, announcements.as_ref(), &mut decisions);
 
@@ -208,9 +218,23 @@ pub(super) fn prepare_with(
         read_file,
         report,
     );
+    plan.keep_hook_modes(&checked, inspect);
     plan.resolve_etcd2_alias(read_file);
     plan.add_hooks_from(&merged.document, read_file, report);
     plan.add_credentials(&merged.document, read_file, report);
+
+    if let Some(announcements) = &announcements {
+        plan.remove_obsolete_copies(announcements, read_file);
+    }
+    if kept.is_boot_document {
+        plan.remove_superseded_copies(&checked, &kept.wanted, read_file);
+        if !kept.hooks.is_empty() {
+            plan.keep_hook_service_running(&merged.document);
+        }
+    } else {
+        plan.outlast_boot(&merged.document, &checked, &kept.wanted, read_file);
+        footprint.add_autostarts(&plan);
+    }
 
     if let Some(text) = &context.environment {
         let mut paths = merged.document.list_paths();
@@ -230,6 +254,8 @@ pub(super) fn prepare_with(
         etcd_options: etcd_options.unwrap_or_default(),
         items: kept.wanted,
         origin_record: kept.record,
+        is_boot_document: kept.is_boot_document,
+        skipped: merged.document.ignored.items,
         decisions,
         footprint,
         templates,
@@ -253,7 +279,7 @@ fn report_removals(
     }
 }
 
-fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {
+fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) -> Option<()> {
     let Context {
         sections,
         host,
@@ -270,6 +296,7 @@ fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {
     let hostname = hostname.filter(|name| !is_localhost(name));
 
     if sections.has_top("coreos") {
+        expansion::check_host_names(node, hostname.as_deref().unwrap_or_default(), report)?;
         specifiers::expand(
             node,
             hostname.as_deref(),
@@ -277,6 +304,7 @@ fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {
             report,
         );
     }
+    Some(())
 }
 
 fn write_environment(text: &str, addresses: &Addresses, plan: &mut Plan) {

@@ -14,9 +14,10 @@ use oxetcd_hookfile::schema::file::{self, Hook};
 use oxetcd_hookfile::schema::template::TemplateText;
 use oxetcd_template::sandbox::{Batch, JobTemplate, SandboxError, Task};
 
-use super::check::{Checked, decode_file};
+use super::check::Checked;
 use super::document::secured_files::list_items;
 use super::document::{Document, IfExists, parse_file};
+use super::expansion::Decoder;
 use super::paths::{HOOK_DIRECTORY, HOOK_EXTENSION, clean};
 
 /// The texts of `write_files`, by path.
@@ -34,6 +35,7 @@ pub(super) fn list_texts(root: &Node) -> Texts {
     let mut texts = Texts::new();
     // Whoever applies `write_files` reports its mistakes.
     let unused = &mut Report::default();
+    let mut decoder = Decoder::default();
     for item in list_items(root) {
         let Some((entry, policy)) = parse_file(item, unused) else {
             continue;
@@ -42,7 +44,9 @@ pub(super) fn list_texts(root: &Node) -> Texts {
             continue;
         };
 
-        let text = decode_file(&entry, unused).and_then(|bytes| user_file::decode(bytes).ok());
+        let text = decoder
+            .decode(&entry, unused)
+            .and_then(|bytes| user_file::decode(bytes).ok());
         let position = entry.position;
         match text {
             Some(value) if policy.if_exists != IfExists::Append => {

@@ -89,6 +89,9 @@ pub enum Error {
     /// The named unit does not exist on this host, so its commands were skipped.
     #[error("this host has no unit {0}")]
     NoUnit(String),
+    /// An item of the document was left out, or applied only in part. A warning has given the reason.
+    #[error("{0}")]
+    Skipped(String),
     /// Writing a progress message or dry-run output failed.
     #[error("cannot print: {0}")]
     Print(io::Error),

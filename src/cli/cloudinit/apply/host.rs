@@ -223,6 +223,11 @@ impl<'o> Host<'o> {
         }
     }
 
+    /// Records the items of the document that the plan lacks, so that the run ends as incomplete.
+    pub(crate) fn add_skipped(&mut self, items: Vec<String>) {
+        self.errors.extend(items.into_iter().map(Error::Skipped));
+    }
+
     /// Writes the files and runs the commands that `plan` lists.
     ///
     /// # Errors

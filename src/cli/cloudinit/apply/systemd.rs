@@ -24,7 +24,13 @@ pub(super) fn is_enabled(unit: &str, is_runtime: bool) -> bool {
 
 /// Returns whether `systemctl disable` would have an effect on a unit.
 pub(super) fn has_install_links(unit: &str) -> bool {
-    query(&["is-enabled"], unit).is_ok_and(|output| output.stdout.starts_with(b"enabled"))
+    query_install_state(unit).starts_with("enabled")
+}
+
+/// Returns the word of `systemctl is-enabled`, such as `disabled` or `static`. It is empty if systemd cannot be queried.
+pub(super) fn query_install_state(unit: &str) -> String {
+    let output = query(&["is-enabled"], unit).map(|output| output.stdout);
+    String::from_utf8_lossy(output.unwrap_or_default().trim_ascii()).into_owned()
 }
 
 pub(super) fn is_failed(unit: &str) -> bool {

@@ -10,7 +10,7 @@ use super::host::{Host, Mode};
 use super::systemd;
 use crate::check::Verb;
 use crate::plan::{
-    Changes, Command, Notify, Plan, Remaining, Step, remaining_commands, to_pattern,
+    Autostart, Changes, Command, Notify, Plan, Remaining, Step, remaining_commands, to_pattern,
 };
 
 /// The time for which a `stop` is awaited. It is systemd's default limit for stopping a service.
@@ -99,6 +99,19 @@ impl Host<'_> {
             if systemd::is_enabled(&enable.unit, enable.runtime) {
                 changes.enabled.insert(enable.unit.clone());
             }
+        }
+
+        // A unit that applies the document during the boot starts these units again, in the document's order.
+        if !self.is_by_hand {
+            return;
+        }
+        for Autostart { unit, .. } in &plan.autostarts {
+            let units = match systemd::query_install_state(unit).as_str() {
+                "disabled" => &mut changes.disabled,
+                "static" => &mut changes.uninstallable,
+                _ => continue,
+            };
+            units.insert(unit.clone());
         }
     }
 }

@@ -12,8 +12,6 @@ use super::users::{KeyHolder, User};
 pub struct Checked {
     /// The host name to set, or `None` to keep the current name.
     pub hostname: Option<String>,
-    /// The host name to write to `/etc/hosts`, or `None` to leave that file unchanged.
-    pub hosts: Option<String>,
     /// The validated items of `users`, including users that already exist on the host.
     pub users: Vec<User>,
     /// The SSH keys to add to `authorized_keys`, grouped by user.

@@ -53,13 +53,6 @@ fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
     };
     let start = Position::default();
 
-    if checked.hosts.is_some() {
-        let key = document.manage_etc_hosts.as_ref();
-        let position = key.map_or(start, |key| key.position);
-        let name = String::from("manage_etc_hosts");
-        add(String::from(paths::HOSTS), position, name);
-    }
-
     for path in document.list_paths() {
         let name = String::from("write_files");
         add(paths::clean(&path.value), path.position, name);

@@ -4,16 +4,12 @@ use std::collections::BTreeSet;
 
 use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::{Report, quoted};
-use oxetcd_base::yaml::scalar::decode_base64;
 
 use crate::accounts::{Accounts, Id, Owner};
 use crate::document::{Document, FileEntry};
-use crate::form::gunzip;
-use crate::paths::clean;
+use crate::expansion::Decoder;
+use crate::paths::{clean, is_credential};
 use crate::permissions::{find_decimal, parse_octal};
-
-/// Maximum size of a file after decompression, in bytes.
-const CONTENT_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum length of one component of a path, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -28,7 +24,7 @@ pub struct File {
     pub path: String,
     /// The decoded and decompressed content.
     pub content: Vec<u8>,
-    /// The Unix permission bits; 0644 if the document sets none.
+    /// The Unix permission bits. If the document sets none, they are 0600 for a credential, and otherwise 0644.
     pub mode: u32,
     /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
@@ -45,23 +41,25 @@ pub(super) fn check(
     report: &mut Report,
 ) -> Vec<File> {
     let mut files: Vec<File> = Vec::new();
-    let mut paths = BTreeSet::new();
+    let mut decoder = Decoder::default();
     for entry in &document.write_files {
         let Some(path) = path(entry, report) else {
             continue;
         };
-        let file = File {
+        let default_mode = if is_credential(&path) { 0o600 } else { MODE };
+        files.push(File {
             path,
-            content: content(entry, report).unwrap_or_default(),
-            mode: mode(entry, report).unwrap_or(MODE),
+            content: decoder.decode(entry, report).unwrap_or_default(),
+            mode: mode(entry, report).unwrap_or(default_mode),
             owner: owner(entry, document, accounts, new_groups, report),
-        };
-        let is_repeated = !paths.insert(file.path.clone());
-        if is_repeated {
-            files.retain(|other| other.path != file.path);
-        }
-        files.push(file);
+        });
     }
+
+    // Of several items with one path, the last counts.
+    let mut paths = BTreeSet::new();
+    files.reverse();
+    files.retain(|file| paths.insert(file.path.clone()));
+    files.reverse();
 
     check_nesting(document, &files, report);
     files
@@ -102,54 +100,6 @@ fn path(entry: &FileEntry, report: &mut Report) -> Option<String> {
         report.warning(*position, message);
     }
     Some(path)
-}
-
-pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>> {
-    let empty = Vec::new();
-    let (written, position) = match &entry.content {
-        Some(content) => (&content.value, content.position),
-        None => (&empty, entry.position),
-    };
-    let Some(encoding) = &entry.encoding else {
-        return Some(written.clone());
-    };
-
-    let (compressed, base64) = match encoding.value.trim().to_lowercase().as_str() {
-        "" | "text/plain" => (false, false),
-        "b64" | "base64" => (false, true),
-        "gz" | "gzip" => (true, false),
-        "gz+b64" | "gz+base64" | "gzip+b64" | "gzip+base64" => (true, true),
-        _ => {
-            let message = format!(
-                "encoding is {}, expected base64, gzip, gzip+base64 or text/plain",
-                quoted(&encoding.value)
-            );
-            report.error(encoding.position, message);
-            return report.reject(position, "content cannot be decoded");
-        }
-    };
-
-    let mut bytes = if base64 {
-        // YAML turns the line breaks of a folded text into spaces.
-        match decode_base64(&String::from_utf8_lossy(written).replace([' ', '\t'], "")) {
-            Ok(bytes) => bytes,
-            Err(error) => {
-                return report.reject(position, format!("content is not valid base64: {error}"));
-            }
-        }
-    } else {
-        written.clone()
-    };
-
-    if compressed && entry.content.is_some() {
-        bytes = match gunzip(&bytes, CONTENT_BYTES_MAX) {
-            Ok(bytes) => bytes,
-            Err(error) => {
-                return report.reject(position, format!("cannot decompress content: {error}"));
-            }
-        };
-    }
-    Some(bytes)
 }
 
 fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
@@ -310,7 +260,7 @@ mod tests {
             ..FileEntry::default()
         };
         let mut report = Report::default();
-        let content = content(&entry, &mut report);
+        let content = Decoder::default().decode(&entry, &mut report);
         assert_eq!(content.is_none(), report.has_errors());
         content
     }

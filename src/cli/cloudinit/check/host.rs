@@ -1,11 +1,10 @@
-//! Validates `hostname` and `manage_etc_hosts`.
+//! Validates `hostname`.
 
 use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::{Report, quoted};
 
 use super::text::is_line;
-use crate::document::parse_switch;
-use crate::merge::{Merged, to_host_name};
+use crate::merge::to_host_name;
 
 /// Validates the cloud-config's `hostname` setting, and returns the normalized name.
 pub(super) fn hostname(name: &Located<String>, report: &mut Report) -> Option<String> {
@@ -24,30 +23,6 @@ pub(super) fn hostname(name: &Located<String>, report: &mut Report) -> Option<St
         report.warning(name.position, message);
     }
     Some(value)
-}
-
-/// Returns the host name to write to `/etc/hosts`, or `None` to leave that file alone.
-pub(super) fn hosts(merged: &Merged, report: &mut Report) -> Option<String> {
-    let manage = merged.document.manage_etc_hosts.as_ref()?;
-    match (manage.value.as_str(), &merged.hostname) {
-        ("", _) => None,
-        ("localhost", Some(name)) => Some(name.clone()),
-        // Leave `/etc/hosts` alone if there is no host name. This is not an error, because an OS
-        // image may not have a name yet.
-        ("localhost", None) => None,
-        (other, _) if parse_switch(other) == Some(false) => None,
-        (other, _) if other == "template" || parse_switch(other) == Some(true) => {
-            let message = format!(
-                "manage_etc_hosts: {other} is applied only by cloud-init, which has the template of /etc/hosts; ignored"
-            );
-            report.warning(manage.position, message);
-            None
-        }
-        (other, _) => {
-            let message = format!("manage_etc_hosts is {}, expected localhost", quoted(other));
-            report.reject(manage.position, message)
-        }
-    }
 }
 
 #[cfg(test)]

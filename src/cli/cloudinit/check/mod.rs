@@ -19,7 +19,6 @@ mod variables;
 
 pub(super) use announce::{Announcement, announcements, is_service_name};
 pub use checked::Checked;
-pub(super) use files::content as decode_file;
 pub use files::{File, MODE};
 pub(super) use groups::list_new_groups;
 pub use hooks::HookChanges;
@@ -51,7 +50,6 @@ pub fn check(
             .hostname
             .as_ref()
             .and_then(|name| host::hostname(name, report)),
-        hosts: host::hosts(merged, report),
         users,
         key_holders: users::key_holders(document, accounts, ssh_user, report),
         files: files::check(document, accounts, &new_groups, report),

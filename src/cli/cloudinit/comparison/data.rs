@@ -10,14 +10,11 @@ use std::path::Path;
 use oxetcd_base::cluster::{Address, peer_address};
 use oxetcd_base::util::plural::counted;
 use oxetcd_lifecycle::bootstrap::{StoredMember, find_stored_member};
-use oxetcd_system::config::validate::proxy::parse_mode;
-use oxetcd_system::config::values::parse_bool;
 use oxetcd_system::config::{has_snapshot, locate_data};
 
 use super::Comparison;
-use super::setup::{Setup, find_data_directory};
+use super::setup::Setup;
 use crate::paths;
-use crate::prepare::EtcdOptions;
 
 /// The options by which a host finds its cluster.
 pub(super) const CLUSTER_OPTIONS: [&str; 4] = [
@@ -82,14 +79,14 @@ impl Comparison<'_> {
     /// Checks that etcd would keep its stored data if it were restarted with the `next` setup. Returns whether the
     /// host has a member's data.
     pub(super) fn check_data(&self, present: &Setup, next: &Setup) -> Result<bool, Conflict> {
-        let directory = present.data_directory();
-        let is_moved = Path::new(directory) != Path::new(next.data_directory());
+        let directory = present.data_directory.as_str();
+        let is_moved = Path::new(directory) != Path::new(&next.data_directory);
         let mut member = self.read_member(directory)?;
 
         // The operator may have moved or copied the data to the new directory.
         let mut is_abandoned = is_moved;
         if is_moved
-            && let Some(found) = self.read_member(next.data_directory())?
+            && let Some(found) = self.read_member(&next.data_directory)?
             && member.as_ref().is_none_or(|member| member.id == found.id)
         {
             member = Some(found);
@@ -154,7 +151,7 @@ impl Comparison<'_> {
             return Ok(());
         };
 
-        let directory = present.data_directory();
+        let directory = present.data_directory.as_str();
         if current == wanted || !is_used_by_etcd(&paths::below(self.root, directory)) {
             return Ok(());
         }
@@ -181,19 +178,14 @@ impl Comparison<'_> {
         next: &Setup,
         is_directory_abandoned: bool,
     ) -> Option<&'static str> {
-        let proxy = next.get("ETCD_PROXY");
-        let is_worker = proxy.is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
-        let force = next.get("ETCD_FORCE");
-        let is_forced = force.is_some_and(|value| !matches!(parse_bool(value), Ok(false)));
-
         // Most members start in their old cluster whatever the options name, which only a join must not accept.
         let would_not_start =
             member.is_alone && !next.is_etcd3() && !has_same_cluster(present, next);
         let must_follow_options = self.is_join || would_not_start;
 
-        if is_worker {
+        if next.is_worker() {
             Some("makes the host a worker")
-        } else if is_forced {
+        } else if next.is_forced() {
             Some("sets force")
         } else if is_directory_abandoned {
             Some("has another data-dir")
@@ -227,16 +219,16 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns whether the data directory that `options` name holds the data of a member.
-pub(crate) fn has_member(root: &Path, options: &EtcdOptions) -> bool {
-    let path = paths::below(root, find_data_directory(options));
+/// Returns whether a data directory of the host at `root` holds the data of a member.
+pub(crate) fn has_member(root: &Path, directory: &str) -> bool {
+    let path = paths::below(root, directory);
     let location = locate_data(&path, None);
     location.own.join("member").exists() || has_snapshot(&location.own)
 }
 
-/// Returns whether etcd has ever run with the data directory that `options` name, as a member or as a worker.
-pub(super) fn has_started(root: &Path, options: &EtcdOptions) -> bool {
-    let path = paths::below(root, find_data_directory(options));
+/// Returns whether etcd has ever run with a data directory of the host at `root`, as a member or as a worker.
+pub(crate) fn has_started(root: &Path, directory: &str) -> bool {
+    let path = paths::below(root, directory);
     fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some())
 }
 
@@ -247,9 +239,9 @@ fn is_used_by_etcd(directory: &Path) -> bool {
 }
 
 fn has_same_cluster(present: &Setup, next: &Setup) -> bool {
-    CLUSTER_OPTIONS
-        .iter()
-        .all(|name| present.get(name) == next.get(name))
+    let is_same_option = |name: &&str| present.get(name) == next.get(name);
+    let [old_file, new_file] = [present, next].map(list_peers_of_file);
+    CLUSTER_OPTIONS.iter().all(is_same_option) && old_file == new_file
 }
 
 fn names_other_cluster(member: &StoredMember, present: &Setup, next: &Setup) -> bool {
@@ -296,7 +288,7 @@ fn names_other_cluster(member: &StoredMember, present: &Setup, next: &Setup) -> 
     !(is_unchanged || lists_only_this_host || others.any(is_member))
 }
 
-/// Returns the addresses in the options `peers` and `initial-cluster`. Strips the `NAME=` from each
+/// Returns the addresses in the options `peers`, `initial-cluster` and `peers-file`. Strips the `NAME=` from each
 /// item of `initial-cluster`.
 fn list_peers(setup: &Setup) -> Vec<Address> {
     ["ETCD_PEERS", "ETCD_INITIAL_CLUSTER"]
@@ -304,7 +296,16 @@ fn list_peers(setup: &Setup) -> Vec<Address> {
         .filter_map(|name| setup.get(name))
         .flat_map(|list| list.split(','))
         .filter_map(|item| peer_address(item.rsplit('=').next()?.trim()).ok())
+        .chain(list_peers_of_file(setup))
         .collect()
+}
+
+/// Returns the peers of a setup that has `peers-file`, whose addresses only the parsed configuration has.
+fn list_peers_of_file(setup: &Setup) -> Vec<Address> {
+    match (&setup.config, setup.get("ETCD_PEERS_FILE")) {
+        (Ok(config), Some(_)) => config.peers.clone(),
+        (Ok(_), None) | (Err(_), _) => Vec::new(),
+    }
 }
 
 fn describe(member: &StoredMember) -> String {

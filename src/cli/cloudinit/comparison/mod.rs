@@ -8,12 +8,14 @@
 
 mod boot;
 mod data;
+mod invocation;
 mod omission;
 mod preview;
 mod private_files;
 mod secret;
 mod setup;
 mod site;
+mod sockets;
 mod start;
 
 use std::io;
@@ -22,14 +24,13 @@ use std::path::Path;
 use super::addresses::Addresses;
 use super::boot_document::BootDocument;
 use super::merge::HostState;
-use super::origins::Origins;
 use super::plan::Plan;
-use data::has_started;
 use preview::Preview;
 use setup::Setup;
 
-pub(super) use data::has_member;
+pub(super) use data::{has_member, has_started};
 pub(super) use omission::list_dropped_options;
+pub(super) use setup::{find_data_directory, get_data_directory};
 
 /// Something that a working host would lose.
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +48,7 @@ pub(super) enum Loss {
     )]
     Secret,
     #[error(
-        "the document's join token is of a secret that the hosts in `peers` do not have, so this worker would lose its \
+        "the document's join token is of another secret, which no host in `peers` confirms, so this worker would lose its \
          connection to them. Make a token from the fleet's current secret, with etcdctl token new. To use this one \
          anyway, pass --change-site"
     )]
@@ -56,6 +57,16 @@ pub(super) enum Loss {
     Site(#[from] site::Departure),
     #[error("{0}")]
     Account(String),
+    #[error(
+        "the next boot would replace {0}, which the document that this host boots with also sets. Make the change in that \
+         document, and give it to --join"
+    )]
+    Undone(String),
+    #[error(
+        "the options of coreos.flannel would be gone after the next boot. Put them into the document that this host boots \
+         with, and give it to --join"
+    )]
+    FlannelOptions,
     #[error("at the next boot, {0}")]
     AtBoot(Box<Self>),
     #[error("the document that this host boots with would be refused, and etcd would not start")]
@@ -70,7 +81,10 @@ pub(super) struct Comparison<'a> {
     pub(super) host: &'a HostState,
     /// The addresses that a boot would find.
     pub(super) boot_addresses: Addresses,
-    pub(super) origins: &'a Origins,
+    /// The record of where the host's items come from after the plan.
+    pub(super) origin_record: &'a str,
+    /// Whether the plan is that of the document which the host boots with.
+    pub(super) is_boot_document: bool,
     pub(super) plan: &'a Plan,
     /// Whether the host must end up in the cluster that the document names.
     pub(super) is_join: bool,
@@ -90,15 +104,16 @@ impl Comparison<'_> {
     }
 
     fn compare_now_and_at_boot(&self) -> io::Result<Vec<Loss>> {
-        let losses = self.compare(&Preview::new(self.root)?, |preview| {
-            preview.apply(self.plan)
-        })?;
-        if !losses.is_empty() || !self.changes_boot() {
+        let preview = Preview::new(self.root)?;
+        let present = Setup::read(preview.root(), self.root);
+        let losses = self.compare(&preview, |preview| preview.apply(self.plan))?;
+
+        // After a join, the next boot only applies the same document again.
+        if !losses.is_empty() || self.is_join {
             return Ok(losses);
         }
-
-        let at_boot = self.compare_boots()?.into_iter();
-        Ok(at_boot.map(|loss| Loss::AtBoot(Box::new(loss))).collect())
+        let changes_etcd = Setup::read(preview.root(), self.root) != present;
+        self.compare_with_boot(&preview, changes_etcd)
     }
 
     /// Lists what the host loses when `change` turns `preview` from its present state into the next one.
@@ -107,11 +122,11 @@ impl Comparison<'_> {
         preview: &Preview,
         change: impl FnOnce(&Preview) -> io::Result<()>,
     ) -> io::Result<Vec<Loss>> {
-        let present = Setup::read(preview, self.root);
+        let present = Setup::read(preview.root(), self.root);
         let known_obstacles = self.list_obstacles(&present, &present, preview);
 
         change(preview)?;
-        let next = Setup::read(preview, self.root);
+        let next = Setup::read(preview.root(), self.root);
 
         let mut losses = Vec::new();
         if present != next || self.is_join {
@@ -159,7 +174,7 @@ impl Comparison<'_> {
         };
 
         // A host that serves nothing yet gets the document as it is, and its etcd reports what is wrong.
-        if !has_started(self.root, &present.options) {
+        if !has_started(self.root, &present.data_directory) {
             return losses;
         }
         let is_serving = has_data || present.is_worker();

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use oxetcd_base::util::unit_file::{decode_words, list_directives};
 use oxetcd_system::config::{Listen, MemberConfig, PortAddress, TlsFiles, TlsPolicy};
-use oxetcd_system::host::systemd::{PACKAGED_UNIT, ServiceOptions};
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
 
 use super::data::{CLUSTER_OPTIONS, has_started};
-use super::setup::Setup;
+use super::setup::{Setup, find_data_directory};
+use super::sockets::list_sockets;
 use crate::paths;
 use crate::prepare::EtcdOptions;
 
@@ -95,12 +96,13 @@ const RESTRICTIONS: [&str; 6] = [
 
 /// Lists the options that etcd on the host at `root` has from an earlier document, and that `wanted` lacks.
 pub(crate) fn list_dropped_options(root: &Path, wanted: &EtcdOptions) -> Vec<String> {
-    if wanted.is_empty() || !has_started(root, &ServiceOptions::read(root).values) {
+    if wanted.is_empty() || !has_started(root, &find_data_directory(root)) {
         return Vec::new();
     }
 
-    let drop_in = paths::below(root, &paths::variables(PACKAGED_UNIT));
-    let mut directives = list_directives(&fs::read_to_string(drop_in).unwrap_or_default());
+    let drop_ins = [paths::variables, paths::kept_variables].map(|to_path| to_path(PACKAGED_UNIT));
+    let read = |path: &String| fs::read_to_string(paths::below(root, path)).ok();
+    let mut directives = list_directives(&drop_ins.iter().find_map(read).unwrap_or_default());
     directives.retain(|directive| directive.name == "Environment");
 
     let assignments = directives
@@ -128,9 +130,16 @@ pub(super) fn list(present: &Setup, next: &Setup, has_callers: bool) -> Vec<Omis
         return omissions;
     }
 
-    let mut changes = list_port_changes(&old.client, &new.client, new, CLIENT_OPTIONS);
+    let [guards_clients, guards_peers] =
+        [&new.client_tls, &new.peer_tls].map(|tls| new.managed.is_on || has_ca(tls.as_ref()));
+    let mut changes = list_port_changes(&old.client, &new.client, guards_clients, CLIENT_OPTIONS);
     if old.proxy.is_none() && new.proxy.is_none() {
-        changes.extend(list_port_changes(&old.peer, &new.peer, new, PEER_OPTIONS));
+        changes.extend(list_port_changes(
+            &old.peer,
+            &new.peer,
+            guards_peers,
+            PEER_OPTIONS,
+        ));
     }
     if let Some(v3) = old.v3.as_ref().filter(|_| !old.is_v3_default) {
         changes.push((format!("its v3 address {}", v3.advertised), &["v3-addr"]));
@@ -167,7 +176,7 @@ pub(super) fn list(present: &Setup, next: &Setup, has_callers: bool) -> Vec<Omis
 fn list_port_changes(
     old: &PortAddress,
     new: &PortAddress,
-    config: &MemberConfig,
+    needs_certificates: bool,
     options: PortOptions,
 ) -> Vec<(String, &'static [&'static str])> {
     let mut changes = Vec::new();
@@ -178,9 +187,10 @@ fn list_port_changes(
         ));
     }
 
-    // Listening everywhere loses no caller, and admits no new one if each needs a certificate.
-    let needs_certificates = config.managed.is_on || has_ca(config.client_tls.as_ref());
-    let is_harmless = needs_certificates && matches!(new.listen, Listen::Everywhere { .. });
+    // Listening everywhere at the same port loses no caller, and admits no new one if each needs a certificate.
+    let keeps_callers = matches!(new.listen, Listen::Everywhere { port }
+        if list_sockets(&old.listen).iter().all(|socket| socket.port == port));
+    let is_harmless = needs_certificates && keeps_callers;
     if old.listen.to_string() != new.listen.to_string() && !is_harmless {
         changes.push((format!("its listen address {}", old.listen), options.listen));
     }

@@ -39,12 +39,8 @@ impl Preview {
         self.view.path()
     }
 
-    /// Returns the place in the view of a path of the host. A path within the view stays as it is.
     pub(super) fn locate(&self, path: &Path) -> PathBuf {
-        if path.starts_with(self.root()) {
-            return path.to_owned();
-        }
-        paths::below(self.root(), &path.to_string_lossy())
+        locate(self.root(), path)
     }
 
     /// Rewrites the paths in a message as the host's own.
@@ -92,6 +88,14 @@ impl Preview {
         remove_if_present(&place)?;
         Ok(place)
     }
+}
+
+/// Returns the place in `view` of a path of the host. A path within the view stays as it is.
+pub(super) fn locate(view: &Path, path: &Path) -> PathBuf {
+    if path.starts_with(view) {
+        return path.to_owned();
+    }
+    paths::below(view, &path.to_string_lossy())
 }
 
 /// Fills `directory` with links to the entries of `original`. A directory that cannot be listed counts as empty.

@@ -10,7 +10,6 @@ use super::Comparison;
 use super::setup::Setup;
 use crate::accounts::Accounts;
 use crate::paths;
-use crate::plan::Step;
 
 /// The user of the packaged unit.
 const SERVICE_USER: &str = "etcd";
@@ -64,11 +63,7 @@ impl Comparison<'_> {
     }
 
     fn find_planned_access(&self, path: &str, current: Option<Access>) -> Option<Access> {
-        let step = self.plan.steps.iter().rfind(|step| step.writes(path))?;
-        let Step::Write(file) = step else {
-            return None;
-        };
-
+        let file = self.plan.find_write(path)?;
         let owner = file.owner.as_ref();
         let ids = owner.and_then(|owner| self.host.accounts.ids(owner));
         let (uid, gid) = ids.unwrap_or_default();

@@ -4,7 +4,6 @@
 use oxetcd_base::cluster::secret::Secret;
 use oxetcd_lifecycle::membership::keyring::Keyring;
 use oxetcd_lifecycle::membership::worker_trust::WorkerTrust;
-use oxetcd_system::host::stderr;
 
 use super::setup::Setup;
 
@@ -16,7 +15,7 @@ pub(super) fn is_replaced(present: &Setup, next: &Setup) -> bool {
     !old.is_empty() && !new.iter().any(|secret| old.contains(secret))
 }
 
-/// Returns whether a new join token would make an enrolled worker reject the peers that it accepts now.
+/// Returns whether an enrolled worker gets the join token of another secret, and no peer confirms that secret.
 ///
 /// Only the peers can tell, because a token of another secret is also what brings a worker back after a change of the secret.
 pub(super) fn has_foreign_token(next: &Setup) -> bool {
@@ -24,22 +23,8 @@ pub(super) fn has_foreign_token(next: &Setup) -> bool {
         return false;
     };
     let present = WorkerTrust::read(&config.data_dir);
-    let Some(present) = present.filter(|present| present.is_replaced_by(&token)) else {
-        return false;
-    };
-
-    if WorkerTrust::from_token(&token).accepts_any(&config.peers) {
-        return false;
-    }
-    if present.accepts_any(&config.peers) {
-        return true;
-    }
-
-    stderr::line(
-        "etcd-cloudinit: warning: the join token is of another secret than this worker's, and no host in `peers` confirms \
-         it; the worker will serve only once its members have that secret",
-    );
-    false
+    present.is_some_and(|present| present.is_replaced_by(&token))
+        && !WorkerTrust::from_token(&token).accepts_any(&config.peers)
 }
 
 /// Lists the secrets that a setup with managed TLS uses. A secret that `site replace-secret` has replaced stands for

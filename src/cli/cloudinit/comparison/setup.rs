@@ -1,30 +1,28 @@
 //! Reads how `etcd.service` would start, with the code that the daemon itself uses.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use oxetcd_base::cluster::join_token::JoinToken;
 use oxetcd_lifecycle::membership::worker_trust::parse_token;
-use oxetcd_system::config::sources::credentials::{self, CONFIG, PEER_SECRET};
-use oxetcd_system::config::sources::file::SYSTEM_PATH;
-use oxetcd_system::config::{Action, ConfigError, MemberConfig, read_action};
-use oxetcd_system::host::systemd::ServiceOptions;
+use oxetcd_system::config::sources::credentials::{self, PEER_SECRET};
+use oxetcd_system::config::{Action, ConfigError, MemberConfig, locate_data, read_action};
 use oxetcd_system::host::systemd::sandbox::DATA_DIRECTORY;
 
-use super::preview::Preview;
+use super::invocation::Invocation;
+use super::preview::locate;
 use crate::merge::NAME;
-use crate::paths::{self, CREDENTIAL_STORE};
+use crate::paths;
 use crate::prepare::EtcdOptions;
-
-/// The variables whose files are read together with the options.
-const OPTION_FILES: [&str; 3] = ["ETCD_CONFIG", "ETCD_CONFIG_FILE", "ETCD_PEERS_FILE"];
 
 /// Everything that decides how etcd starts, apart from its data.
 #[derive(PartialEq, Eq)]
 pub(super) struct Setup {
+    /// The options that any source states, by the names of their variables.
     pub(super) options: EtcdOptions,
+    /// The data directory, as the options name it.
+    pub(super) data_directory: String,
     pub(super) config: Result<Box<MemberConfig>, InvalidOptions>,
     /// The content of each file that the configuration names, or `None` if it cannot be read.
     pub(super) files: BTreeMap<PathBuf, Option<Vec<u8>>>,
@@ -40,14 +38,22 @@ pub(super) enum InvalidOptions {
 }
 
 impl Setup {
-    /// Reads the setup from `preview`. The data directory is that of the host at `root`.
-    pub(super) fn read(preview: &Preview, root: &Path) -> Self {
-        let mut options = ServiceOptions::read(preview.root()).values;
-        options.retain(|name, _| name.starts_with("ETCD_") || name == "DAEMON_ARGS");
+    /// Reads the setup from the files below `view`. The data directory is that of the host at `root`.
+    pub(super) fn read(view: &Path, root: &Path) -> Self {
+        let mut invocation = Invocation::read(view);
+        let options = invocation.list_options();
+        let data_directory = get_data_directory(&options).to_owned();
 
-        let variables = to_variables(&options, preview, root);
-        let config = match read_action([OsString::from("-check")], &variables) {
-            Ok(Action::Check { config, .. } | Action::Run { config, .. }) => Ok(config),
+        // The daemon's defaults depend on what is in the data directory.
+        let data = paths::below(root, &data_directory);
+        if root != Path::new("/") {
+            invocation.set("data-dir", &data);
+        }
+        let config = match read_action(invocation.arguments, &invocation.variables) {
+            Ok(Action::Check { mut config, .. } | Action::Run { mut config, .. }) => {
+                config.data_dir = locate_data(&data, None).own;
+                Ok(config)
+            }
             Ok(Action::Help | Action::Version | Action::PrintConfig { .. }) => {
                 Err(InvalidOptions::OnlyPrints)
             }
@@ -55,22 +61,19 @@ impl Setup {
         };
 
         let named = config.iter().flat_map(|config| list_files(config));
-        let files = named.map(|path| (path.clone(), fs::read(preview.locate(path)).ok()));
+        let files = named.map(|path| (path.clone(), fs::read(locate(view, path)).ok()));
         Self {
             files: files.collect(),
             options,
+            data_directory,
             config,
         }
     }
 
-    /// Returns the value of a variable. As in the daemon, an empty value counts as unset.
+    /// Returns the value of an option, given the name of its variable. As in the daemon, an empty value counts as unset.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         let value = self.options.get(name).map(|value| value.trim());
         value.filter(|value| !value.is_empty())
-    }
-
-    pub(super) fn data_directory(&self) -> &str {
-        find_data_directory(&self.options)
     }
 
     /// Returns the configured name, unless the name in the host's data takes precedence over it.
@@ -85,6 +88,10 @@ impl Setup {
     pub(super) fn is_worker(&self) -> bool {
         let config = self.config.as_ref();
         config.is_ok_and(|config| config.proxy.is_some())
+    }
+
+    pub(super) fn is_forced(&self) -> bool {
+        self.config.as_ref().is_ok_and(|config| config.force)
     }
 
     pub(super) fn is_etcd3(&self) -> bool {
@@ -103,7 +110,12 @@ impl Setup {
     }
 }
 
-pub(crate) fn find_data_directory(options: &EtcdOptions) -> &str {
+/// Returns the data directory with which etcd would now start on the host at `root`.
+pub(crate) fn find_data_directory(root: &Path) -> String {
+    get_data_directory(&Invocation::read(root).list_options()).to_owned()
+}
+
+pub(crate) fn get_data_directory(options: &EtcdOptions) -> &str {
     let given = options.get("ETCD_DATA_DIR").map(|path| path.trim());
     given
         .filter(|path| !path.is_empty())
@@ -118,38 +130,6 @@ pub(super) fn has_secret_elsewhere(root: &Path) -> bool {
     ];
     let mut stores = paths::OTHER_CREDENTIAL_STORES.iter().chain(&passed);
     stores.any(|store| credentials::is_given(&paths::below(root, store).join(PEER_SECRET)))
-}
-
-/// Returns the daemon's environment, with the paths of its option files moved into `preview`.
-fn to_variables(
-    options: &EtcdOptions,
-    preview: &Preview,
-    root: &Path,
-) -> BTreeMap<String, OsString> {
-    let store = preview.locate(Path::new(CREDENTIAL_STORE));
-    let system_file = preview.locate(Path::new(SYSTEM_PATH));
-    let mut variables = BTreeMap::new();
-
-    // Name the default file, because the daemon would look for it outside the preview.
-    let has_other_file = store.join(CONFIG).exists() || options.contains_key("ETCD_CONFIG_FILE");
-    if system_file.exists() && !has_other_file {
-        variables.insert(String::from("ETCD_CONFIG"), system_file.into());
-    }
-
-    for (name, value) in options {
-        let is_option_file = OPTION_FILES.contains(&name.as_str()) && value.starts_with('/');
-        let value = if is_option_file {
-            preview.locate(Path::new(value)).into()
-        } else {
-            value.into()
-        };
-        variables.insert(name.clone(), value);
-    }
-
-    let data = paths::below(root, find_data_directory(options));
-    variables.insert(String::from("ETCD_DATA_DIR"), data.into());
-    variables.insert(String::from("CREDENTIALS_DIRECTORY"), store.into());
-    variables
 }
 
 /// Lists the files that the daemon opens when it starts.

@@ -8,7 +8,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use oxetcd_base::cluster::secret::Secret;
-use oxetcd_base::util::unit_file::{Directive, list_directives};
+use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_base::yaml::read::read;
 use oxetcd_base::yaml::report::Report;
 use oxetcd_lifecycle::membership::worker_trust::parse_token;
@@ -20,6 +20,7 @@ use oxetcd_system::net::tls::Acceptor;
 use super::Comparison;
 use super::preview::Preview;
 use super::setup::{Setup, has_secret_elsewhere};
+use super::sockets::list_sockets;
 use crate::paths;
 
 /// The directories of the drop-ins that an operator or a document can add to the service.
@@ -28,18 +29,29 @@ const DROP_IN_DIRECTORIES: [&str; 2] = [
     "/run/systemd/system/etcd.service.d",
 ];
 
-/// The beginnings of the directives that give the service other files, or other rights to them.
-const FILE_DIRECTIVES: [&str; 9] = [
-    "Bind",
+/// The directives by which the service may get any file that this process cannot see.
+const FILE_DIRECTIVES: [&str; 6] = [
+    "BindPaths",
+    "BindReadOnlyPaths",
     "ExecStart",
-    "Group",
+    "ExecStartPre",
+    "RootDirectory",
+    "RootImage",
+];
+
+/// The directives that give the service further credentials, which it finds below [`CREDENTIALS`].
+const CREDENTIAL_DIRECTIVES: [&str; 5] = [
     "ImportCredential",
     "LoadCredential",
-    "Root",
+    "LoadCredentialEncrypted",
     "SetCredential",
-    "SupplementaryGroups",
-    "User",
+    "SetCredentialEncrypted",
 ];
+
+/// The directives that change which files the service may read.
+const ACCOUNT_DIRECTIVES: [&str; 3] = ["Group", "SupplementaryGroups", "User"];
+
+const CREDENTIALS: &str = "/run/credentials";
 
 impl Comparison<'_> {
     /// Lists the obstacles to a start with `setup`, which was read from `preview` as it is now. `present` is the setup
@@ -56,9 +68,11 @@ impl Comparison<'_> {
                 if setup.files.values().all(Option::is_some) {
                     obstacles.extend(list_invalid_certificates(config, preview));
                 }
-                if !has_file_directives(preview) {
+                if !has_directive(preview, &FILE_DIRECTIVES) {
                     obstacles.extend(self.list_missing_files(setup, config, preview));
-                    obstacles.extend(self.list_private_files(present, setup));
+                    if !has_directive(preview, &ACCOUNT_DIRECTIVES) {
+                        obstacles.extend(self.list_private_files(present, setup));
+                    }
                 }
                 obstacles.extend(self.list_unusable_addresses(config));
                 obstacles
@@ -76,9 +90,11 @@ impl Comparison<'_> {
         config: &MemberConfig,
         preview: &Preview,
     ) -> Vec<String> {
+        let has_own_credentials = has_directive(preview, &CREDENTIAL_DIRECTIVES);
         let mut faults = Vec::new();
         for path in setup.files.keys() {
-            if matches!(preview.locate(path).try_exists(), Ok(false)) {
+            let is_passed = has_own_credentials && path.starts_with(CREDENTIALS);
+            if !is_passed && matches!(preview.locate(path).try_exists(), Ok(false)) {
                 faults.push(format!(
                     "{} does not exist; create it first",
                     path.display()
@@ -87,7 +103,8 @@ impl Comparison<'_> {
         }
 
         let needs_secret = config.managed.is_on && config.proxy.is_none();
-        if needs_secret && config.peer_secret_file.is_none() && !has_secret_elsewhere(self.root) {
+        let may_get_secret = has_own_credentials || has_secret_elsewhere(self.root);
+        if needs_secret && config.peer_secret_file.is_none() && !may_get_secret {
             faults.push(String::from("tls: managed needs the fleet's secret"));
         }
         faults
@@ -102,13 +119,17 @@ impl Comparison<'_> {
 
         let mut faults = Vec::new();
         for (index, listener) in listeners.iter().enumerate() {
-            let text = listener.to_string();
-            if listeners[..index]
-                .iter()
-                .any(|other| other.to_string() == text)
-                && !text.ends_with(":0")
-            {
-                faults.push(format!("two of its ports would listen at {text}"));
+            let earlier = listeners[..index].iter().copied().flat_map(list_sockets);
+            for other in earlier {
+                if list_sockets(listener)
+                    .iter()
+                    .any(|own| own.overlaps(&other))
+                {
+                    faults.push(format!(
+                        "two of its listeners would use port {}",
+                        other.port
+                    ));
+                }
             }
         }
 
@@ -127,24 +148,22 @@ impl Comparison<'_> {
     }
 }
 
-/// Returns whether a drop-in, other than that of the options, may give the service files that this process cannot see.
-fn has_file_directives(preview: &Preview) -> bool {
+/// Returns whether a drop-in, other than those of the options, has one of the directives `names`.
+fn has_directive(preview: &Preview, names: &[&str]) -> bool {
     let directories = DROP_IN_DIRECTORIES.map(|path| preview.locate(Path::new(path)));
     let mut drop_ins = directories
         .iter()
         .flat_map(fs::read_dir)
         .flatten()
         .flatten();
-    let options = preview.locate(Path::new(&paths::variables(PACKAGED_UNIT)));
+    let options = [paths::variables, paths::kept_variables]
+        .map(|to_path| preview.locate(Path::new(&to_path(PACKAGED_UNIT))));
 
     drop_ins.any(|drop_in| {
         let text = fs::read_to_string(drop_in.path()).unwrap_or_default();
-        let is_about_files = |directive: &Directive| {
-            FILE_DIRECTIVES
-                .iter()
-                .any(|start| directive.name.starts_with(start))
-        };
-        drop_in.path() != options && list_directives(&text).iter().any(is_about_files)
+        let mut directives = list_directives(&text).into_iter();
+        !options.contains(&drop_in.path())
+            && directives.any(|directive| names.contains(&directive.name.as_str()))
     })
 }
 

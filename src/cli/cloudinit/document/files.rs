@@ -5,7 +5,7 @@ use oxetcd_base::yaml::report::{Position, Report};
 
 use super::values::read_switch;
 use crate::keys::{FILE, list_names};
-use crate::permissions::parse_number;
+use crate::permissions::{exceeds_owner, find_decimal, parse_number, parse_octal};
 
 /// An item of the cloud-config's `write_files` list, before it is validated and its content is
 /// decoded.
@@ -25,11 +25,13 @@ pub struct FileEntry {
     pub owner: Option<Located<String>>,
 }
 
-/// When and how an item is written. It is separate from [`FileEntry`], because that type is released.
+/// When and how an item is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FilePolicy {
     pub(crate) if_exists: IfExists,
     pub(crate) is_deferred: bool,
+    /// Whether a part of the item is ignored. That part may have been meant to preserve the file, or to keep it private.
+    pub(crate) is_faulty: bool,
 }
 
 /// The write mode of a `write_files` item whose file already exists.
@@ -38,47 +40,49 @@ pub(crate) enum IfExists {
     #[default]
     Replace,
     Append,
-    /// Nothing, because an ignored part of the item may have been meant to preserve the file.
-    Keep,
 }
 
 pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<(FileEntry, FilePolicy)> {
     let mut findings = Report::default();
     let mut policy = FilePolicy::default();
-    let file = read(node, &mut policy, &mut findings);
-    if !findings.is_clean() {
-        policy.if_exists = IfExists::Keep;
+    let mut file = read(node, &mut policy, &mut findings);
+    if let Some(file) = &mut file {
+        file.permissions = file
+            .permissions
+            .take()
+            .and_then(|permissions| to_octal(node, permissions, &mut findings));
     }
 
+    policy.is_faulty = !findings.is_clean();
     report.append(findings);
-
-    let mut file = file?;
-    if let Some(permissions) = &mut file.permissions {
-        convert_number(node, permissions, report);
-    }
-    Some((file, policy))
+    Some((file?, policy))
 }
 
-/// Rewrites `permissions` in octal digits if `item` has them as a YAML integer, such as `384` for 0600.
-fn convert_number(item: &Node, permissions: &mut Located<String>, report: &mut Report) {
+/// Rewrites `permissions` in octal digits if `item` has them as a YAML integer, such as `420` for 0644. Ignores a number
+/// whose digits cannot be meant as they are.
+fn to_octal(
+    item: &Node,
+    mut permissions: Located<String>,
+    report: &mut Report,
+) -> Option<Located<String>> {
     let entries = item.quiet_entries();
     let entry = entries.iter().rfind(|entry| entry.name == "permissions");
-    let Some(mode) = entry
-        .and_then(|entry| entry.value.plain())
-        .and_then(parse_number)
-    else {
-        return;
-    };
+    let number = entry.and_then(|entry| entry.value.plain());
+    if let Some(mode) = number.and_then(parse_number) {
+        permissions.value = format!("0{mode:03o}");
+    }
 
-    let octal = format!("0{mode:03o}");
-    if !permissions.value.starts_with('0') {
+    let text = &permissions.value;
+    let is_doubtful = number.is_some() || find_decimal(text).is_some();
+    if let Some(mode) = parse_octal(text).filter(|mode| is_doubtful && exceeds_owner(*mode)) {
         let message = format!(
-            "permissions are {}, which is taken as the decimal of {octal}; write {octal}",
-            permissions.value
+            "permissions are {text}, which gives others a right that the owner lacks; write the octal mode in quotes, \
+             such as \"0644\", or \"0{mode:03o}\" if you mean that"
         );
         report.warning(permissions.position, message);
+        return None;
     }
-    permissions.value = octal;
+    Some(permissions)
 }
 
 fn read(node: &Node, policy: &mut FilePolicy, report: &mut Report) -> Option<FileEntry> {

@@ -1,7 +1,7 @@
 //! Parses `coreos.hooks`, which defines hooks in a cloud-config.
 //!
 //! The items have the same schema as hook files, but a more lenient syntax. They may use YAML 1.1,
-//! merge keys and `_` in place of `-`, and unknown keys are ignored. Each item is therefore
+//! merge keys and `_` in place of `-`, and keys that resemble no setting are ignored. Each item is therefore
 //! normalized to hook file syntax before validation.
 
 use oxetcd_base::util::nearest::nearest;
@@ -11,6 +11,8 @@ use oxetcd_hookfile::schema::advice::list_advice;
 use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS,
 };
+
+use super::ignored::find_meant;
 
 /// The security settings of a hook. A misspelling of these names is an error, because ignoring the
 /// setting could make a command run as root, or leave a file world-readable.
@@ -50,7 +52,8 @@ pub enum Setting {
 /// A value in two forms: a YAML node for schema validation, and the setting to write to the hook file.
 type Normalized<T = Setting> = (Node, T);
 
-pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
+/// Parses a hook. Adds it to `skipped` if it would do something else than was meant.
+pub(super) fn parse(node: &Node, skipped: &mut Vec<String>, report: &mut Report) -> Option<Hook> {
     let mut entries = node.entries("a hook", report);
     if !node.is_map() {
         return None;
@@ -85,6 +88,13 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
             position,
             format!("hook {shown} is not applied, because it could destroy data without {part}"),
         );
+        skipped.push(format!("the hook {shown}"));
+        return None;
+    }
+    if let Some(key) = find_faulty_key(&entries, &known) {
+        skipped.push(format!(
+            "the hook {shown}, because its {key} would be ignored"
+        ));
         return None;
     }
 
@@ -110,6 +120,31 @@ fn find_essential_ignored(entries: &[Entry<'_>]) -> Option<&'static str> {
         }
     }
     None
+}
+
+/// Returns a key of a hook, or of one of its parts, that is misspelled, or that has a mapping in place of a command.
+fn find_faulty_key(entries: &[Entry<'_>], known: &[(&'static str, Shape)]) -> Option<&'static str> {
+    let names = Vec::from_iter(known.iter().map(|(name, _)| *name));
+    entries.iter().find_map(|entry| {
+        let own = known
+            .iter()
+            .find(|(key, _)| key.replace('-', "_") == entry.name);
+        match own {
+            None => find_meant(entry, &names),
+            Some((key, Shape::Command)) if entry.value.is_map() => Some(*key),
+            Some((_, Shape::Group(inner))) => find_faulty_key(&entry.value.quiet_entries(), inner),
+            Some((_, Shape::Templates)) => {
+                find_faulty_key(&entry.value.nested_entries(), &list_template_keys())
+            }
+            Some(_) => None,
+        }
+    })
+}
+
+fn list_template_keys() -> Vec<(&'static str, Shape)> {
+    shapes(TEMPLATE_ITEM_KEYS)
+        .chain(shapes(FILE_ITEM_KEYS))
+        .collect()
 }
 
 fn shapes(keys: &[HookKey]) -> impl Iterator<Item = (&'static str, Shape)> {
@@ -176,9 +211,7 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         Shape::Variables => variables(node, what, report),
         Shape::Group(known) => group(node, what, known, report),
         Shape::Templates => {
-            let known: Vec<_> = shapes(TEMPLATE_ITEM_KEYS)
-                .chain(shapes(FILE_ITEM_KEYS))
-                .collect();
+            let known = list_template_keys();
             let items = node.items(what, report).iter();
             let (items, groups) = items
                 .map(|item| group(item, "a template of a hook", &known, report))

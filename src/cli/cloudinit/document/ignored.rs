@@ -1,9 +1,8 @@
 //! Records the ignored parts of a document whose absence would otherwise remove something from the host.
 
 use oxetcd_base::util::nearest::nearest;
-use oxetcd_base::yaml::node::{Node, Value};
+use oxetcd_base::yaml::node::{Entry, Node, Value};
 
-use super::DropIn;
 use crate::later_documents;
 
 /// The settings that an ignored part of the document may contain.
@@ -12,8 +11,8 @@ pub(crate) struct Ignored {
     pub(crate) hooks: bool,
     pub(crate) announcements: bool,
     pub(crate) site: bool,
-    /// The drop-ins that have an ignored key in place of their content.
-    pub(crate) drop_ins: Vec<DropIn>,
+    /// The items that are left out or applied only in part, each with its reason. They make a run incomplete.
+    pub(crate) items: Vec<String>,
 }
 
 impl Ignored {
@@ -24,7 +23,7 @@ impl Ignored {
             hooks: has_ignored_section(root, &["hooks", "exec_watch"], is_list),
             announcements: has_ignored_section(root, &["announce"], is_list),
             site: has_ignored_section(root, &["site"], |_| true),
-            drop_ins: Vec::new(),
+            items: Vec::new(),
         }
     }
 
@@ -37,6 +36,17 @@ impl Ignored {
             self.site |= has_key("site");
         }
     }
+}
+
+/// Returns the key among `known` that an unknown key resembles.
+pub(super) fn find_meant<'k>(entry: &Entry<'_>, known: &[&'k str]) -> Option<&'k str> {
+    let is_known = known
+        .iter()
+        .any(|name| name.replace('-', "_") == entry.name);
+    if is_known {
+        return None;
+    }
+    nearest(&entry.name.to_ascii_lowercase(), known.iter().copied())
 }
 
 /// Returns whether a key resembles one of `names`, and is not read as that section of `coreos`. If `coreos`

@@ -10,7 +10,7 @@ use super::Document;
 use super::secured_files::has_text;
 
 /// The options by which a host finds its cluster.
-const CLUSTER_KEYS: [&str; 4] = ["discovery", "initial_cluster", "peers", "peers_file"];
+pub(crate) const CLUSTER_KEYS: [&str; 4] = ["discovery", "initial_cluster", "peers", "peers_file"];
 
 /// Reports security settings that would be silently ignored: they appear somewhere in the YAML tree
 /// `root`, but were not parsed into `document`.

@@ -26,11 +26,11 @@ use oxetcd_base::yaml::report::{Report, quoted, suggestion};
 pub(super) use announce::Announcement;
 use credentials::Credentials;
 pub use files::FileEntry;
-use files::FilePolicy;
-pub(super) use files::{IfExists, parse as parse_file};
+pub(super) use files::{FilePolicy, IfExists, parse as parse_file};
 pub use hooks::{Hook, Setting};
 pub(super) use hooks_from::HooksFrom;
 use ignored::Ignored;
+pub(super) use misplaced::CLUSTER_KEYS;
 pub(super) use schema::describe_document;
 pub use units::{DropIn, Unit};
 pub use users::User;
@@ -45,7 +45,7 @@ use super::substitute;
 pub struct Document {
     /// The host name to set. It takes precedence over the name in the cloud provider's metadata.
     pub hostname: Option<Located<String>>,
-    /// The option that replaces all of `/etc/hosts` with `127.0.0.1 HOSTNAME`. Its only valid value
+    /// The option that adds `127.0.0.1 HOSTNAME` to `/etc/hosts`. Its only valid value
     /// is `localhost`.
     pub manage_etc_hosts: Option<Located<String>>,
     /// The top-level SSH keys, for the user selected by `--ssh-user`.
@@ -95,13 +95,12 @@ pub struct Document {
     pub(super) site: Option<String>,
     /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
     pub(super) announcements: Option<Vec<Announcement>>,
-    pub(super) listed: ListedSections,
+    pub(super) emptied: EmptiedSections,
 }
 
-/// The sections that a document has, even if they are empty. Unlike a missing section, such a section replaces that of
-/// another document.
+/// The sections that are an empty list. Only such a section removes the items of another document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ListedSections {
+pub(crate) struct EmptiedSections {
     pub(crate) hooks: bool,
     pub(crate) announcements: bool,
     pub(crate) hooks_from: bool,
@@ -297,7 +296,7 @@ impl Document {
                 self.ssh_authorized_keys.extend(keys);
             }
             "users" => {
-                for parsed in users::parse_all(entry.value, report) {
+                for parsed in users::parse_all(entry.value, &mut self.ignored.items, report) {
                     self.users.push(parsed.user);
                     self.basic_users.push(parsed.basic);
                 }
@@ -324,31 +323,38 @@ impl Document {
                 let items = entry.value.items("coreos.units", report);
                 self.disabled_units
                     .extend(items.iter().filter_map(units::find_disabled));
+                let mut usable = self.units.clone();
                 for item in items {
-                    self.units
-                        .extend(units::parse(item, &mut self.ignored.drop_ins, report));
+                    let Some(unit) = units::parse(item, report) else {
+                        continue;
+                    };
+                    usable.extend(units::drop_faults(&unit, item, &mut self.ignored.items));
+                    self.units.push(unit);
                 }
+
+                // Check with all units, so that a security setting in a skipped one does not count as misplaced.
                 misplaced::check_units(entry.value, self, report);
+                self.units = usable;
             }
             "hooks" | "exec_watch" => {
-                self.listed.hooks |= entry.value.value != Value::Null;
+                self.emptied.hooks |= is_empty_list(entry.value);
                 let what = format!("coreos.{}", entry.written);
                 for item in entry.value.items(&what, report) {
-                    let hook = hooks::parse(item, report);
+                    let hook = hooks::parse(item, &mut self.ignored.items, report);
                     self.ignored.hooks |= hook.is_none();
                     self.hooks.get_or_insert_default().extend(hook);
                 }
             }
             "hooks_from" => {
-                self.listed.hooks_from = true;
                 self.hooks_from = hooks_from::parse(entry, report);
+                self.emptied.hooks_from = matches!(self.hooks_from, HooksFrom::Empty(_));
             }
             "site" => {
                 self.site = hooks_from::parse_site(entry, report);
                 self.ignored.site |= self.site.is_none() && entry.value.value != Value::Null;
             }
             "announce" => {
-                self.listed.announcements |= entry.value.value != Value::Null;
+                self.emptied.announcements |= is_empty_list(entry.value);
                 let items = entry.value.items("coreos.announce", report);
                 let items = items
                     .iter()
@@ -389,6 +395,10 @@ impl Document {
             variables::refuse_ignored_tls(&etcd2, &self.etcd, report);
         }
     }
+}
+
+fn is_empty_list(node: &Node) -> bool {
+    matches!(&node.value, Value::List(items) if items.is_empty())
 }
 
 /// Reports each scalar that does not match its YAML tag.

@@ -1,9 +1,10 @@
 //! Parses the `coreos.units` section of a cloud-config, which lists systemd units.
 
-use oxetcd_base::yaml::node::{Located, Node};
+use oxetcd_base::yaml::node::{Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report};
 use oxetcd_base::yaml::scalar::parse_bool;
 
+use super::ignored::find_meant;
 use crate::keys::{DROP_IN, UNIT, list_names};
 
 /// An item of `coreos.units`, before validation.
@@ -45,8 +46,7 @@ pub struct DropIn {
     pub content: String,
 }
 
-/// Parses a unit, and adds to `emptied` each drop-in that has an ignored key in place of its content.
-pub(super) fn parse(node: &Node, emptied: &mut Vec<DropIn>, report: &mut Report) -> Option<Unit> {
+pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Unit> {
     const WHAT: &str = "a unit";
     let mut unit = Unit {
         position: node.position.without_column(),
@@ -66,11 +66,11 @@ pub(super) fn parse(node: &Node, emptied: &mut Vec<DropIn>, report: &mut Report)
                 for item in entry.value.items(&what, report) {
                     let mut findings = Report::default();
                     let drop_in = drop_in(item, &mut findings);
-                    if drop_in.content.is_empty() && !findings.is_clean() {
-                        emptied.push(drop_in.clone());
+                    // Do not empty an existing drop-in only because its content is ignored.
+                    if !drop_in.content.is_empty() || findings.is_clean() {
+                        unit.drop_ins.push(drop_in);
                     }
                     report.append(findings);
-                    unit.drop_ins.push(drop_in);
                 }
             }
             "mask" => unit.mask = entry.value.bool(&what, report).unwrap_or(unit.mask),
@@ -83,7 +83,63 @@ pub(super) fn parse(node: &Node, emptied: &mut Vec<DropIn>, report: &mut Report)
     Some(unit)
 }
 
-/// Returns the name of a unit that has `enable: false`. The released [`Unit`] cannot tell that from a missing key.
+/// Returns `unit`, unless it would run as something else than its `item` means. Adds an item with a fault to `skipped`.
+pub(super) fn drop_faults(unit: &Unit, item: &Node, skipped: &mut Vec<String>) -> Option<Unit> {
+    let faults = list_faulty_keys(item);
+    let Some(first) = faults.first() else {
+        return Some(unit.clone());
+    };
+
+    // Never skip etcd or a file system, because the member must start.
+    let name = unit
+        .name
+        .as_ref()
+        .map_or("without a name", |name| &name.value);
+    let is_needed = matches!(name, "etcd.service" | "etcd2.service") || name.ends_with(".mount");
+    let mut essential = faults
+        .iter()
+        .filter(|key| ["content", "drop_ins", "mask"].contains(key));
+    match essential.next() {
+        Some(key) if !is_needed => {
+            skipped.push(format!(
+                "the unit {name}, because its {key} would be ignored"
+            ));
+            None
+        }
+        Some(_) | None => {
+            skipped.push(format!("the {first} of the unit {name}"));
+            Some(unit.clone())
+        }
+    }
+}
+
+/// Lists the keys of a unit that are misspelled, or whose text is in a list or a mapping.
+fn list_faulty_keys(item: &Node) -> Vec<&'static str> {
+    let find_faults = |mapping: &Node, known: &[&'static str]| {
+        let entries = mapping.quiet_entries();
+        let faults = entries.iter().filter_map(|entry| {
+            let is_collection = matches!(entry.value.value, Value::List(_) | Value::Map(_));
+            if entry.name == "content" && is_collection {
+                return Some("content");
+            }
+            find_meant(entry, known)
+        });
+        Vec::from_iter(faults)
+    };
+
+    let mut faults = find_faults(item, &list_names(UNIT));
+    for entry in item.quiet_entries() {
+        let is_faulty = |drop_in: &Node| !find_faults(drop_in, &list_names(DROP_IN)).is_empty();
+        if entry.name == "drop_ins"
+            && (entry.value.is_map() || entry.value.children().any(is_faulty))
+        {
+            faults.push("drop_ins");
+        }
+    }
+    faults
+}
+
+/// Returns the name of a unit that has `enable: false`.
 pub(super) fn find_disabled(node: &Node) -> Option<String> {
     let is_enabled = parse_bool(node.get("enable")?.plain()?)?;
     let name = node.get("name")?.scalar()?;

@@ -3,6 +3,7 @@
 use oxetcd_base::yaml::node::{Entry, Located, Node, Value};
 use oxetcd_base::yaml::report::{Position, Report, Severity, quoted};
 
+use super::ignored::find_meant;
 use super::values::{parse_switch, read_switch, split_names};
 use crate::accounts::is_account_name;
 use crate::keys::{USER, list_names};
@@ -77,14 +78,31 @@ impl ParsedUser {
 }
 
 /// Parses the whole section: a list of users, a mapping from their names to their settings, or only their names.
-pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<ParsedUser> {
+///
+/// A user with a misspelled key is added to `skipped` instead, because no later run could correct the account.
+pub(super) fn parse_all(
+    section: &Node,
+    skipped: &mut Vec<String>,
+    report: &mut Report,
+) -> Vec<ParsedUser> {
+    let mut is_usable = |user: &User, settings: &Node| {
+        let (Some(name), Some(key)) = (&user.name, find_misspelled(settings)) else {
+            return true;
+        };
+        let name = &name.value;
+        skipped.push(format!(
+            "the user {name}, because its {key} would be ignored"
+        ));
+        false
+    };
+
     // A mapping with a name is one item that has lost its dash.
     let is_by_name = section.is_map() && section.get("name").is_none_or(Node::is_map);
     if is_by_name {
         let entries = section.entries("users", report);
-        let users = entries
-            .iter()
-            .filter_map(|entry| parse_named(entry, report));
+        let users = entries.iter().filter_map(|entry| {
+            parse_named(entry, report).filter(|user| is_usable(user, entry.value))
+        });
         return users.map(ParsedUser::without_basic_form).collect();
     }
     if let Some(names) = list_plain_names(section) {
@@ -105,7 +123,13 @@ pub(super) fn parse_all(section: &Node, report: &mut Report) -> Vec<ParsedUser> 
                 names.retain(|name| !has_settings(name));
                 users.extend(from_names(names, report));
             }
-            None => users.extend(parse(item, report).map(|user| ParsedUser::from_item(item, user))),
+            None => {
+                let user = parse(item, report).filter(|user| {
+                    let name = user.name.as_ref();
+                    !name.is_some_and(|name| is_default_user(name, report)) && is_usable(user, item)
+                });
+                users.extend(user.map(|user| ParsedUser::from_item(item, user)));
+            }
         }
     }
     users
@@ -182,12 +206,26 @@ fn parse_tolerantly(settings: &Node, report: &mut Report) -> Option<User> {
     None
 }
 
+/// Returns the key of a user that an unknown key in `settings` resembles.
+fn find_misspelled(settings: &Node) -> Option<&'static str> {
+    let mut entries = settings.quiet_entries();
+    entries.retain(|entry| !CLOUD_INIT.split(' ').any(|name| name == entry.name));
+    let known = list_names(USER);
+    entries.iter().find_map(|entry| find_meant(entry, &known))
+}
+
+/// Returns whether `name` stands for the user of cloud-init's image, and notes that this user is left out.
+fn is_default_user(name: &Located<String>, report: &mut Report) -> bool {
+    let is_default = name.value == DEFAULT_USER;
+    if is_default {
+        let message = "the default user is created only by cloud-init; ignored";
+        report.note(name.position, message);
+    }
+    is_default
+}
+
 fn from_name(name: Located<String>, report: &mut Report) -> Option<User> {
-    if name.value == DEFAULT_USER {
-        report.note(
-            name.position,
-            "the default user is created only by cloud-init; ignored",
-        );
+    if is_default_user(&name, report) {
         return None;
     }
 

@@ -1,14 +1,16 @@
 //! Plans one instance of `etcd-announce@.service` for each item of `coreos.announce`.
 //!
 //! The announcers' files are written to `/run`, like etcd's options. `/run` is cleared at boot, so
-//! an address from the previous boot is never announced.
+//! the boot's document never announces an address from the previous boot.
 
 use std::collections::BTreeSet;
 
+use oxetcd_agent::announce::settings::variable;
+
 use super::step::{Enable, Notify, Plan};
+use super::units::{has_password, to_drop_in, to_file_directive};
 use crate::check::{Announcement, Unit, Verb};
-use crate::paths::{self, ANNOUNCE_RECORD};
-use crate::quote;
+use crate::paths::{self, ANNOUNCE_DIRECTORY, ANNOUNCE_RECORD};
 
 pub(crate) struct Announcements<'a> {
     pub(crate) wanted: &'a [Announcement],
@@ -16,6 +18,7 @@ pub(crate) struct Announcements<'a> {
     pub(crate) earlier: &'a BTreeSet<String>,
     /// The names in `earlier` that stay, because another document has set them up.
     pub(crate) kept: &'a BTreeSet<String>,
+    pub(crate) read_file: &'a dyn Fn(&str) -> Option<String>,
 }
 
 impl Announcements<'_> {
@@ -35,6 +38,7 @@ impl Plan {
             wanted,
             earlier,
             kept,
+            read_file,
         } = announcements;
         for name in announcements.list_removed() {
             self.remove_announcer(name, units);
@@ -56,20 +60,39 @@ impl Plan {
         }
 
         for announcement in *wanted {
-            self.add_announcer(announcement, units);
+            self.write_settings(announcement, read_file);
+            self.queue_announcer(&announcement.name, units);
         }
     }
 
-    fn add_announcer(&mut self, Announcement { name, variables }: &Announcement, units: &[Unit]) {
+    /// Writes the variables of an announcer. Its commands go into a private file, because they often have a password.
+    fn write_settings(
+        &mut self,
+        Announcement { name, variables }: &Announcement,
+        read_file: &dyn Fn(&str) -> Option<String>,
+    ) {
         let unit = announcer(name);
-        let mut text = String::from("[Service]\n");
-        for (name, value) in variables {
-            text.push_str(&quote::environment_line(name, value));
-            text.push('\n');
-        }
-        let notify = Notify::UnitFile(unit.clone());
-        self.write(paths::variables(&unit), text, notify);
+        let path = paths::variables(&unit);
 
+        // Leave a drop-in that already has these settings, because a restart would withdraw the service.
+        let mut text = to_drop_in(variables);
+        if read_file(&path).as_ref() != Some(&text) {
+            let commands = ["check", "primary"].map(variable);
+            let is_private = |name: &str, value: &str| {
+                commands.iter().any(|command| command == name) || has_password(name, value)
+            };
+            text = self.write_secrets(&unit, variables, is_private);
+        }
+
+        // Name the operator's file again, because the last file takes precedence.
+        if self.find_write(&paths::secrets(&unit)).is_some() {
+            text += &to_file_directive(&format!("-{ANNOUNCE_DIRECTORY}%i.conf"));
+        }
+        self.write(path, text, Notify::UnitFile(unit));
+    }
+
+    fn queue_announcer(&mut self, name: &str, units: &[Unit]) {
+        let unit = announcer(name);
         let service = format!("{name}.service");
         if units
             .iter()
@@ -96,12 +119,12 @@ impl Plan {
 
     fn remove_announcer(&mut self, name: &str, units: &[Unit]) {
         let unit = announcer(name);
-        let mut files = vec![paths::variables(&unit)];
+        let mut files = vec![paths::variables(&unit), paths::secrets(&unit)];
         if !units
             .iter()
             .any(|listed| listed.enable && listed.name == unit)
         {
-            files.push(format!("/run/systemd/system/{name}.service.wants/{unit}"));
+            files.push(to_wants_link("/run", name));
         }
 
         for path in files {
@@ -111,6 +134,14 @@ impl Plan {
     }
 }
 
-fn announcer(name: &str) -> String {
+/// Returns the link by which a service starts its announcer. `top` is `/etc` or `/run`.
+pub(super) fn to_wants_link(top: &str, name: &str) -> String {
+    format!(
+        "{top}/systemd/system/{name}.service.wants/{}",
+        announcer(name)
+    )
+}
+
+pub(crate) fn announcer(name: &str) -> String {
     format!("etcd-announce@{name}.service")
 }

@@ -10,7 +10,8 @@ use oxetcd_base::yaml::report::{Position, Report};
 
 use super::step::{Notify, Plan, Step};
 use crate::addresses::{Addresses, Kind};
-use crate::check::Checked;
+use crate::check::{Checked, MODE};
+use crate::existing_files::{Existing, Inspect};
 use crate::hook_record::{HostHooks, strip_header};
 use crate::paths::{self, FILE_RECORD, HOOK_DIRECTORY};
 
@@ -98,6 +99,23 @@ impl Plan {
         if record != earlier {
             let text = serde_json::json!(record).to_string();
             self.write_private(FILE_RECORD.to_owned(), &text, Notify::Nothing);
+        }
+    }
+
+    /// Leaves a public hook file public for as long as its content stays, so that the hooks are not restarted.
+    pub(crate) fn keep_hook_modes(&mut self, checked: &Checked, inspect: Inspect<'_>) {
+        let generated = checked.hooks.iter().flat_map(|hooks| &hooks.write);
+        let generated = BTreeSet::from_iter(generated.map(|hook| paths::hook(&hook.name)));
+
+        for step in &mut self.steps {
+            if let Step::Write(file) = step
+                && generated.contains(&file.path)
+                && let Existing::File(existing) = inspect(&file.path)
+                && existing.content == file.content
+                && existing.mode == MODE
+            {
+                file.mode = existing.mode;
+            }
         }
     }
 }

@@ -1,23 +1,18 @@
-//! Plans the writes of `/etc/hosts`, `write_files` and flannel's options.
+//! Plans the writes of `write_files` and flannel's options.
 
 use super::step::{File, Notify, Plan, Step};
-use super::units::is_secret;
+use super::units::has_password;
 use crate::check::{Checked, MODE};
 use crate::document::FLANNEL;
-use crate::paths::{FLANNEL_OPTIONS, HOSTS};
+use crate::paths::FLANNEL_OPTIONS;
 use crate::quote;
 
 /// The systemd unit that reads the options file generated from `coreos.flannel`.
 pub(super) const FLANNELD: &str = "flanneld.service";
 
 impl Plan {
-    /// Adds the steps that write `/etc/hosts`, the items of `write_files` and flannel's options.
+    /// Adds the steps that write the items of `write_files` and flannel's options.
     pub(super) fn add_files(&mut self, checked: &Checked) {
-        if let Some(name) = &checked.hosts {
-            let content = format!("127.0.0.1 {name}\n");
-            self.write(String::from(HOSTS), content, Notify::Nothing);
-        }
-
         for file in &checked.files {
             self.steps.push(Step::Write(File {
                 path: file.path.clone(),
@@ -35,7 +30,7 @@ impl Plan {
                 .filter_map(|(_, name)| Some(quote::file_line(name, values.get(*name)?)))
                 .collect();
             let path = String::from(FLANNEL_OPTIONS);
-            let mode = if values.keys().any(|name| is_secret(name)) {
+            let mode = if values.iter().any(|(name, value)| has_password(name, value)) {
                 0o600
             } else {
                 MODE

@@ -11,7 +11,7 @@ use crate::document::{Document, HooksFrom};
 use crate::hook_record::{self, HookFile};
 use crate::paths::{self, HOOK_RECORD};
 
-const HOOKS_SERVICE: &str = "etcd-hooks.service";
+pub(super) const HOOKS_SERVICE: &str = "etcd-hooks.service";
 
 /// The first line of a `hooks-from` file that was generated from `coreos.hooks-from`. It
 /// distinguishes a generated file from one that an operator wrote.
@@ -43,7 +43,8 @@ impl Plan {
 
         for hook in &hooks.write {
             let content = [hook_record::HEADER, &hook.content].concat();
-            self.write(paths::hook(&hook.name), content, notify());
+            // A hook's environment or command may have a password.
+            self.write_private(paths::hook(&hook.name), &content, notify());
         }
         for hook in &hooks.remove {
             self.remove(paths::hook(&hook.name), notify());
@@ -98,9 +99,9 @@ impl Plan {
         }
     }
 
-    /// Plans to start `etcd-hooks.service`, which a host needs for hooks from keys even if it has
-    /// no local hooks. Does nothing if `coreos.units` masks that unit or sets a `command` for it.
-    fn keep_hook_service_running(&mut self, document: &Document) {
+    /// Plans to start `etcd-hooks.service`, which a host needs for hooks from keys and for those of
+    /// other documents. Does nothing if `coreos.units` masks that unit or sets a `command` for it.
+    pub(crate) fn keep_hook_service_running(&mut self, document: &Document) {
         let has_command = document
             .units
             .iter()
@@ -124,7 +125,7 @@ impl Plan {
         if !kept.is_empty() {
             hooks.sort_by(|first, second| first.name.cmp(&second.name));
         }
-        self.write(path, hook_record::to_text(&hooks), Notify::Nothing);
+        self.write_private(path, &hook_record::to_text(&hooks), Notify::Nothing);
     }
 
     /// Queues the `systemctl` commands that stop the units of removed hooks, and that start,

@@ -6,6 +6,7 @@ mod edits;
 mod environment;
 mod files;
 mod hooks;
+mod lasting;
 mod queue;
 mod step;
 mod units;
@@ -13,13 +14,14 @@ mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) use announce::Announcements;
+pub(super) use announce::{Announcements, announcer};
 pub(super) use credentials::to_digest;
 pub use environment::merge_environment;
 pub(super) use hooks::{keep_site, read_generated_opt_in};
+pub(super) use lasting::has_package;
 pub(super) use queue::to_pattern;
 pub use queue::{Changes, Remaining, remaining_commands};
-pub use step::{Command, Enable, File, Notify, Plan, Service, Step};
+pub use step::{Autostart, Command, Enable, File, Notify, Plan, Service, Step};
 
 use super::accounts::Accounts;
 use super::check::{Checked, list_new_groups};

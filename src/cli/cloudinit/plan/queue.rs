@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::step::{Command, Notify, Plan, Service};
+use super::step::{Autostart, Command, Notify, Plan, Service};
 use crate::check::Verb;
 
 /// The inputs for choosing systemctl commands: which files this run has changed, and the current state of the units.
@@ -21,6 +21,10 @@ pub struct Changes {
     pub active: BTreeSet<String>,
     /// Units that systemd reports as enabled. They are enabled again only if their files changed.
     pub enabled: BTreeSet<String>,
+    /// Units that have an `[Install]` section, but are not enabled.
+    pub disabled: BTreeSet<String>,
+    /// Units that have no `[Install]` section, and that no link starts at boot.
+    pub uninstallable: BTreeSet<String>,
     /// The systemctl commands that earlier runs of `etcd-cloudinit` have queued since boot, as
     /// `(verb, unit)`.
     pub queued: BTreeSet<(String, String)>,
@@ -40,6 +44,7 @@ impl Changes {
     pub fn record(&mut self, notify: &Notify) {
         match notify {
             Notify::Nothing => {}
+            Notify::Reload => self.reload = true,
             Notify::UnitFile(unit) => {
                 self.reload = true;
                 self.changed.insert(unit.clone());
@@ -96,18 +101,22 @@ impl Remaining {
 /// that an earlier run has issued is repeated only if the unit's files changed.
 pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     let mut commands = Vec::new();
-    let mut reload = changes.reload;
     for enable in &plan.enables {
         if changes.enabled.contains(&enable.unit) && !changes.affects(&enable.unit) {
             continue;
         }
-        let runtime = enable.runtime.then_some("--runtime");
-        let flags = ["systemctl", "enable", "--force", "--no-reload"];
-        commands.push(unit_command(flags.into_iter().chain(runtime), &enable.unit));
-        reload = true;
+        commands.push(to_enable_command(&enable.unit, enable.runtime));
+    }
+    for Autostart { unit, is_daemon } in &plan.autostarts {
+        if changes.disabled.contains(unit) {
+            commands.push(to_enable_command(unit, false));
+        } else if *is_daemon && changes.uninstallable.contains(unit) {
+            let words = ["systemctl", "add-wants", "--no-reload", "multi-user.target"];
+            commands.push(unit_command(words, unit));
+        }
     }
 
-    if reload {
+    if changes.reload || !commands.is_empty() {
         commands.push(Command::new(["systemctl", "daemon-reload"]));
     }
     if changes.network {
@@ -147,6 +156,12 @@ fn choose_verb(service: &Service, changes: &Changes) -> Option<Verb> {
     }
 }
 
+fn to_enable_command(unit: &str, is_runtime: bool) -> Command {
+    let runtime = is_runtime.then_some("--runtime");
+    let flags = ["systemctl", "enable", "--force", "--no-reload"];
+    unit_command(flags.into_iter().chain(runtime), unit)
+}
+
 /// Builds a command for `unit`, inserting `--` if the name begins with a dash, as `-.mount` does.
 fn unit_command<'w>(words: impl IntoIterator<Item = &'w str>, unit: &'w str) -> Command {
     let guard = unit.starts_with('-').then_some("--");
@@ -171,6 +186,7 @@ mod tests {
         };
         Plan {
             steps: Vec::new(),
+            autostarts: Vec::new(),
             enables: vec![Enable {
                 unit: String::from("a.service"),
                 runtime: true,
@@ -196,6 +212,36 @@ mod tests {
                 "systemctl daemon-reload",
                 "systemctl start --no-block a.service",
                 "systemctl try-reload-or-restart --no-block -- -.mount",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_one_time_job_is_not_started_at_boot() {
+        let autostarts = [
+            ("installable.service", false),
+            ("enabled.service", true),
+            ("daemon.service", true),
+            ("job.service", false),
+        ];
+        let plan = Plan {
+            autostarts: Vec::from(autostarts.map(|(unit, is_daemon)| Autostart {
+                unit: String::from(unit),
+                is_daemon,
+            })),
+            ..Plan::default()
+        };
+        let changes = Changes {
+            disabled: set(&["installable.service"]),
+            uninstallable: set(&["daemon.service", "job.service"]),
+            ..Changes::default()
+        };
+        assert_eq!(
+            quoted(&plan, &changes),
+            [
+                "systemctl enable --force --no-reload installable.service",
+                "systemctl add-wants --no-reload multi-user.target daemon.service",
+                "systemctl daemon-reload",
             ]
         );
     }
@@ -272,6 +318,7 @@ mod tests {
             changed: set(&["a.service", "etcd.service"]),
             enabled: set(&["a.service"]),
             active: set(&["a.service", "etcd.service"]),
+            ..Changes::default()
         };
         assert_eq!(
             quoted(&plan(), &changes),

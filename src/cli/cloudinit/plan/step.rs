@@ -57,6 +57,8 @@ pub struct File {
 pub enum Notify {
     /// The file needs no reload or restart. An example is `/etc/hosts`.
     Nothing,
+    /// The file is a drop-in that changes no running unit, so systemd only needs a `daemon-reload`.
+    Reload,
     /// The file is a unit file or drop-in of the named unit, so systemd needs a `daemon-reload`.
     UnitFile(String),
     /// The named service reads the file at startup. No `daemon-reload` is needed.
@@ -138,6 +140,14 @@ pub struct Enable {
     pub runtime: bool,
 }
 
+/// A unit that a document given by hand starts, and that the next boot must start too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Autostart {
+    pub unit: String,
+    /// Whether the unit is known to be no one-time job. Otherwise, only its own `[Install]` section can show that.
+    pub is_daemon: bool,
+}
+
 /// The work needed to apply a document. `steps` run first, followed by the commands that
 /// [`super::remaining_commands`] derives from `enables` and `services`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -148,9 +158,20 @@ pub struct Plan {
     pub enables: Vec<Enable>,
     /// The units to start, stop or restart, in the order of the document.
     pub services: Vec<Service>,
+    /// The units to enable if the host does not start them at boot yet.
+    pub autostarts: Vec<Autostart>,
 }
 
 impl Plan {
+    /// Returns the file that the plan leaves at `path`.
+    pub(crate) fn find_write(&self, path: &str) -> Option<&File> {
+        let step = self.steps.iter().rfind(|step| step.writes(path))?;
+        let Step::Write(file) = step else {
+            return None;
+        };
+        Some(file)
+    }
+
     /// Returns whether a step masks the unit `name`.
     pub(crate) fn masks(&self, name: &str) -> bool {
         self.steps

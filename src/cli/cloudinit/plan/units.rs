@@ -81,19 +81,7 @@ impl Plan {
         environments: &BTreeMap<&'static str, BTreeMap<String, String>>,
     ) {
         for (service, values) in environments {
-            let mut text = String::from("[Service]\n");
-            let (secret, open): (Vec<_>, Vec<_>) =
-                values.iter().partition(|(name, _)| is_secret(name));
-            for (name, value) in open {
-                text.push_str(&quote::environment_line(name, value));
-                text.push('\n');
-            }
-
-            if !secret.is_empty() {
-                let path = paths::secrets(service);
-                text.push_str(&format!("EnvironmentFile={path}\n"));
-                self.write_secrets(path, &secret, service);
-            }
+            let mut text = self.write_secrets(service, values, has_password);
             if let Some(directory) = values.get("ETCD_DATA_DIR") {
                 text.push_str(&allow_data_directory(directory));
             }
@@ -105,16 +93,55 @@ impl Plan {
         }
     }
 
-    /// Writes variables to a file that only root can read.
-    fn write_secrets(&mut self, path: String, values: &[(&String, &String)], service: &str) {
-        let line = |(name, value): &(&String, &String)| quote::file_line(name, value) + "\n";
-        let text: String = values.iter().map(line).collect();
-        self.write_private(path, &text, Notify::Service(String::from(service)));
+    /// Writes the private variables of `service` to a file that only root can read, because every user can ask systemd
+    /// for the variables of a drop-in. Returns the text of a drop-in that names that file, and has the other variables.
+    pub(super) fn write_secrets(
+        &mut self,
+        service: &str,
+        values: &BTreeMap<String, String>,
+        is_private: impl Fn(&str, &str) -> bool,
+    ) -> String {
+        let (private, open): (BTreeMap<_, _>, BTreeMap<_, _>) = values
+            .clone()
+            .into_iter()
+            .partition(|(name, value)| is_private(name, value));
+        let mut text = to_drop_in(&open);
+
+        if !private.is_empty() {
+            let path = paths::secrets(service);
+            text += &to_file_directive(&path);
+            let lines = private
+                .iter()
+                .map(|(name, value)| quote::file_line(name, value) + "\n");
+            let notify = Notify::Service(String::from(service));
+            self.write_private(path, &lines.collect::<String>(), notify);
+        }
+        text
     }
 }
 
-pub(super) fn is_secret(name: &str) -> bool {
-    name.ends_with("_PASSWORD")
+/// Returns the text of a drop-in that sets `values`.
+pub(super) fn to_drop_in(values: &BTreeMap<String, String>) -> String {
+    let mut text = String::from("[Service]\n");
+    for (name, value) in values {
+        text += &quote::environment_line(name, value);
+        text.push('\n');
+    }
+    text
+}
+
+pub(super) fn to_file_directive(path: &str) -> String {
+    format!("EnvironmentFile={path}\n")
+}
+
+/// Returns whether a variable is a password, or has an address such as `http://USER:PASSWORD@HOST`.
+pub(super) fn has_password(name: &str, value: &str) -> bool {
+    let has_login = |address: &str| {
+        let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+        rest.split_once('@')
+            .is_some_and(|(login, _)| login.contains(':'))
+    };
+    name.ends_with("_PASSWORD") || value.split([',', ' ']).any(has_login)
 }
 
 /// Returns the unit settings that let `etcd.service` create and write to a custom data directory, and

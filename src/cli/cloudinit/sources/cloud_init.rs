@@ -5,11 +5,9 @@ use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
-use oxetcd_base::yaml::scalar::decode_base64;
-
 use super::error::SourceError;
 use super::loaded::{Loaded, read_if_exists};
-use super::metadata;
+use super::{metadata, parts};
 use crate::form;
 use crate::paths::DOCUMENT;
 
@@ -34,7 +32,17 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
         read_if_exists(&path).map(|bytes| Some((path, bytes?)))
     };
 
-    let (path, bytes) = match (read("user-data.txt")?, read("cloud-config.txt")?) {
+    let given = read("user-data.txt")?;
+    let parts = match &given {
+        Some((_, bytes)) if !form::is_cloud_config(bytes) => {
+            // This file has the parts after cloud-init has fetched those of `#include`, and unpacked archives.
+            let processed = read("user-data.txt.i")?;
+            parts::list_cloud_configs(processed.as_ref().map_or(bytes, |(_, bytes)| bytes))
+        }
+        Some(_) | None => Vec::new(),
+    };
+
+    let (path, bytes) = match (given, read("cloud-config.txt")?) {
         (None, None) => return Err(SourceError::NoUserData(directory)),
         // An empty `cloud-config.txt` means that cloud-init recognized no cloud-config in the
         // user-data. Use the raw `user-data.txt` if it looks like a cloud-config nonetheless.
@@ -65,6 +73,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
         bytes,
         addresses: metadata::from_instance_data(&instance),
         shared: true,
+        parts,
         ..Loaded::default()
     })
 }
@@ -92,16 +101,10 @@ fn is_meant_as_document(given: &[u8]) -> bool {
 /// The item is dropped if its part of the user-data is not valid YAML, or if a later part replaces
 /// the `write_files` list.
 fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
-    let unpacked = form::gunzip(given, form::DOCUMENT_BYTES_MAX);
-    let text = String::from_utf8_lossy(unpacked.as_deref().unwrap_or(given)).replace('\r', "");
-    let bodies = text
-        .split("\n--")
-        .filter_map(|part| part.split_once("\n\n"));
-    let mut parts = bodies.filter_map(|(_, body)| decode_base64(body).ok());
-
+    let is_embedding = |part: &String| has_item(part.as_bytes());
     !form::is_cloud_config(given)
         && !String::from_utf8_lossy(merged).contains(DOCUMENT)
-        && (has_item(text.as_bytes()) || parts.any(|part| has_item(&part)))
+        && parts::list_cloud_configs(given).iter().any(is_embedding)
 }
 
 /// Returns whether the user-data `text` appears to have a `write_files` item with the path

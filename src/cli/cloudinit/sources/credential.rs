@@ -43,6 +43,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
         return user_data;
     }
 
+    let mut parts = Vec::new();
     if let Ok(user_data) = user_data
         && let Some(original) = user_data.bytes.as_deref().and_then(embedded::extract)
     {
@@ -50,6 +51,9 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
             return Ok(user_data);
         }
 
+        if original.content == bytes {
+            parts = user_data.parts;
+        }
         let difference = if original.has_rival {
             "the top-level coreos section of"
         } else {
@@ -64,6 +68,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     Ok(Loaded {
         name: format!("credential {NAME}"),
         bytes: Some(bytes),
+        parts,
         ..Loaded::default()
     })
 }

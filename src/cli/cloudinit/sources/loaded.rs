@@ -24,6 +24,8 @@ pub struct Loaded {
     pub addresses: Addresses,
     /// Whether the document is cloud-init's user-data. If so, formats other than cloud-config are left to cloud-init.
     pub shared: bool,
+    /// The cloud-configs from which cloud-init has merged the document. Empty if the user-data is one plain cloud-config.
+    pub parts: Vec<String>,
 }
 
 /// Reads a file, or standard input if `path` is `-`. Stops one byte past the document size limit, so that a later check

@@ -7,6 +7,7 @@ mod credential;
 mod error;
 mod loaded;
 pub(super) mod metadata;
+mod parts;
 mod url;
 
 use std::path::Path;

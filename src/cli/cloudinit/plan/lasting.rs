@@ -1,0 +1,186 @@
+//! Makes what a document given by hand sets up outlast a boot.
+//!
+//! A boot applies only its own document again. So the drop-ins that another document writes below `/run` get a copy
+//! below `/etc`, and the units that it starts are enabled.
+
+use std::collections::BTreeSet;
+
+use oxetcd_base::util::unit_file::list_directives;
+use oxetcd_system::host::systemd::PACKAGED_UNIT;
+
+use super::announce::{Announcements, announcer, to_wants_link};
+use super::hooks::HOOKS_SERVICE;
+use super::step::{Autostart, File, Notify, Plan, Step};
+use crate::check::{Checked, Unit, Verb};
+use crate::document::Document;
+use crate::origins::Item;
+use crate::paths;
+
+type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+impl Plan {
+    /// Adds the steps for a document that was given by hand. `items` are those that it sets up.
+    pub(crate) fn outlast_boot(
+        &mut self,
+        document: &Document,
+        checked: &Checked,
+        items: &BTreeSet<Item>,
+        read_file: ReadFile<'_>,
+    ) {
+        // `runtime: true` and `enable: false` say that a unit is not meant for the next boot.
+        let is_temporary = |name: &str| {
+            let mut units = checked.units.iter();
+            units.any(|unit| unit.name == name && unit.runtime)
+                || document.disabled_units.iter().any(|unit| unit == name)
+        };
+
+        for item in items {
+            if let Item::Announcer(name) = item {
+                self.keep_announcer(name, is_temporary, read_file);
+            } else if self.starts(HOOKS_SERVICE) && !is_temporary(HOOKS_SERVICE) {
+                self.enable(HOOKS_SERVICE);
+            }
+        }
+
+        // A host without the package runs this program from a unit of its own at each boot, as CoreOS did.
+        if !has_package(read_file) {
+            return;
+        }
+        for service in checked.environments.keys() {
+            self.copy_variables(service, read_file);
+        }
+        for unit in &checked.units {
+            if self.starts(&unit.name) && !is_temporary(&unit.name) {
+                self.add_autostart(&unit.name, is_restarted(unit));
+            }
+        }
+    }
+
+    /// Removes the copies that the boot's document supersedes, because they would add their variables to its own.
+    pub(crate) fn remove_superseded_copies(
+        &mut self,
+        checked: &Checked,
+        items: &BTreeSet<Item>,
+        read_file: ReadFile<'_>,
+    ) {
+        for service in checked.environments.keys() {
+            self.remove_copies(service, read_file);
+        }
+        for item in items {
+            if let Item::Announcer(name) = item {
+                self.remove_kept_announcer(name, read_file);
+            }
+        }
+    }
+
+    /// Removes the copies of the announcers that the host loses.
+    pub(crate) fn remove_obsolete_copies(
+        &mut self,
+        announcements: &Announcements<'_>,
+        read_file: ReadFile<'_>,
+    ) {
+        for name in announcements.list_removed() {
+            self.remove_kept_announcer(name, read_file);
+        }
+    }
+
+    fn keep_announcer(
+        &mut self,
+        name: &str,
+        is_temporary: impl Fn(&str) -> bool,
+        read_file: ReadFile<'_>,
+    ) {
+        let (unit, service) = (announcer(name), format!("{name}.service"));
+        if is_temporary(&unit) || self.masks(&unit) {
+            return;
+        }
+
+        self.copy_variables(&unit, read_file);
+        self.enable(&unit);
+        // The announcer starts its service now, and follows it after a boot.
+        if self.starts(&unit) && !is_temporary(&service) {
+            self.add_autostart(&service, true);
+        }
+    }
+
+    fn remove_kept_announcer(&mut self, name: &str, read_file: ReadFile<'_>) {
+        let unit = announcer(name);
+        let is_enabled_by_document = self
+            .enables
+            .iter()
+            .any(|enable| enable.unit == unit && !enable.runtime);
+
+        // Without a copy, the link is the operator's.
+        if read_file(&paths::kept_variables(&unit)).is_some() && !is_enabled_by_document {
+            self.remove(to_wants_link("/etc", name), Notify::Reload);
+        }
+        self.remove_copies(&unit, read_file);
+    }
+
+    /// Copies the planned drop-in with the variables of `unit`, and the file with its secrets.
+    fn copy_variables(&mut self, unit: &str, read_file: ReadFile<'_>) {
+        let Some(drop_in) = self.find_write(&paths::variables(unit)) else {
+            return;
+        };
+        let (secrets, kept_secrets) = (paths::secrets(unit), paths::kept_secrets(unit));
+        let text = String::from_utf8_lossy(&drop_in.content).replace(
+            &super::units::to_file_directive(&secrets),
+            &super::units::to_file_directive(&kept_secrets),
+        );
+
+        if let Some(file) = self.find_write(&secrets) {
+            self.steps.push(Step::Write(File {
+                path: kept_secrets,
+                notify: Notify::Nothing,
+                ..file.clone()
+            }));
+            self.write(paths::kept_variables(unit), text, Notify::Reload);
+        } else {
+            self.write(paths::kept_variables(unit), text, Notify::Reload);
+            self.remove_if_present(kept_secrets, read_file);
+        }
+    }
+
+    fn remove_copies(&mut self, unit: &str, read_file: ReadFile<'_>) {
+        self.remove_if_present(paths::kept_variables(unit), read_file);
+        self.remove_if_present(paths::kept_secrets(unit), read_file);
+    }
+
+    fn remove_if_present(&mut self, path: String, read_file: ReadFile<'_>) {
+        if read_file(&path).is_some() {
+            self.remove(path, Notify::Reload);
+        }
+    }
+
+    /// Returns whether the plan's last command for `unit` starts it.
+    fn starts(&self, unit: &str) -> bool {
+        let own = self.services.iter().filter(|service| service.unit == unit);
+        let last = own.filter_map(|service| service.verb).next_back();
+        last.is_some_and(Verb::is_start)
+    }
+
+    fn add_autostart(&mut self, unit: &str, is_daemon: bool) {
+        let is_enabled = self.enables.iter().any(|enable| enable.unit == unit);
+        let is_listed = self.autostarts.iter().any(|other| other.unit == unit);
+        if !is_enabled && !is_listed {
+            let unit = unit.to_owned();
+            self.autostarts.push(Autostart { unit, is_daemon });
+        }
+    }
+}
+
+/// Returns whether the host has the packaged units, which apply only one document at boot.
+pub(crate) fn has_package(read_file: ReadFile<'_>) -> bool {
+    ["/usr/lib", "/lib"]
+        .iter()
+        .any(|top| read_file(&format!("{top}/systemd/system/{PACKAGED_UNIT}")).is_some())
+}
+
+/// Returns whether the unit's content has systemd restart it even after a success, which no one-time job does.
+fn is_restarted(unit: &Unit) -> bool {
+    let directives = list_directives(unit.content.as_deref().unwrap_or_default());
+    let restart = directives
+        .iter()
+        .rfind(|directive| directive.name == "Restart");
+    restart.is_some_and(|directive| directive.value == "always")
+}

@@ -85,23 +85,51 @@ fn a_lost_directory_is_replaced_without_a_command() {
     }
 }
 
-/// A member that is paused for longer than the remove delay is removed, learns this, and comes back.
-#[test]
-fn a_paused_member_comes_back() {
-    let cluster = Cluster::start_with(3, &[QUICK_ELECTIONS]);
-    cluster.configure(0, r#"{"removeDelay":2,"syncInterval":1}"#);
-    let paused = (cluster.wait_for_leader(0) + 1) % 3;
-    let other = (paused + 1) % 3;
-    cluster.members[paused].signal("-STOP");
-    cluster.wait_for(other, |member| member.members().len() == 2);
-    // The delay also limits the time for a join.
-    cluster.configure(other, r#"{"removeDelay":1800}"#);
-    cluster.members[paused].signal("-CONT");
-    cluster.wait_for(paused, Member::is_standby);
-    cluster.wait_for_size(paused, 3);
+/// Starts three members of which a silent one is overdue after two seconds, and prepares a fourth host.
+fn start_with_short_delay(active_size: usize) -> Cluster {
+    let mut cluster = Cluster::prepare(4, &[QUICK_ELECTIONS]);
+    for number in 0..3 {
+        cluster.members[number].start();
+        cluster.wait_for_size(number, number + 1);
+    }
+    let settings = format!(r#"{{"activeSize":{active_size},"removeDelay":2,"syncInterval":1}}"#);
+    cluster.configure(0, &settings);
+    cluster
 }
 
-/// The same for a member that was killed and then removed.
+/// A member that is paused for longer than the remove delay loses its seat to a standby, and learns this.
+#[test]
+fn a_standby_replaces_a_paused_member() {
+    let mut cluster = start_with_short_delay(3);
+    cluster.members[3].start();
+    cluster.wait_for(3, Member::is_standby);
+    cluster.members[2].signal("-STOP");
+    cluster.wait_for(3, |member| member.members() == ["m0", "m1", "m3"]);
+    cluster.wait_for_size(3, 3);
+    cluster.members[2].signal("-CONT");
+    cluster.wait_for(2, Member::is_standby);
+}
+
+#[test]
+fn a_dead_member_stays_until_another_has_joined() {
+    let mut cluster = start_with_short_delay(9);
+    cluster.members[2].kill();
+    // The leader expires this key well after the remove delay.
+    cluster.wait_for(0, |member| member.try_set("/later", "1&ttl=6"));
+    cluster.wait_for(0, |member| !member.has("/later"));
+    assert_eq!(cluster.members[0].members(), ["m0", "m1", "m2"]);
+    crate::etcdctl::at(cluster.members[0].client, "doctor", 5, "m2: ");
+
+    // Its vote restores the quorum.
+    cluster.members[1].kill();
+    cluster.members[2].start();
+    cluster.wait_for_size(2, 3);
+
+    cluster.members[3].start();
+    cluster.wait_for(3, |member| member.members() == ["m0", "m2", "m3"]);
+}
+
+/// A member that was killed and then removed learns this, and comes back.
 #[test]
 fn a_member_removed_while_down_comes_back() {
     let mut cluster = Cluster::start(3);

@@ -124,6 +124,14 @@ fn a_leader_with_a_full_disk_hands_the_lead_over() {
 }
 
 #[test]
+fn a_silent_voter_is_removed_only_for_a_replacement() {
+    for seed in 1..=quick_or_full(8, 40) {
+        let result = World::new(seed).replace_silent_voters(seed % 2 == 0);
+        assert_eq!(result, Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
 fn requests_make_progress_on_slow_links() {
     for (seed, millis) in (1..=quick_or_full(4, 16)).zip([20, 120, 300, 800].into_iter().cycle()) {
         let result = World::new(seed).run_on_slow_links(Duration::from_millis(millis));

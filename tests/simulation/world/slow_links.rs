@@ -62,7 +62,7 @@ impl World {
         Ok(leader)
     }
 
-    fn find_leader(&self) -> Result<usize, &'static str> {
+    pub(super) fn find_leader(&self) -> Result<usize, &'static str> {
         let leads = |host: &Host| host.running.as_ref().is_some_and(|r| r.core.leads());
         self.hosts.iter().position(leads).ok_or("no leader")
     }

@@ -21,7 +21,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ),
     (
         "removeDelay",
-        "seconds after which an unreachable member is removed",
+        "seconds until a standby or a new member replaces an unreachable one",
     ),
     ("syncInterval", "seconds between two checks of a standby"),
 ];

@@ -213,6 +213,8 @@ struct MemberListJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
     settings: Value,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    vacancy: bool,
 }
 
 /// Encodes the response to a member that was admitted.
@@ -414,6 +416,7 @@ fn to_member_list_json(list: &MemberList) -> MemberListJson {
         members: list.members.iter().map(to_member_json).collect(),
         leader: list.leader.map(|id| id.to_string()),
         settings: serde_json::from_str(&list.settings.to_string()).unwrap_or_default(),
+        vacancy: list.has_vacancy,
     }
 }
 
@@ -430,6 +433,7 @@ fn from_member_list_json(json: MemberListJson) -> Result<MemberList, Malformed> 
         settings: Settings::default()
             .with_changes(settings.as_bytes())
             .map_err(Malformed::Settings)?,
+        has_vacancy: json.vacancy,
     })
 }
 

@@ -18,6 +18,7 @@ fn member() -> Member {
 
 fn member_list() -> MemberList {
     MemberList {
+        has_vacancy: false,
         cluster: ClusterId::new(9).expect("not zero"),
         members: vec![member()],
         leader: Some(member().id),

@@ -157,6 +157,7 @@ impl Membership {
             members: applied.store.members().cloned().collect(),
             leader: applied.raft_status.leader,
             settings: applied.settings(),
+            has_vacancy: applied.metrics.has_vacancy(),
         }
     }
 

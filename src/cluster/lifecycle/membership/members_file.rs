@@ -18,6 +18,7 @@ pub fn keep_members(
     members: &[Member],
 ) -> Result<(), StorageError> {
     let list = MemberList {
+        has_vacancy: false,
         cluster,
         members: members.to_vec(),
         leader: None,

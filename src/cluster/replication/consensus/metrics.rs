@@ -72,6 +72,8 @@ pub struct Metrics {
     /// the voters. Initial voters that have not joined yet count as unreachable. Encoded by
     /// [`encode_time`].
     quorum_lost_since: Number,
+    /// Whether this member leads a full cluster that admits a host in place of a silent voter, as 0 or 1.
+    vacancy: Number,
     /// The probe that detects a moved or deleted WAL. It is set when the WAL thread starts.
     log: OnceLock<Arc<Presence>>,
     /// The lock that serializes checks of the data directory, so that a hung file system blocks only one thread.
@@ -135,6 +137,15 @@ impl Metrics {
     pub fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)
+    }
+
+    pub(super) fn set_vacancy(&self, has_vacancy: bool) {
+        self.vacancy.set(has_vacancy.into());
+    }
+
+    /// Returns whether this member leads a full cluster that admits a host in place of a silent voter.
+    pub fn has_vacancy(&self) -> bool {
+        self.vacancy.get() > 0
     }
 
     /// Returns the age of the oldest WAL write that is not on disk yet, or zero if there is none.

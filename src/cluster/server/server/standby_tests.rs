@@ -28,6 +28,7 @@ fn member(number: u64, peer: &Address) -> Member {
 /// The list of the `size` members of a cluster, all at `peer`.
 fn member_list(cluster: u64, size: u64, leader: Option<u64>, peer: &Address) -> MemberList {
     MemberList {
+        has_vacancy: false,
         cluster: ClusterId::new(cluster).expect("not zero"),
         members: (1..=size).map(|number| member(number, peer)).collect(),
         leader: leader.and_then(MemberId::new),

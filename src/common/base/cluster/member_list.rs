@@ -13,6 +13,8 @@ pub struct MemberList {
     pub leader: Option<MemberId>,
     /// The cluster's settings.
     pub settings: Settings,
+    /// Whether the cluster is full, but admits a host in place of a silent voter. Only the leader knows that.
+    pub has_vacancy: bool,
 }
 
 impl MemberList {
@@ -25,7 +27,7 @@ impl MemberList {
 
     /// Whether one more member may join.
     pub fn has_free_seat(&self) -> bool {
-        (self.members.len() as u64) < self.settings.active_size()
+        self.has_vacancy || (self.members.len() as u64) < self.settings.active_size()
     }
 
     /// The members in the order in which to ask them: the leader first.
@@ -55,6 +57,7 @@ mod tests {
             members: (1..=size).map(member).collect(),
             leader: leader.map(id),
             settings: Settings::default().with_active_size(3),
+            has_vacancy: false,
         }
     }
 

@@ -20,6 +20,8 @@ pub struct Liveness {
     pub learners: BTreeSet<MemberId>,
     /// The time since the leader last heard from each other member; without those it never heard from.
     pub last_heard: BTreeMap<MemberId, Duration>,
+    /// The number of members that the cluster had when the leader last heard from each, or when it began to lead.
+    pub size_when_heard: BTreeMap<MemberId, usize>,
     /// The time it has led without a pause of its process: nothing was sent to it before.
     pub led_for: Duration,
     /// The longest silence of a living member: two election timeouts.
@@ -139,7 +141,8 @@ impl Liveness {
     /// The member to remove when there are more than the cluster's `activeSize`: dead members first, then learners;
     /// never the leader, and never at the cost of the quorum.
     pub fn find_surplus_member(&self, settings: &Settings) -> Option<MemberId> {
-        if self.count() <= settings.active_size() {
+        let voters = self.voters.len() as u64;
+        if voters <= settings.active_size() && self.count() <= self.count_seats(settings) {
             return None;
         }
         let all = self.learners.iter().chain(&self.voters);
@@ -149,21 +152,44 @@ impl Liveness {
             .max_by_key(|id| (!self.may_be_alive(*id), self.learners.contains(id), *id))
     }
 
-    /// The member to remove because it was silent for the cluster's `removeDelay`, the longest silent first; never at
+    /// Returns the member to remove because it was silent for the cluster's `removeDelay`, the longest silent first; never at
     /// the cost of the quorum.
+    ///
+    /// A voter keeps its seat until another voter has joined in its place, because it may still return and restore the quorum.
     pub fn find_silent_member(&self, settings: &Settings) -> Option<MemberId> {
-        let all = self.learners.iter().chain(&self.voters);
-        let silent = all.filter(|id| {
-            **id != self.leader
-                && self.silence(**id) >= self.silence_allowed(**id, settings)
-                && self.check_removal(**id).is_ok()
-        });
-        silent.copied().max_by_key(|id| (self.silence(*id), *id))
+        let replaced_voters = self.voters.iter().filter(|id| self.is_replaced(**id));
+        let candidates = self.learners.iter().chain(replaced_voters).copied();
+        let silent = candidates
+            .filter(|id| self.is_overdue(*id, settings) && self.check_removal(*id).is_ok());
+        silent.max_by_key(|id| (self.silence(*id), *id))
     }
 
-    /// Whether one more member may join.
+    /// Returns whether one more member may join.
     pub fn has_free_seat(&self, settings: &Settings) -> bool {
-        self.count() < settings.active_size()
+        self.count() < self.count_seats(settings)
+    }
+
+    /// Returns how many members the cluster may have. A standby joins beside an overdue voter, which is removed only
+    /// once that standby votes.
+    fn count_seats(&self, settings: &Settings) -> u64 {
+        let overdue = self
+            .voters
+            .iter()
+            .filter(|id| self.is_overdue(**id, settings));
+        settings
+            .active_size()
+            .saturating_add(overdue.count() as u64)
+    }
+
+    /// Returns whether the member has been silent for too long.
+    fn is_overdue(&self, id: MemberId, settings: &Settings) -> bool {
+        id != self.leader && self.silence(id) >= self.silence_allowed(id, settings)
+    }
+
+    /// Returns whether the cluster would be as large without the voter as it was when that voter fell silent.
+    fn is_replaced(&self, id: MemberId) -> bool {
+        let size = self.size_when_heard.get(&id);
+        size.is_some_and(|size| self.voters.len() > *size)
     }
 
     /// Returns how long the member may be silent. One that never became a voter has no slot to keep.
@@ -181,7 +207,8 @@ impl Liveness {
         last_heard.map_or(self.led_for, |ago| ago.min(self.led_for))
     }
 
-    fn count(&self) -> u64 {
+    /// Returns the number of voters and learners.
+    pub fn count(&self) -> u64 {
         (self.voters.len() + self.learners.len()) as u64
     }
 }
@@ -225,6 +252,7 @@ mod tests {
         Liveness {
             leader: id(1),
             last_heard: voters.union(&learners).map(|id| (*id, ago(id))).collect(),
+            size_when_heard: voters.iter().map(|id| (*id, voters.len())).collect(),
             voters,
             learners,
             led_for: 3_600 * SECOND,
@@ -332,10 +360,14 @@ mod tests {
             let settings = delay(seconds);
             liveness.find_silent_member(&settings).map(MemberId::get)
         };
-        let one_dead = liveness(&[1, 2, 3], &[], &[2]);
+        // Member 4 has joined since member 2 fell silent.
+        let mut one_dead = liveness(&[1, 2, 3, 4], &[], &[2]);
+        one_dead.size_when_heard.insert(id(2), 3);
         assert_eq!(who(&one_dead, 3_600), Some(2));
         assert_eq!(who(&one_dead, 3_601), None);
-        assert_eq!(who(&liveness(&[1, 2, 3], &[], &[2, 3]), 2), None);
+        let mut two_dead = one_dead.clone();
+        two_dead.last_heard.remove(&id(3));
+        assert_eq!(who(&two_dead, 2), None);
         assert_eq!(who(&liveness(&[1], &[2, 3], &[2, 3]), 2), Some(3));
         let mut never_heard = one_dead.clone();
         never_heard.last_heard.remove(&id(2));
@@ -345,6 +377,31 @@ mod tests {
         young.led_for = 10 * SECOND;
         assert_eq!(who(&young, 11), None);
         assert_eq!(who(&young, 10), Some(2));
+    }
+
+    #[test]
+    fn a_silent_voter_keeps_its_seat_until_another_member_votes() {
+        let full = delay(2).with_active_size(3);
+        let find_removal = |liveness: &Liveness| {
+            let silent = liveness.find_silent_member(&full);
+            silent.or(liveness.find_surplus_member(&full))
+        };
+        let mut cluster = liveness(&[1, 2, 3], &[], &[2]);
+        assert_eq!(find_removal(&cluster), None);
+        assert!(cluster.has_free_seat(&full));
+
+        cluster.learners.insert(id(4));
+        cluster.last_heard.insert(id(4), Duration::ZERO);
+        assert_eq!(find_removal(&cluster), None);
+        assert!(!cluster.has_free_seat(&full));
+
+        let mut returned = cluster.clone();
+        returned.last_heard.insert(id(2), Duration::ZERO);
+        assert_eq!(find_removal(&returned), Some(id(4)));
+
+        cluster.learners.clear();
+        cluster.voters.insert(id(4));
+        assert_eq!(find_removal(&cluster), Some(id(2)));
     }
 
     #[test]

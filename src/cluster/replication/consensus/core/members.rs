@@ -20,7 +20,7 @@ use crate::consensus::change::{self, ClusterChange};
 use crate::consensus::pending::member_changes::{self, ChangeResponder, Next, not_leader};
 
 /// The interval at which the leader looks for a member to remove. A member is removed if it has
-/// been silent for too long, or if the cluster is larger than `activeSize`. Each check removes at
+/// been silent for too long and is replaced, or if the cluster is larger than `activeSize`. Each check removes at
 /// most one member.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -52,6 +52,10 @@ pub(super) struct PeerActivity {
     /// The time at which this leader first saw each learner. It stands in for the time of last
     /// contact until the learner sends its first message.
     learners_since: BTreeMap<MemberId, Duration>,
+    /// The number of members at this leader's last tick, without the learners that only an operator may promote.
+    size: usize,
+    /// The value of `size` when each of those members was last heard. It shows whether another has joined since.
+    size_when_heard: BTreeMap<MemberId, usize>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
     /// The time at which this leader, which is about to be removed from the cluster, first tried to
@@ -68,6 +72,8 @@ impl PeerActivity {
             last_removal_check: now,
             announced_urls: BTreeMap::new(),
             learners_since: BTreeMap::new(),
+            size: 0,
+            size_when_heard: BTreeMap::new(),
             silent: BTreeSet::new(),
             transfers_since: None,
         }
@@ -75,6 +81,26 @@ impl PeerActivity {
 
     pub(super) fn record_message(&mut self, from: MemberId, now: Duration) {
         self.last_heard.insert(from, now);
+        if let Some(size) = self.size_when_heard.get_mut(&from) {
+            *size = self.size;
+        }
+    }
+
+    /// Records the present members, for [`Liveness::size_when_heard`].
+    fn record_size(&mut self, members: &[MemberId]) {
+        let sizes = &mut self.size_when_heard;
+        let left = sizes.extract_if(.., |id, _| !members.contains(id));
+        let sizes_of_left: Vec<usize> = left.map(|(_, size)| size).collect();
+
+        // A member that fell silent later has counted both the one that has left and its replacement.
+        for size in sizes.values_mut() {
+            *size -= sizes_of_left.iter().filter(|left| **left < *size).count();
+        }
+
+        self.size = members.len();
+        for id in members {
+            sizes.entry(*id).or_insert(self.size);
+        }
     }
 
     /// Returns the time of the last message from member `id`. Returns `None` if there was no
@@ -104,6 +130,7 @@ impl PeerActivity {
     pub(super) fn become_leader(&mut self, now: Duration) {
         self.leads_since = now;
         self.last_removal_check = now;
+        self.size_when_heard.clear();
         self.silent.clear();
         self.transfers_since = None;
     }
@@ -126,10 +153,12 @@ impl Core {
         self.peer_activity
             .tick(now, self.settings.election_timeout());
         if !self.leads() {
+            self.metrics.set_vacancy(false);
             return;
         }
 
         self.record_learners(now);
+        self.record_size();
         self.log_silent_members(now);
         self.watch_full_quorum(now);
         self.promote_learners(now);
@@ -144,6 +173,15 @@ impl Core {
         let learners = self.applier.configuration().learners.iter();
         let learners: Vec<_> = learners.filter_map(|id| MemberId::new(*id)).collect();
         self.peer_activity.record_learners(&learners, now);
+    }
+
+    fn record_size(&mut self) {
+        let configuration = self.applier.configuration();
+        let ids = configuration.voters.iter().chain(&configuration.learners);
+        let mut members: Vec<_> = ids.filter_map(|id| MemberId::new(*id)).collect();
+        self.applier
+            .with_store(|store| members.retain(|id| !store.stays_learner(*id)));
+        self.peer_activity.record_size(&members);
     }
 
     /// Logs each member that has stopped responding to this leader, or has resumed.
@@ -222,7 +260,8 @@ impl Core {
     }
 
     /// Queues the removal of at most one member: one that has been unreachable for too long, or a
-    /// surplus member if the cluster is larger than `activeSize`.
+    /// surplus member if the cluster is larger than `activeSize`. Also tells the standbys whether
+    /// one of them may join in place of a silent voter.
     fn remove_one_member(&mut self, now: Duration) {
         // In a cluster created from etcd 3's options or data, only operators change the members.
         if self.applier.with_store(Store::is_etcd3) {
@@ -231,6 +270,10 @@ impl Core {
 
         let settings: Settings = self.applier.with_store(change::read_settings);
         let mut liveness = self.liveness(now);
+        let is_full = liveness.count() >= settings.active_size();
+        self.metrics
+            .set_vacancy(is_full && liveness.has_free_seat(&settings));
+
         // Do not automatically remove a learner that an operator has added. It would become a
         // standby, and could then rejoin as a voter, which the operator did not ask for.
         self.applier
@@ -243,7 +286,7 @@ impl Core {
                     "join not completed within 5 minutes, or removeDelay if that is shorter";
                 (id, reason)
             }
-            (Some(id), _) => (id, "silent for longer than removeDelay"),
+            (Some(id), _) => (id, "silent for longer than removeDelay, and replaced"),
             (None, Some(id)) => (id, "more members than activeSize"),
             (None, None) => return,
         };
@@ -486,6 +529,7 @@ impl Core {
                 .chain(&learners)
                 .filter_map(since_contact)
                 .collect(),
+            size_when_heard: self.peer_activity.size_when_heard.clone(),
             voters,
             learners,
             led_for: now.saturating_sub(self.peer_activity.leads_since),
@@ -498,6 +542,27 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_new_member_replaces_one_silent_voter() {
+        let id = |number| MemberId::new(number).expect("not zero");
+        let mut activity = PeerActivity::new(Duration::ZERO);
+        let mut tick = |members: &[u64], silent: &[u64]| {
+            activity.record_size(&Vec::from_iter(members.iter().copied().map(id)));
+            for member in members.iter().filter(|member| !silent.contains(member)) {
+                activity.record_message(id(*member), Duration::ZERO);
+            }
+            let sizes = silent
+                .iter()
+                .map(|member| activity.size_when_heard[&id(*member)]);
+            Vec::from_iter(sizes)
+        };
+
+        tick(&[1, 2, 3, 4, 5], &[]);
+        assert_eq!(tick(&[1, 2, 3, 4, 5, 6], &[4]), [5]);
+        assert_eq!(tick(&[1, 2, 3, 4, 5, 6, 7], &[4, 5]), [5, 6]);
+        assert_eq!(tick(&[1, 2, 3, 5, 6, 7], &[5]), [5]);
+    }
 
     #[test]
     fn a_learner_that_was_not_heard_from_yet_counts_from_its_admission() {

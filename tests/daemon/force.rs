@@ -8,6 +8,7 @@ use oxetcd::wal::{DataDir, draw_member};
 use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
+use crate::copies::succeed;
 
 fn has(member: &Member, key: &str) -> bool {
     let found = member.get(&format!("/v2/keys/{key}?quorum=true"));
@@ -129,4 +130,49 @@ fn a_restore_deletes_nothing() {
     assert_eq!(restored.status.code(), Some(1), "{restored:?}");
     assert!(before > 0 && files() == before);
     cluster.members[0].kill();
+}
+
+#[test]
+fn a_forgotten_option_acts_once() {
+    for option in ["-force", "-force-new-cluster", "--force-new-cluster=true"] {
+        let mut cluster = Cluster::start(1);
+        let mut restart = |has_option: bool| {
+            let member = &mut cluster.members[0];
+            member.kill();
+            member.remove_argument(option);
+            if has_option {
+                member.add_argument(option);
+            }
+            member.start();
+            cluster.wait_for_size(0, 1);
+            let health = cluster.members[0].get("/health").expect("it serves");
+            health.json()["clusterId"].take()
+        };
+
+        let forced = restart(true);
+        assert_eq!(restart(true), forced, "{option}");
+        assert_eq!(restart(false), forced, "{option}");
+        assert_ne!(restart(true), forced, "{option}");
+    }
+}
+
+#[test]
+fn a_forgotten_force_keeps_later_keys_and_a_restore() {
+    let mut cluster = Cluster::start_with(1, &["-force"]);
+    cluster.members[0].set("/kept", "1");
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    cluster.wait_for(0, |member| has(member, "kept"));
+
+    succeed(&cluster, "ctl snapshot save backup");
+    cluster.members[0].kill();
+    succeed(
+        &cluster,
+        "rm -r m0.etcd; ctl snapshot restore backup --data-dir m0.etcd --name m0",
+    );
+    let log = cluster.members[0].start_failing(78);
+    assert!(log.contains("would discard the backup"), "{log}");
+    cluster.members[0].remove_argument("-force");
+    cluster.members[0].start();
+    cluster.wait_for(0, |member| has(member, "kept"));
 }

@@ -47,6 +47,7 @@ mod logins;
 mod membership;
 mod mock_discovery;
 mod monitoring;
+mod moved_directory;
 mod networks;
 mod notify;
 mod outages;

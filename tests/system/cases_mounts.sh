@@ -77,7 +77,9 @@ scenario_late_mount_restore() {
   host_run h1 'set -e; systemctl daemon-reload; systemctl start etcd-backup; systemctl stop etcd
     mkdir -p /volume/lost+found; echo "/volume /var/lib/etcd none bind 0 0" >>/etc/fstab
     : >/etc/default/etcd; rm -f /run/systemd/system/etcd.service.d/20-cloudinit.conf
-    systemctl daemon-reload; systemctl start etcd; etcdctl set /later 1' >/dev/null
+    systemctl daemon-reload; if systemctl start etcd 2>/dev/null; then exit 1; fi
+    systemctl show -P StatusText etcd | grep "has changed from /mnt/fast/etcd"
+    mv /mnt/fast/etcd /mnt/fast/old; systemctl start etcd; etcdctl set /later 1' >/dev/null
 
   host_run h1 "set -e; $(guide_text backup/empty)
     $(print_block docs/operate/backup.md "Restore without a site" 1)" >/dev/null

@@ -413,7 +413,7 @@ fn log_outcome(
     if !others.is_empty() {
         warn!(
             "-force-new-cluster: do not start {} with their old data: start them with empty data directories and \
-             -peers naming this member, and start this member without -force-new-cluster from now on",
+             -peers naming this member",
             others.join(", ")
         );
     }

@@ -8,6 +8,7 @@ use oxetcd_store::HistoryLimits;
 use oxetcd_system::host::Failure;
 
 use super::force_new_cluster::replay;
+use super::forced::is_fresh_restore;
 use super::local::load_store;
 
 /// A member whose data a start does not set aside.
@@ -24,6 +25,10 @@ pub struct StoredMember {
     pub peers: Vec<Address>,
     /// The number of clients' keys in both keyspaces, directories included.
     pub client_keys: usize,
+    /// The index of the last entry of its log.
+    pub last_index: u64,
+    /// Whether a restore has made it, and it has not run since.
+    pub is_fresh_restore: bool,
 }
 
 /// Returns the member in a data directory, without taking the lock or repairing a file. Returns `None` for the directory of
@@ -55,6 +60,8 @@ pub fn find_stored_member(directory: &Path) -> Result<Option<StoredMember>, Fail
     let to_address = |member: &Member| peer_address(&member.peer_url).ok();
     Ok(Some(StoredMember {
         id: identity.id,
+        is_fresh_restore: is_fresh_restore(&identity),
+        last_index: entries.last().map_or(snapshot.index, |entry| entry.index),
         name: identity.name,
         names: store.members().map(|member| member.name.clone()).collect(),
         is_alone,

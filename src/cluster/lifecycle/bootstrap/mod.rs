@@ -15,11 +15,14 @@
 //! - `inspection`: a read-only look at the directory of a running member.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
+//! - `forced`: `-force` and `-force-new-cluster` act once.
+//! - `moved_directory`: a service whose data directory has changed leaves no keys behind.
 //! - `discovery`: `search` finds a cluster by a discovery token; `token` is the token's directory at the discovery
 //!   service.
 
 mod defragment;
 mod force_new_cluster;
+mod forced;
 mod found;
 mod heal;
 mod inspection;
@@ -27,6 +30,7 @@ mod join;
 mod joint_restore;
 pub mod local;
 mod migration;
+mod moved_directory;
 mod name;
 mod peer_url;
 pub mod plan;
@@ -55,7 +59,7 @@ use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
 use discovery::search::Search;
-use force_new_cluster::{PENDING, continue_with_intact, is_unfinished};
+use force_new_cluster::{continue_with_intact, is_unfinished};
 use found::{InitialCluster, found_cluster};
 use heal::START_TIMEOUT;
 use join::join_or_stand_by;
@@ -68,12 +72,14 @@ pub use defragment::defragment;
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
 pub(crate) use force_new_cluster::restore_from;
+pub use forced::{check_force, rearm_force, rearm_options};
 pub use heal::heal;
 pub use inspection::{StoredMember, find_stored_member};
 pub use join::{SeatRequest, request_seat};
 pub use joint_restore::{JointRestore, RestoreInputs};
 use local::to_history_limits;
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};
+pub use moved_directory::DirectoryRecord;
 pub use staged_restore::{install_restore, stage_restore, to_installed};
 pub use survey::{can_authenticate, listen_time};
 pub use takeover::{Forecast, Takeover};
@@ -102,7 +108,7 @@ pub async fn start_host(
         client_url: client_url.clone(),
         peer_url: peer_url.clone(),
     };
-    let force_new_cluster = is_forced(config, &directory)?;
+    let force_new_cluster = forced::check_new_cluster(config, &directory)?;
     let state = match recover(&mut directory, limits, config.force)? {
         LogCondition::Whole(state) => state.map(|state| *state),
         LogCondition::Damaged(damage) if force_new_cluster => {
@@ -157,7 +163,7 @@ pub async fn start_host(
     let disk = directory.disk();
     let started = executor.run(plan.start, directory, state, spec).await?;
     if config.force {
-        Note::Forced.remove(&disk)?;
+        forced::record_force(&disk)?;
     }
     Ok(started)
 }
@@ -191,6 +197,9 @@ pub fn open_for_proxy(config: &MemberConfig, access: &PeerAccess) -> Result<Data
         info!(path = %aside.display(), "data set aside");
     }
     Note::Standby.remove(&directory.disk())?;
+    if config.force {
+        forced::record_force(&directory.disk())?;
+    }
     Ok(directory)
 }
 
@@ -227,36 +236,8 @@ fn open_unmarked(path: &Path) -> Result<DataDir, Failure> {
 
 /// The member that `-force-new-cluster` made; records that the option has acted.
 fn started_by_force(member: PreparedMember) -> Result<Started, Failure> {
-    Note::Forced.save(&member.directory.disk(), b"")?;
+    forced::record_new_cluster(&member.directory.disk())?;
     Ok(Started::Member(Box::new(member)))
-}
-
-/// Whether `-force-new-cluster` acts in this start: once for a directory, until a start without the option. What it began is
-/// completed in any case.
-fn is_forced(config: &MemberConfig, directory: &DataDir) -> Result<bool, Failure> {
-    let disk = directory.disk();
-    let note = Note::Forced.load(&disk)?;
-    let is_pending = note.as_deref() == Some(PENDING);
-    if is_pending {
-        let identity = directory.identity();
-        let may_continue = identity.is_none_or(|identity| identity.founding == Founding::Forced);
-        if may_continue {
-            // A start with `-force` removes the note, at the latest when it has succeeded.
-            return Ok(!config.force);
-        }
-        // The member has joined a cluster since.
-        Note::Forced.remove(&disk)?;
-    }
-    let has_acted = note.is_some() && !is_pending;
-    match (config.force_new_cluster, has_acted) {
-        (true, true) => info!(
-            "-force-new-cluster has acted on this data directory before and is ignored (to use it again, start once \
-             without it)"
-        ),
-        (false, true) => Note::Forced.remove(&disk)?,
-        (_, false) => {}
-    }
-    Ok(config.force_new_cluster && !has_acted)
 }
 
 /// The peers to ask: those in the options, and for a member that was admitted and has no data yet those that it knows.

@@ -9,7 +9,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
 use oxetcd_base::util::tick::wait_for_tick;
-use oxetcd_lifecycle::bootstrap::{install_restore, to_installed};
+use oxetcd_lifecycle::bootstrap::{
+    DirectoryRecord, check_force, install_restore, rearm_force, to_installed,
+};
 use oxetcd_replication::consensus::{AppliedState, Role};
 use oxetcd_store::Store;
 use oxetcd_system::config::{Action, ConfigError, MemberConfig, OptionId, Ready};
@@ -60,7 +62,13 @@ pub(crate) fn run_until_signal(
     systemd::check_environment_files()?;
     systemd::check_credentials()?;
     other_etcd::check(&to_installed(&config.data_dir))?;
+    let has_force_option = config.force;
+    config.force = has_force_option && check_force(&config.data_dir)?;
     check_beside_worker(&config)?;
+    let record = DirectoryRecord::open();
+    if let Some(record) = &record {
+        record.check(&config)?;
+    }
 
     let etcd_data_dir = config.etcd_files.as_ref().map(|files| &files.data_dir);
     match switch_to_owner(etcd_data_dir.unwrap_or(&config.data_dir)) {
@@ -76,12 +84,15 @@ pub(crate) fn run_until_signal(
     }
 
     install_restore(&mut config)?;
+    if !has_force_option {
+        rearm_force(&config.data_dir)?;
+    }
 
     // Take the inherited sockets before other threads start. Taking them unsets the `LISTEN_*`
     // variables, and changing the environment is not thread-safe.
     let sockets = Sockets::inherited()?;
 
-    block_on(serve(config, sockets, logging, read))
+    block_on(serve(config, record, sockets, logging, read))
 }
 
 /// Refuses to start a member by hand in the data directory of this host's worker, which could then not start again.
@@ -114,6 +125,7 @@ pub(crate) fn block_on(serving: impl Future<Output = Result<(), Failure>>) -> Re
 
 async fn serve(
     config: MemberConfig,
+    record: Option<DirectoryRecord>,
     sockets: Sockets,
     logging: Logging,
     read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
@@ -139,6 +151,9 @@ async fn serve(
     extending.abort();
     logging.set_starting(false);
     let server = server?;
+    if let Some(record) = record {
+        record.save(&current.data_dir);
+    }
 
     let (tls, observed) = match &server {
         Service::Server(server) => (server.tls(), Observed::Server(server.condition())),

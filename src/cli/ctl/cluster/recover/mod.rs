@@ -97,7 +97,8 @@ pub(crate) fn run(_: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
         &describe_start(join.as_ref()),
         "cancelled; etcd is stopped and its data is unchanged (systemctl start etcd starts it again)",
     )?;
-    if let Err(failure) = start_once(command, &format_flags(join.as_ref())) {
+    let flags = format_flags(join.as_ref());
+    if let Err(failure) = service.rearm().and_then(|()| start_once(command, &flags)) {
         stderr::line(format_args!(
             "{UNIT}: {}",
             show("StatusText").unwrap_or_default()

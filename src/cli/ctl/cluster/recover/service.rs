@@ -8,9 +8,9 @@ use std::slice;
 use std::time::Duration;
 
 use oxetcd_base::cluster::Address;
-use oxetcd_lifecycle::bootstrap::{StoredMember, find_stored_member};
+use oxetcd_lifecycle::bootstrap::{StoredMember, find_stored_member, rearm_options};
 use oxetcd_lifecycle::membership::worker_trust::{WorkerTrust, parse_token};
-use oxetcd_system::config::MemberConfig;
+use oxetcd_system::config::{MemberConfig, UNIT_DATA_DIR};
 use oxetcd_system::host::systemd::read_service_config;
 
 use super::UNIT;
@@ -119,6 +119,12 @@ impl Service {
             trust = WorkerTrust::from_token(&token);
         }
         !trust.accepts_any(slice::from_ref(address))
+    }
+
+    /// Lets the recovery act although the daemon has not been restarted since an earlier one. The daemon must be stopped.
+    pub(super) fn rearm(&self) -> Result<(), Exit> {
+        let configured = self.config.as_ref().map(|config| config.data_dir.as_path());
+        rearm_options(configured.unwrap_or(Path::new(UNIT_DATA_DIR))).map_err(Exit::from_local)
     }
 
     /// Returns whether the data directory is known to hold the same member as before, or still none.

@@ -22,7 +22,7 @@ use oxetcd_base::cluster::{Address, MemberId, MemberSpec, Permit, RefusalKind};
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_base::util::plural::counted;
 use oxetcd_replication::consensus::wall_clock;
-use oxetcd_replication::wal::{DataDir, Note};
+use oxetcd_replication::wal::DataDir;
 use oxetcd_system::config::{EtcdFiles, MemberConfig};
 use oxetcd_system::host::{Failure, systemd};
 
@@ -326,7 +326,7 @@ impl Takeover {
                 let other = name_member(&self.record.state, other.id);
                 warn!("-force-new-cluster: {other} is left out, with the writes that only it has");
             }
-            Note::Forced.save(&directory.disk(), b"")?;
+            super::forced::record_new_cluster(&directory.disk())?;
             self.advance(self.record.state.to_founder(), Phase::Founding)?;
         }
         let permits = others.into_iter().filter_map(|other| {

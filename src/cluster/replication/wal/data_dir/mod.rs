@@ -8,7 +8,7 @@
 //! members   the members of the cluster
 //! standby   the same, while this host is a standby
 //! successor the new identity of a member whose data is damaged
-//! forced    -force-new-cluster has acted here
+//! forced    -force or -force-new-cluster has acted here
 //! etcd3-options  the variables of etcd 3 are read
 //! defaults       after a restore: whether our defaults apply, or those of etcd 3
 //! restored       restored without that file, and not started since

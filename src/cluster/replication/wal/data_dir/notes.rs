@@ -15,7 +15,7 @@ pub enum Note {
     Standby,
     /// The members of the cluster, while this host is one: where a member finds the others if its log is damaged.
     Members,
-    /// Exists after `-force-new-cluster` until a start without it: left in a configuration, the option acts once.
+    /// Exists after `-force` or `-force-new-cluster` until a start without it: left in a configuration, the option acts once.
     Forced,
 }
 

@@ -122,7 +122,8 @@ ETCD_OPTIONS = [
         "Number of members of a static cluster, where every host has the same -peers, its own address included. The host \
          whose address sorts first founds it. Without -peer-addr, a host uses its own address from the list."),
     Force = switch(&["force", "f"], &[], Some("false"), Cluster,
-        "Move the contents of the data directory into a subdirectory, and start as with an empty one."),
+        "Move the contents of the data directory into a subdirectory, and start as with an empty one. It acts once, until a start \
+         without it."),
     ForceNewCluster = switch(&["force-new-cluster"], &[], Some("false"), Cluster,
         "Found a new cluster with this member only, keeping the contents of the data directory. For recovery \
          after the permanent loss of a majority of members."),
@@ -133,7 +134,7 @@ ETCD_OPTIONS = [
     ClusterActiveSize = value(&["cluster-active-size"], &["ETCD_CLUSTER_ACTIVE_SIZE"], "COUNT", Some("9"), Cluster,
         "Maximum number of members; further hosts become standbys. Applies when a cluster is founded."),
     ClusterRemoveDelay = value(&["cluster-remove-delay"], &["ETCD_CLUSTER_REMOVE_DELAY"], "SECONDS", Some("1800"), Cluster,
-        "Time after which an unreachable member is removed, in seconds or with a unit; a standby, if there is one, joins in its place. \
+        "Time after which a standby or a new member replaces an unreachable one, in seconds or with a unit. \
          Applies when a cluster is founded."),
     ClusterSyncInterval = value(&["cluster-sync-interval"], &["ETCD_CLUSTER_SYNC_INTERVAL"], "SECONDS", Some("5"), Cluster,
         "Time between two attempts of a standby to join, in seconds or with a unit. Applies when a cluster is founded."),

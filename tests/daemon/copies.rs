@@ -146,3 +146,160 @@ fn an_output_replaces_any_file_but_a_credential() {
         "{output}"
     );
 }
+
+#[test]
+fn an_export_keeps_bytes_that_are_not_text() {
+    let cluster = Cluster::start(1);
+    let member = &cluster.members[0];
+    let values = [
+        ("genuine", "%EF%BF%BD"),
+        ("latin1", "caf%E9"),
+        ("text", "caf%C3%A9"),
+    ];
+    for (name, value) in values {
+        member.set(&format!("/app/{name}"), value);
+    }
+    let fixture = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/data/exports/keys-3.json"
+    );
+    let script = format!(
+        "ctl export --prefix /app new; ctl export --prefix /app/latin1 one; cp {fixture} recorded
+         grep -F etcd-keys/3 new; sed 1d new >nodes; sed 1d recorded | cmp - nodes; grep -F Y2Fm6Q== one
+         ctl export --prefix /app/genuine | grep -F etcd-v2-tree/1"
+    );
+    let output = succeed(&cluster, &script);
+    assert!(!output.contains("warning"), "{output}");
+
+    for file in ["new", "recorded"] {
+        succeed(
+            &cluster,
+            &format!("ctl rm --recursive /app; ctl import {file}"),
+        );
+        for (name, value) in values {
+            let swapped = member.put(&format!("/v2/keys/app/{name}?prevValue={value}"), "value=x");
+            assert_eq!(swapped.expect("a response").status, 200, "{name} of {file}");
+        }
+    }
+}
+
+#[test]
+fn keys_below_a_prefix_expire_like_their_directory() {
+    let cluster = Cluster::start(1);
+    succeed(
+        &cluster,
+        "ctl mkdir /lease --ttl 500; ctl set /lease/a/b 1; ctl export all
+         ctl rm --recursive /lease; ctl import --prefix /lease/a all",
+    );
+    let response = cluster.members[0].get("/v2/keys/lease/a/b");
+    let ttl = response.expect("a response").json()["node"]["ttl"].as_i64();
+    assert!(matches!(ttl, Some(400..=500)), "{ttl:?}");
+}
+
+#[test]
+fn backups_of_a_new_cluster_remove_none_of_the_previous_one() {
+    let mut cluster = Cluster::start(1);
+    let save_three = "for run in 1 2 3; do ctl snapshot save --keep 2 out; done";
+    succeed(
+        &cluster,
+        &format!("mkdir out; {save_three}; cp -r out first; test $(ls out | wc -l) = 2"),
+    );
+
+    // The second cluster is empty, and the third is restored from the first.
+    let restore = "ctl snapshot restore first/$(ls first | head -n 1) --data-dir m0.etcd --name m0";
+    for (prepare, count) in [("true", 4), (restore, 6)] {
+        cluster.members[0].kill();
+        succeed(&cluster, &format!("rm -r m0.etcd; {prepare}"));
+        cluster.members[0].start();
+        cluster.wait_for_size(0, 1);
+        let script = format!(
+            "{save_three}; test $(ls out | wc -l) = {count}; for file in $(ls first); do cmp first/$file out/$file; done"
+        );
+        let output = succeed(&cluster, &script);
+        let note = format!("kept {} backups of another cluster", count - 2);
+        assert!(output.contains(&note), "{output}");
+    }
+}
+
+#[test]
+fn keep_is_refused_without_a_directory() {
+    let script = "ctl snapshot save --keep 14 missing || test $? = 1; test ! -e missing";
+    let output = succeed(&Cluster::start(1), script);
+    assert!(output.contains("--keep needs a directory"), "{output}");
+}
+
+#[test]
+fn deep_or_endless_input_is_refused_within_a_gigabyte() {
+    let cluster = Cluster::start(1);
+    let head = r#"{"format":"etcd-keys/2","server":"","exported":"2027-01-01T00:00:00Z","etcdIndex":1,"prefix":"/","#;
+    let v3 = r#""v3":{"revision":1,"exported":"2027-01-01T00:00:00Z","leases":[],"keys":"#;
+    let deep = format!("/deep{}", "/a".repeat(100_000));
+    let numbers = "0,".repeat(20_000_000);
+    for (name, nodes, keys) in [
+        (
+            "v3",
+            String::new(),
+            format!(r#"{{"key":"{deep}","value":""}}"#),
+        ),
+        (
+            "v2",
+            format!(r#"{{"key":"/deep","ttl":9000000000}},{{"key":"{deep}","value":""}}"#),
+            String::new(),
+        ),
+        (
+            "list",
+            String::new(),
+            format!(r#"{{"key":"k","value":[{numbers}0]}}"#),
+        ),
+    ] {
+        let text = format!(r#"{head}"nodes":[{nodes}],{v3}[{keys}]}}}}"#);
+        std::fs::write(cluster.directory().join(name), text).expect("written");
+    }
+    succeed(&cluster, "ctl import v3");
+
+    for (command, message) in [
+        ("ctl export --format keys /deep", "limit of 128 levels"),
+        ("ctl import v2", "/deep/a/a/a"),
+        ("ctl import list", "expected a string"),
+        ("truncate -s 3G huge; ctl import huge", "325 MiB"),
+        ("ctl import /dev/zero", "325 MiB"),
+        (
+            "ctl snapshot restore huge --data-dir new",
+            "not a snapshot file",
+        ),
+    ] {
+        let script = format!(
+            "ulimit -v 1000000; status=0; {command} || status=$?; test $status = 1 -o $status = 4"
+        );
+        let output = succeed(&cluster, &script);
+        assert!(
+            output.contains(message) && output.len() < 1000,
+            "{command}: {output}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs root for a network namespace"]
+fn protected_keys_are_not_imported_into_an_open_cluster() {
+    crate::static_lists::in_namespace(|| {
+        let protected = Cluster::start(1);
+        succeed(
+            &protected,
+            "ctl set /secret 1; ctl user add root:pw; ctl auth enable; ctl -u root:pw snapshot save backup",
+        );
+        let mut open = Cluster::prepare(1, &[]);
+        let member = &mut open.members[0];
+        member.move_to(([192, 0, 2, 1], member.client.port()).into(), member.peer);
+        member.start();
+        open.wait_for_size(0, 1);
+
+        let import = format!("ctl import {}/backup", protected.directory().display());
+        let output = succeed(&open, &format!("{import} || test $? = 4"));
+        assert!(
+            output.contains("nothing was imported") && !open.members[0].has("/secret"),
+            "{output}"
+        );
+        succeed(&open, &format!("{import} --allow-open; ctl get /secret"));
+    });
+}

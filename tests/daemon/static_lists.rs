@@ -8,10 +8,11 @@ use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::discovery_service::Service;
+use crate::etcdctl::{at, run};
 use crate::founding::{count_founded, reinstall_each, wipe};
 
 /// Runs the calling test again in a new network namespace that has 192.0.2.0/24, and `test` there.
-fn in_namespace(test: impl FnOnce()) {
+pub fn in_namespace(test: impl FnOnce()) {
     const MARKER: &str = "OXETCD_TEST_IN_NAMESPACE";
     if std::env::var_os(MARKER).is_some() {
         return test();
@@ -119,10 +120,20 @@ fn a_list_is_no_proof_where_a_secret_is_configured() {
         assert_refused(&mut cluster.members[1], 1, "has not proved");
         // The founder keeps what was written before anybody joined.
         cluster.wait_for_size(0, 1);
+        let founder = cluster.members[0].client;
+        at(
+            founder,
+            "cluster-health",
+            5,
+            "1 listed host has not joined yet",
+        );
         cluster.members[0].kill();
         cluster.members[1].add_argument(&secret);
         cluster.members.iter_mut().for_each(Member::start);
         cluster.wait_until_formed();
+        cluster.wait_for(0, |_| {
+            run(&[], &format!("-C {founder} cluster-health")).0 == Some(0)
+        });
         assert_eq!(count_founded(&cluster), 1);
     });
 }

@@ -28,7 +28,7 @@ fn a_stored_backup_of_version_3_opens_whole_and_recoveries_raise_the_revision() 
     fs::write(cluster.directory().join("backup.snap"), backup).expect("written");
     run(
         &cluster,
-        "etcdctl snapshot restore --name=m0 --data-dir=m0.etcd backup.snap",
+        "etcdctl snapshot restore --keep-expired --name=m0 --data-dir=m0.etcd backup.snap",
     );
     let mut before = 7;
     for _ in ["restored", "forced"] {

@@ -201,7 +201,7 @@ def test_renewals_change_no_record_and_a_revoked_host_is_forgotten(programs, pro
 
 def restore(programs, processes, backup):
     host = Host(Fleet(programs, processes, 0), "restored")
-    host.fleet.ctl("snapshot", "restore", DATA / backup, "--data-dir", host.data, "--name", host.label)
+    host.fleet.ctl("snapshot", "restore", DATA / backup, "--keep-expired", "--data-dir", host.data, "--name", host.label)
     return host.start().wait_until_served()
 
 

@@ -84,7 +84,7 @@ def test_a_backup_has_the_records_of_a_forgotten_host(member, worker):
 
 def restore(fleet, label, backup):
     host = Host(fleet, label)
-    fleet.ctl("snapshot", "restore", backup, "--data-dir", host.data, "--name", label)
+    fleet.ctl("snapshot", "restore", backup, "--keep-expired", "--data-dir", host.data, "--name", label)
     return host.start().wait_until_served()
 
 

@@ -69,7 +69,7 @@ def start_member(fleet):
 
 def restore_member(fleet):
     shutil.rmtree(fleet.folder / "n1")
-    fleet.ctl("snapshot", "restore", fleet.folder / "backup.snap", "--name", "n1", "--data-dir", fleet.folder / "n1")
+    fleet.ctl("snapshot", "restore", fleet.folder / "backup.snap", "--keep-expired", "--name", "n1", "--data-dir", fleet.folder / "n1")
     return start_member(fleet)
 
 
@@ -337,7 +337,8 @@ def open_site(programs, processes, release, is_restored=False):
 
     if is_restored:
         shutil.rmtree(site.member.data)
-        site.fleet.ctl("snapshot", "restore", processes.folder / "backup.snap", "--name", "n1", "--data-dir", site.member.data)
+        site.fleet.ctl("snapshot", "restore", processes.folder / "backup.snap", "--keep-expired", "--name", "n1",
+                       "--data-dir", site.member.data)
     site.start_member()
     site.start_recorded_workers()
 

@@ -84,7 +84,7 @@ def test_a_keys_file_cannot_remove_the_site(site):
     site.ctl("plan", ".")
 
 
-def test_an_import_that_takes_a_site_back_says_so(site):
+def test_an_import_takes_a_site_back_only_if_it_is_named(site):
     backup = site.home / "backup"
     site.member.ctl("set", "/own/key", "old")
     site.member.ctl("snapshot", "save", backup)
@@ -94,9 +94,20 @@ def test_an_import_that_takes_a_site_back_says_so(site):
     assert site.fleet.read_warnings("import", "--prefix", "/own", backup) == ""
     assert site.member.ctl("get", "/own/key") == "old\n" and "later" in site.member.ctl("get", PASSWORD)
 
-    assert "another version of the site production" in site.fleet.read_warnings("import", backup)
+    site.member.ctl("set", "/own/key", "new")
+    for words in [], ["--prefix", "/"]:
+        assert "skipped the site production" in site.fleet.read_warnings("import", *words, backup)
+    assert "nothing was imported" in site.member.ctl("import", "--prefix", "/sites", backup, status=4)
+    assert site.member.ctl("get", "/own/key") == "old\n" and "later" in site.member.ctl("get", PASSWORD)
+
+    assert site.fleet.read_warnings("import", "--prefix", "/sites/production", backup) == ""
     assert "later" not in site.member.ctl("get", PASSWORD)
+
+    # An import that was interrupted has not written this key, so its repetition completes the site.
+    site.member.ctl("rm", "/sites/production/inventory/assignments")
+    site.member.ctl("rm", PASSWORD)
     assert "the site" not in site.fleet.read_warnings("import", backup)
+    assert MARK in site.member.ctl("get", PASSWORD)
 
     # The import has left the history without an owner of the site's keys.
     file = site.write("../keys.yaml", {"keys": {"/sites": {"blog/url": "x"}}})

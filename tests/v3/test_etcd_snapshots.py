@@ -151,7 +151,7 @@ def test_restore_equals_that_of_etcd(write, etcd, member, programs, upstream, fo
 
 def test_restored_cluster_of_3_5_grows_and_goes_on(member, programs):
     expected = json.loads((RECORDED / "3.5.range.json").read_text())["kvs"]
-    restore = [programs / "etcdctl", "snapshot", "restore", RECORDED / "3.5.snap", "--bump-revision", str(10**15)]
+    restore = [programs / "etcdctl", "snapshot", "restore", RECORDED / "3.5.snap", "--keep-expired", "--bump-revision", str(10**15)]
     assert "with 9 v3 keys and 2 leases at revision 12" in replace_data(member, *restore)
     cluster = member.cluster
     second = type(member)(cluster, "second")
@@ -195,7 +195,6 @@ def test_users_are_restored_and_not_imported(etcd, member, programs, upstream, f
     warnings = run_with_input(*words, data=file.read_bytes()).stderr.decode()
     assert 'users are not copied: "al\\x1bice", "root";' in warnings
     assert 'roles are not copied: "web";' in warnings
-    assert "etcd had access control on" in warnings
     assert member.gateway.list("/") == {"/secret": "1"}
     assert "only v3 keys" in run(*words, "--api", "v2", file, status=1)
 

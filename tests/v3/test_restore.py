@@ -115,14 +115,14 @@ def test_keys_that_have_expired_since_the_backup_are_named_or_dropped(programs, 
 
     expired = ["v2 /folder", "v2 /short", "v2 /folder/inner", "v3 /leased/short"]
     name = ["--name", member.label] if command == "v2" else []
-    warning = restore(programs, command, backup, member.fleet.folder / "kept", *name)
-    assert "warning: restored 4 keys" in warning and "--drop-expired" in warning
-    note = restore(programs, command, backup, member.data, "--drop-expired", *name)
+    kept = restore(programs, command, backup, member.fleet.folder / "kept", "--keep-expired", *name)
+    assert "restored 4 keys" in kept
+    note = restore(programs, command, backup, member.data, *name)
     assert "left out 4 keys" in note and "warning" not in note
-    for text in warning, note:
+    for text in kept, note:
         assert [line.strip().replace('"', "") for line in text.splitlines() if line.startswith("  ")] == expired
 
-    words = ["-o", "json", "snapshot", "restore", backup, "--data-dir", member.fleet.folder / "json"]
+    words = ["-o", "json", "snapshot", "restore", backup, "--data-dir", member.fleet.folder / "json", "--keep-expired"]
     result = json.loads(member.fleet.ctl(*words))
     assert result["expired"] == {"v2": ["/folder", "/short", "/folder/inner"], "v3": ["/leased/short"], "dropped": False}
     assert result["v3"]["leases"] == 2
@@ -134,7 +134,7 @@ def test_keys_that_have_expired_since_the_backup_are_named_or_dropped(programs, 
 
 def test_the_age_of_a_snapshot_of_etcd_is_that_of_its_file(programs, folder):
     file = shutil.copy(ETCD_SNAPSHOT, folder)
-    fresh = restore(programs, "etcdutl", file, folder / "fresh", "--drop-expired")
+    fresh = restore(programs, "etcdutl", file, folder / "fresh")
     assert "kept 2 leases that may have run out" in fresh and "left out" not in fresh
 
     os.utime(file, (0, 0))

@@ -100,7 +100,8 @@ def test_the_recovery_guide_with_a_snapshot_of_etcd_and_peer_tls(programs, proce
     site = Site(programs, processes, is_listed=False, has_tls=True)
     for member in site.members:
         member.options = ["--wal-dir", folder / f"{member.name}.wal"]
-        site.restore(member, SNAPSHOT, "--initial-cluster-token=new", f"--bump-revision={10**15}", "--mark-compacted", *member.options)
+        site.restore(member, SNAPSHOT, "--initial-cluster-token=new", f"--bump-revision={10**15}", "--mark-compacted",
+                     "--keep-expired", *member.options)
         assert member.options[1].is_dir()
     start(*site.members)
     assert all(os.listdir(member.directory) == ["oxetcd"] for member in site.members)
@@ -203,8 +204,8 @@ def test_different_restores_do_not_mix(programs, processes, backup):
     for flag in ("--initial-cluster-token", "--bump-revision"):
         site.restore(odd, backup, flag, "7")
         assert f"was restored with another {flag}:" in start_failing(odd)
-    site.restore(odd, backup, "--drop-expired")
-    assert "was restored with another choice of --drop-expired:" in start_failing(odd)
+    site.restore(odd, backup, "--keep-expired")
+    assert "was restored with another choice of --keep-expired:" in start_failing(odd)
     site.restore(odd, backup)
     odd.name = "m1"
     assert "was restored for m0, not for m1" in start_failing(odd)

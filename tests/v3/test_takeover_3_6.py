@@ -57,7 +57,7 @@ def test_the_snapshot_gives_keys_revisions_leases_and_users(member, programs):
     del expected["kvs"][encode("dev/last")]
     status = json.loads(run(programs / "etcdctl", "-o", "json", "snapshot", "status", file))
     assert (status["etcd"]["version"], status["v3"]["revision"]) == ("3.6", int(expected["rev"]) - 1)
-    run(programs / "etcdctl", "snapshot", "restore", file, "--data-dir", member.directory, "--name", member.name)
+    run(programs / "etcdctl", "snapshot", "restore", file, "--keep-expired", "--data-dir", member.directory, "--name", member.name)
     member.cluster.login = ("root", "pw")
     member.cluster.switch(member)
     assert_serves(member, expected)

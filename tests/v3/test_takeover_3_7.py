@@ -49,7 +49,7 @@ def test_the_directory_gives_keys_revisions_leases_users_and_members(member):
 
 
 def test_the_snapshot_gives_keys_revisions_leases_and_users(member, programs):
-    run(programs / "etcdutl", "snapshot", "restore", RECORDED / "etcd.snap", "--data-dir", member.directory)
+    run(programs / "etcdutl", "snapshot", "restore", RECORDED / "etcd.snap", "--keep-expired", "--data-dir", member.directory)
     member.cluster.switch(member)
 
     # Each key keeps its revisions, but a restored store continues above all that the lost cluster may have used.

@@ -4,24 +4,29 @@
 //! is empty or has a TTL; other directories follow from the keys in them. With v3 keys or leases, the format is
 //! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part. The order of
 //! leased keys is a field beside `v3` with a format of its own, because releases that do not know it skip a field only there.
+//! A v2 value that is not UTF-8 is written like such a v3 value, and makes the format [`FORMAT_WITH_BYTES`].
 
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::util::lossy::lossy;
 use oxetcd_client::Node;
 use oxetcd_lifecycle::backup::Backup;
 use oxetcd_template::watched::tree::is_within;
 
-use super::v3::Keyspace;
 use super::v3::order::Order;
+use super::v3::{Data, Keyspace};
 
 /// The value of `format`.
 pub(crate) const FORMAT: &str = "etcd-v2-tree/1";
 
 /// The value of `format` in a file with the field `v3`.
 pub(crate) const FORMAT_WITH_V3: &str = "etcd-keys/2";
+
+/// The value of `format` in a file with a v2 value that is not UTF-8, with or without the field `v3`.
+pub(crate) const FORMAT_WITH_BYTES: &str = "etcd-keys/3";
 
 /// The warning for a source with users or roles.
 pub(crate) const NO_USERS: &str = "users, roles and access control are not copied; set them up again with 'etcdctl user', 'role' and 'auth'";
@@ -33,7 +38,7 @@ const CLUSTER: [&str; 3] = ["/_etcd/machines", "/_etcd/config", "/_etcd/withdraw
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Dump {
-    /// [`FORMAT`] or [`FORMAT_WITH_V3`].
+    /// [`FORMAT`], [`FORMAT_WITH_V3`] or [`FORMAT_WITH_BYTES`].
     pub(crate) format: String,
     /// The server's version page.
     pub(crate) server: String,
@@ -64,7 +69,7 @@ pub(crate) struct Saved {
     pub(crate) key: String,
     /// The value of a file; none for a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) value: Option<String>,
+    pub(crate) value: Option<Data>,
     /// The TTL in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ttl: Option<u64>,
@@ -75,6 +80,10 @@ impl Dump {
     pub(crate) fn from_backup(backup: &Backup) -> Self {
         let mut nodes = Vec::new();
         flatten(&backup.tree(), &mut nodes);
+        for saved in nodes.iter_mut().filter(|saved| saved.may_be_altered()) {
+            saved.value = backup.value(&saved.key).map(Data);
+        }
+
         let exported = Timestamp::from_nanosecond(backup.made_at().into()).unwrap_or_default();
         let (v3, order) = Keyspace::from_backup(backup, exported).unzip();
         Self {
@@ -87,6 +96,18 @@ impl Dump {
             nodes,
             v3,
             order: order.flatten(),
+        }
+    }
+
+    /// Returns the oldest format that can hold its content, so that as many releases as possible can read it.
+    pub(crate) fn choose_format(&self) -> &'static str {
+        let mut values = self.nodes.iter().flat_map(|saved| &saved.value);
+        if values.any(|value| str::from_utf8(&value.0).is_err()) {
+            FORMAT_WITH_BYTES
+        } else if self.v3.is_some() {
+            FORMAT_WITH_V3
+        } else {
+            FORMAT
         }
     }
 
@@ -106,6 +127,12 @@ pub(crate) fn time_left(ttl: u64, exported: Timestamp, now: Timestamp) -> Option
 }
 
 impl Saved {
+    /// Returns whether its value has U+FFFD, which stands for bytes that are not UTF-8 if the value was read as text.
+    pub(super) fn may_be_altered(&self) -> bool {
+        let has_replacement = |value: &Data| lossy(&value.0).contains(char::REPLACEMENT_CHARACTER);
+        self.value.as_ref().is_some_and(has_replacement)
+    }
+
     /// Whether it is `directory` or below it.
     pub(crate) fn is_in(&self, directory: &str) -> bool {
         is_within(&self.key, directory)
@@ -129,7 +156,7 @@ pub(crate) fn flatten(node: &Node, saved: &mut Vec<Saved>) {
     if is_needed && key != "/" {
         saved.push(Saved {
             key: String::from(key),
-            value: (!node.dir).then(|| node.value.clone().unwrap_or_default()),
+            value: (!node.dir).then(|| node.value.clone().unwrap_or_default().into()),
             ttl,
         });
     }
@@ -211,7 +238,7 @@ mod tests {
             ]
         );
         assert_eq!((saved[3].ttl, &saved[3].value), (Some(9), &None));
-        assert_eq!(saved[4].value.as_deref(), Some(""));
+        assert_eq!(saved[4].value, Some(String::new().into()));
     }
 
     #[test]
@@ -241,7 +268,7 @@ mod tests {
         let mut dump = dump();
         dump.nodes.push(Saved {
             key: String::from("/a\n\"b"),
-            value: Some(String::from("ü")),
+            value: Some(String::from("ü").into()),
             ttl: Some(3),
         });
         let text = serde_json::to_string(&dump).expect("JSON");

@@ -64,12 +64,6 @@ pub(super) fn warn_of_omissions(origin: &Origin) {
             ));
         }
     }
-    if access.is_enabled {
-        stderr::line(
-            "warning: etcd had access control on, which is not copied; unless this cluster has its own ('etcdctl auth \
-             enable'), the keys are open to everyone",
-        );
-    }
 }
 
 /// Names on stderr what was wrong in etcd.

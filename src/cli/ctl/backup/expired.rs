@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use clap::Arg;
+use clap::{Arg, ArgMatches};
 use serde_json::{Value, json};
 
 use oxetcd_base::util::lossy::lossy;
@@ -19,14 +19,23 @@ use crate::notation::quote;
 /// The number of keys that a message names for each keyspace.
 const KEYS_SHOWN: usize = 20;
 
-/// The name of the flag.
-pub(crate) const DROP_EXPIRED: &str = "drop-expired";
+const KEEP_EXPIRED: &str = "keep-expired";
 
-pub(crate) fn flag() -> Arg {
-    args::switch(
-        DROP_EXPIRED,
-        "Leave out the keys whose TTL or lease has run out since the backup, such as the locks of former holders.",
-    )
+pub(crate) fn flags() -> [Arg; 2] {
+    [
+        args::switch(
+            KEEP_EXPIRED,
+            "Also restore the keys whose TTL or lease has run out since the backup, as when the clock of this host is ahead. \
+             A lock among them goes back to its former holder.",
+        ),
+        args::switch("drop-expired", "Leave those keys out (the default).")
+            .conflicts_with(KEEP_EXPIRED),
+    ]
+}
+
+/// Returns whether the restore leaves the expired keys out.
+pub(crate) fn is_dropped(matches: &ArgMatches) -> bool {
+    !matches.get_flag(KEEP_EXPIRED)
 }
 
 /// The keys of a backup that have expired since it was made.
@@ -69,17 +78,14 @@ impl Expired {
         if count > 0 {
             let keys = counted(count, "key", "keys");
             let lists = format_keys("v2", &self.v2) + &format_keys("v3", &self.v3);
-            if self.is_dropped {
-                stderr::line(format_args!(
-                    "left out {keys} whose TTL or lease has run out since the backup:{lists}"
-                ));
+            let action = if self.is_dropped {
+                "left out"
             } else {
-                stderr::line(format_args!(
-                    "warning: restored {keys} whose TTL or lease has run out since the backup:{lists}\n\
-                     A lock among them goes back to its former holder. To leave them out, empty the data directory before \
-                     you start etcd, and restore again with --{DROP_EXPIRED}"
-                ));
-            }
+                "restored"
+            };
+            stderr::line(format_args!(
+                "{action} {keys} whose TTL or lease has run out since the backup:{lists}"
+            ));
         }
 
         if self.is_dropped && self.undated_leases > 0 {

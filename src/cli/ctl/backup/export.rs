@@ -1,5 +1,6 @@
 //! `etcdctl export`.
 
+use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{self, BufWriter, Write, stdout};
 use std::path::{Path, PathBuf};
@@ -20,10 +21,10 @@ use oxetcd_system::host::atomic_file::{AtomicFile, PRIVATE};
 use oxetcd_system::host::stderr;
 
 use super::data_dir;
-use super::dump::{self, Dump, FORMAT, FORMAT_WITH_V3, Saved};
-use super::keys_format::{list_doubtful, remove_confirmed, take_exact, to_keys_file};
+use super::dump::{self, Dump, Saved};
+use super::keys_format::to_keys_file;
 use super::v3::order::Order;
-use super::v3::{self, Apis, Keyspace};
+use super::v3::{self, Apis, Data, Keyspace};
 use crate::health::metrics::Metrics;
 use crate::output_file::refuse_credential;
 use crate::session::{self, Session};
@@ -52,6 +53,15 @@ enum Listing {
     Directory,
     /// A directory of a server that does not list hidden keys.
     WithoutHidden,
+}
+
+/// What an export may lack.
+#[derive(Default)]
+struct Gaps {
+    /// A sentence for each kind of data that it does not have.
+    omissions: Vec<String>,
+    /// The v2 keys whose bytes the server may have replaced.
+    doubtful: BTreeSet<String>,
 }
 
 /// The command line.
@@ -107,14 +117,18 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             "--format keys needs a prefix other than the root, such as /config/app",
         ));
     }
-    let save_text = |text: String| write_output(file, &|output| output.write_all(text.as_bytes()));
+
+    let finish = |dump: &Dump, doubtful: &BTreeSet<String>| {
+        if !is_keys_file {
+            return save(dump, doubtful, file);
+        }
+        let text = to_keys_file(dump, prefix, doubtful)?;
+        write_output(file, &|output| output.write_all(text.as_bytes()))
+    };
     if let Some(directory) = matches.get_one::<PathBuf>("data-dir") {
         let dump = read_directory(directory, prefix, Apis::read(matches))?;
-        if !is_keys_file {
-            return save(&dump, file);
-        }
-        let doubtful = list_doubtful(&dump);
-        return save_text(to_keys_file(&dump, prefix, &doubtful, Vec::new())?);
+        let doubtful = list_doubtful(&dump.nodes);
+        return finish(&dump, &doubtful);
     }
     session::run_v3(global, async |session| {
         let mut progress = Progress::new();
@@ -127,38 +141,32 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         )
         .await;
         progress.clear();
-        let (dump, omissions) = read?;
-        for omission in omissions {
+        let (dump, gaps) = read?;
+        for omission in gaps.omissions {
             stderr::line(format_args!("warning: {omission}"));
         }
-        if !is_keys_file {
-            return save(&dump, file);
-        }
-        let mut doubtful = list_doubtful(&dump);
-        let is_local = matches.get_flag("local");
-        let exact = take_exact(&session.client, &dump.prefix, is_local, &mut doubtful).await?;
-        if !is_local {
-            remove_confirmed(&session.client, &dump.prefix, &mut doubtful).await;
-        }
-        save_text(to_keys_file(&dump, prefix, &doubtful, exact)?)
+        finish(&dump, &gaps.doubtful)
     })
 }
 
+/// Lists the keys whose name or value has U+FFFD, for a source that replaces bytes that are not UTF-8.
+fn list_doubtful(nodes: &[Saved]) -> BTreeSet<String> {
+    let is_doubtful =
+        |saved: &&Saved| saved.may_be_altered() || saved.key.contains(char::REPLACEMENT_CHARACTER);
+    nodes
+        .iter()
+        .filter(is_doubtful)
+        .map(|saved| saved.key.clone())
+        .collect()
+}
+
 /// Writes an export to a file, or to stdout.
-fn save(dump: &Dump, file: Option<&str>) -> Result<(), Exit> {
+fn save(dump: &Dump, doubtful: &BTreeSet<String>, file: Option<&str>) -> Result<(), Exit> {
     write_output(file, &|output| write(dump, output))?;
-    let has_replacement = |saved: &&Saved| {
-        saved
-            .value
-            .as_ref()
-            .is_some_and(|value| value.contains(char::REPLACEMENT_CHARACTER))
-    };
-    let binary = dump.nodes.iter().filter(has_replacement).count();
-    if binary > 0 {
+    if !doubtful.is_empty() {
         stderr::line(format_args!(
-            "warning: {} U+FFFD, which replaces bytes that are not UTF-8; for an exact copy of a running \
-             oxetcd cluster, use 'etcdctl snapshot save'",
-            counted(binary, "value contains", "values contain")
+            "warning: {} U+FFFD, which this source also gives for bytes that are not UTF-8",
+            counted(doubtful.len(), "key contains", "keys contain")
         ));
     }
     if dump.v3.is_none() || !dump.nodes.is_empty() {
@@ -279,34 +287,33 @@ fn read_directory(directory: &Path, prefix: &str, apis: Apis) -> Result<Dump, Ex
     Ok(dump)
 }
 
-/// Reads the keys from a server. Returns them with a sentence for each kind of data that they lack.
+/// Reads the keys from a server. Returns them with what they may lack.
 async fn read(
     session: &Session,
     prefix: &str,
     apis: Apis,
     local: bool,
-) -> Result<(Dump, Vec<String>), Exit> {
+) -> Result<(Dump, Gaps), Exit> {
     let version = session.fetch("/version").await?;
     let is_etcd_3 = !version.is_oxetcd && oxetcd_client::v3::is_etcd_3(&version.body);
     let mut dump = Dump {
-        format: String::from(FORMAT),
         server: String::from_utf8_lossy(&version.body).trim().to_owned(),
         exported: Timestamp::now(),
         prefix: clean_key(prefix),
         ..Dump::default()
     };
-    let mut omissions = Vec::new();
+    let mut gaps = Gaps::default();
     // An error that counts only if there are no v3 keys either.
     let mut not_found = None;
     let mut has_tree = false;
     if apis.v2 {
-        match read_tree(session, &mut dump, prefix, local).await {
+        match read_tree(session, &mut dump, &mut gaps, prefix, local).await {
             Ok(listing) => {
                 has_tree = true;
                 match listing {
                     Listing::Key => {}
                     Listing::Directory => check_rights(session, &dump.prefix).await?,
-                    Listing::WithoutHidden => omissions.push(NO_HIDDEN_KEYS.to_owned()),
+                    Listing::WithoutHidden => gaps.omissions.push(NO_HIDDEN_KEYS.to_owned()),
                 }
             }
             Err(Error::Api(error)) if error.error_code == NOT_FOUND => not_found = Some(error),
@@ -350,9 +357,9 @@ async fn read(
         && (has_tree && may_have_v2_users(session).await
             || needs_v3_users && (local || may_have_v3_users(session).await))
     {
-        omissions.push(dump::NO_USERS.to_owned());
+        gaps.omissions.push(dump::NO_USERS.to_owned());
     }
-    Ok((dump, omissions))
+    Ok((dump, gaps))
 }
 
 /// Returns whether a server that did not serve its v3 keys has none. Its refusal alone does not show that: its gateway may be
@@ -421,7 +428,6 @@ async fn add_v3(
         Exit::refused(format!("cannot export the v3 leases: {error}{advice}"))
     })?;
     if !keyspace.is_empty() {
-        dump.format = String::from(FORMAT_WITH_V3);
         dump.cluster_id = session.client.cluster_id();
         dump.v3 = Some(keyspace);
     }
@@ -432,6 +438,7 @@ async fn add_v3(
 async fn read_tree(
     session: &Session,
     dump: &mut Dump,
+    gaps: &mut Gaps,
     prefix: &str,
     local: bool,
 ) -> Result<Listing, Error> {
@@ -444,7 +451,7 @@ async fn read_tree(
     };
     let request = |key: &str| Request {
         timeout: Some(TIMEOUT),
-        ..get.request(key)
+        ..get.request_exactly(key)
     };
     let (response, event) = session.send(&request(prefix)).await?;
     dump::flatten(&event.node, &mut dump.nodes);
@@ -457,6 +464,21 @@ async fn read_tree(
             }
         }
     }
+
+    // A member sends each value with U+FFFD as Base64, and has only keys that are UTF-8.
+    if response.is_oxetcd {
+        let mut exact = HashMap::<_, _>::from_iter(response.read_exact_values()?);
+        for saved in &mut dump.nodes {
+            if let Some(bytes) = exact.remove(&saved.key) {
+                saved.value = Some(Data(bytes));
+            } else if saved.may_be_altered() {
+                gaps.doubtful.insert(saved.key.clone());
+            }
+        }
+    } else {
+        gaps.doubtful = list_doubtful(&dump.nodes);
+    }
+
     // To a quorum read, etcd 0.4 answers with the index of the node.
     let index = response.index.unwrap_or_default();
     dump.etcd_index = index.max(event.node.newest_index());
@@ -472,7 +494,7 @@ async fn read_tree(
 fn write(dump: &Dump, output: impl Write) -> io::Result<()> {
     let mut output = BufWriter::new(output);
     let head = Dump {
-        format: dump.format.clone(),
+        format: dump.choose_format().to_owned(),
         server: dump.server.clone(),
         cluster_id: dump.cluster_id.clone(),
         prefix: dump.prefix.clone(),

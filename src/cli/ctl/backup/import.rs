@@ -4,31 +4,33 @@ use std::collections::HashMap;
 use std::io::{Cursor, stdin};
 use std::path::Path;
 
-use bytes::Bytes;
 use clap::{ArgMatches, Command};
 use futures_util::{StreamExt, stream};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use oxetcd_base::util::user_file;
+use oxetcd_base::util::user_file::{self, MIB};
 use oxetcd_client::error_code::{self, NOT_A_FILE};
 use oxetcd_client::{Client, Error, Get, Put, Request, clean_key};
 use oxetcd_lifecycle::backup::Backup;
 use oxetcd_site::keys_file::list_parents;
-use oxetcd_system::host::stderr;
+use oxetcd_system::host::{memory_limit, process, stderr};
 
-use super::dump::{Dump, FORMAT, FORMAT_WITH_V3, NO_USERS, Saved};
-use super::etcd_snapshot;
+use super::dump::{Dump, FORMAT_WITH_BYTES, NO_USERS, Saved};
 use super::retry::retry;
 use super::sites;
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
+use super::{etcd_snapshot, exposure};
 use crate::session::{self, Session};
 use crate::terminal::progress::Progress;
 use crate::{Exit, GlobalOptions, args};
 
 /// The size limit of the file, which is held in memory.
 const FILE_BYTES_MAX: u64 = 4 << 30;
+
+/// The number of levels that a member allows in a v2 key.
+const LEVELS_MAX: usize = 128;
 
 /// The number of concurrent writes.
 const WRITES_MAX: usize = 64;
@@ -48,7 +50,8 @@ pub(crate) fn command() -> Command {
              \n\
              Existing keys are overwritten, except v3 keys that another lease owns; an import may be repeated. TTLs \
              count from the time of the export or backup: keys that have expired since are omitted. Leases keep their IDs, \
-             and the waiters of locks and elections their order.",
+             and the waiters of locks and elections their order. A site that the cluster already has is skipped, unless \
+             --prefix names it.",
         )
         .args([
             args::positional(
@@ -58,13 +61,14 @@ pub(crate) fn command() -> Command {
             ),
             args::option("prefix", "KEY", "Directory or key to import (default: all)."),
             Apis::flag(),
+            exposure::flag(),
         ])
 }
 
 /// The content of the imported file.
 struct Source {
     dump: Dump,
-    /// The backup that `dump` lists, with the exact bytes of the values.
+    /// The backup that `dump` lists.
     backup: Option<Backup>,
 }
 
@@ -100,7 +104,6 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     if !apis.v2 {
         source.dump.nodes.clear();
     }
-    let sites = sites::list_sites(&source.dump.nodes);
     let mut keyspace = source
         .dump
         .v3
@@ -110,16 +113,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     keyspace.retain(prefix.unwrap_or("/"));
     source.dump.v3 = (!keyspace.is_empty()).then_some(keyspace);
     if let Some(prefix) = prefix.map(clean_key) {
-        let nodes = &mut source.dump.nodes;
-        let is_above =
-            |saved: &&Saved| saved.is_lease() && list_parents(&prefix).any(|key| key == saved.key);
-        for Saved { key, .. } in nodes.iter().filter(is_above) {
-            stderr::line(format_args!(
-                "warning: the TTL of {key} is not imported: it is above {prefix}"
-            ));
-        }
-        nodes.retain(|saved| saved.is_in(&prefix));
-        if nodes.is_empty() && source.dump.v3.is_none() {
+        retain_below(&mut source.dump.nodes, &prefix);
+        if source.dump.nodes.is_empty() && source.dump.v3.is_none() {
             return Err(Exit::usage(format!(
                 "the file has no key {prefix} and none below it"
             )));
@@ -130,15 +125,67 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     origin
         .into_iter()
         .for_each(etcd_snapshot::warn_of_omissions);
+
+    let has_nodes = !source.dump.nodes.is_empty();
     let work = async |session: &Session| {
-        sites::warn_of_changes(session, &sites, &source.dump.nodes).await;
-        write(session, &source).await
+        if source.backup.as_ref().is_some_and(Backup::is_protected) {
+            exposure::check_target(session, matches).await?;
+        }
+        let skipped = skip_sites(session, &mut source.dump, prefix).await?;
+        write(session, &source, &skipped).await
     };
-    if source.dump.nodes.is_empty() {
-        session::run_v3(global, work)
-    } else {
+    if has_nodes {
         session::run(global, work)
+    } else {
+        session::run_v3(global, work)
     }
+}
+
+/// Keeps the nodes at `prefix` and below it. They take over the TTL of a directory above, so that they still expire.
+fn retain_below(nodes: &mut Vec<Saved>, prefix: &str) {
+    let is_above =
+        |saved: &&Saved| saved.is_lease() && list_parents(prefix).any(|key| key == saved.key);
+    let inherited = nodes
+        .iter()
+        .filter(is_above)
+        .filter_map(|saved| saved.ttl)
+        .min();
+
+    nodes.retain(|saved| saved.is_in(prefix));
+    for saved in nodes {
+        saved.ttl = saved.ttl.into_iter().chain(inherited).min();
+    }
+}
+
+/// Leaves out the sites that the cluster has and `prefix` does not name, and says so. Fails if nothing else is left.
+async fn skip_sites(
+    session: &Session,
+    dump: &mut Dump,
+    prefix: Option<&str>,
+) -> Result<Vec<String>, Exit> {
+    let prefix = clean_key(prefix.unwrap_or("/"));
+    let skipped = sites::skip_existing(&session.client, &mut dump.nodes, &prefix).await?;
+    for site in &skipped {
+        stderr::line(format_args!(
+            "skipped the site {site}, which the cluster has; to take its hosts back to the version in the file, add --prefix {}",
+            sites::to_prefix(site)
+        ));
+    }
+
+    if !skipped.is_empty() && dump.nodes.is_empty() && dump.v3.is_none() {
+        return Err(Exit::refused(
+            "the file has no other keys, so nothing was imported",
+        ));
+    }
+    Ok(skipped)
+}
+
+/// Returns the size limit of the file on this host, in bytes. It leaves room for the decoded keys.
+fn find_size_limit() -> u64 {
+    let address_space = process::read_address_space().map(|(_, limit)| limit);
+    let memory = memory_limit::read().into_iter().chain(address_space);
+    let limit = memory.fold(FILE_BYTES_MAX, |limit, memory| limit.min(memory / 3));
+    limit / MIB * MIB
 }
 
 fn read(file: Option<&str>) -> Result<Source, Exit> {
@@ -152,7 +199,7 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
     }
     let bytes = match named {
         None => user_file::read_bytes_from(stdin(), FILE_BYTES_MAX),
-        Some(file) => user_file::read_bytes(Path::new(file), FILE_BYTES_MAX),
+        Some(file) => user_file::read_bytes(Path::new(file), find_size_limit()),
     };
     let bytes = bytes.map_err(|error| invalid(error.to_string()))?;
     if let Some(backup) = etcd_snapshot::read(Path::new(name), Cursor::new(&bytes))? {
@@ -169,12 +216,9 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
             "not a file of etcdctl export or etcdctl snapshot save: {error}"
         ))
     })?;
-    let expected = if dump.v3.is_some() {
-        FORMAT_WITH_V3
-    } else {
-        FORMAT
-    };
-    if dump.format != expected {
+    let expected = dump.choose_format();
+    // The file may have been edited since, and have lost its last value that is not UTF-8.
+    if dump.format != expected && dump.format != FORMAT_WITH_BYTES {
         return Err(invalid(format!(
             "unsupported format {:?}; expected {expected:?}",
             dump.format
@@ -190,7 +234,7 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
 }
 
 /// Writes all nodes and v3 keys, and reports the result.
-async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
+async fn write(session: &Session, source: &Source, skipped_sites: &[String]) -> Result<(), Exit> {
     let dump = &source.dump;
     if let Some(keyspace) = &dump.v3 {
         let has_tree = source.backup.as_ref().and_then(Backup::origin).is_none();
@@ -209,12 +253,16 @@ async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     let total = dump.nodes.len();
     stopped.map_err(|(key, error)| {
         Exit::refused(format!(
-            "{key}: {error}; {written} of {total} written; repeat the import to continue"
+            "{}: {error}; {written} of {total} written; repeat the import to continue",
+            user_file::excerpt(&key)
         ))
     })?;
     let mut text = format!("imported {written} of {total}, expired since the export: {expired}\n");
     let mut json =
         json!({ "written": written, "total": total, "expired": expired, "refused": refused });
+    if !skipped_sites.is_empty() {
+        json["skippedSites"] = json!(skipped_sites);
+    }
     if let Some(keyspace) = &dump.v3 {
         let is_from_etcd = oxetcd_client::v3::is_etcd_3(dump.server.as_bytes());
         let sequence = Sequence::new(keyspace, dump.order.as_ref(), is_from_etcd);
@@ -251,8 +299,8 @@ async fn write(session: &Session, source: &Source) -> Result<(), Exit> {
     )))
 }
 
-/// Writes keys first, then directories with a TTL, so that none expires before its content is written. Stops when the
-/// cluster is unavailable.
+/// Writes keys first, then directories with a TTL, so that none expires before its content is written. The key that
+/// completes a site is among the latter. Stops when the cluster is unavailable.
 async fn write_all(
     client: &Client,
     source: &Source,
@@ -269,7 +317,9 @@ async fn write_all(
         .collect();
     // A key expires with its directory.
     let is_alive = |saved: &&Saved| {
-        let above = list_parents(&saved.key).filter_map(|key| leases.get(key).copied());
+        // A member refuses a deeper key anyway, and its parents would take quadratic time.
+        let parents = list_parents(&saved.key).take(LEVELS_MAX);
+        let above = parents.filter_map(|key| leases.get(key).copied());
         above
             .chain(saved.ttl)
             .all(|ttl| dump.left(ttl, started).is_some())
@@ -278,7 +328,7 @@ async fn write_all(
         .nodes
         .iter()
         .filter(is_alive)
-        .partition(|saved| saved.is_lease());
+        .partition(|saved| saved.is_lease() || sites::is_mark(&saved.key));
     tally.expired = dump.nodes.len() - first.len() - last.len();
     for nodes in [first, last] {
         let mut writes = stream::iter(nodes)
@@ -290,7 +340,9 @@ async fn write_all(
                     tally.written += 1;
                     tally.index = tally.index.max(index);
                 }
-                Err(error) if is_refusal(&error) => tally.refused.push(format!("{key}: {error}")),
+                Err(error) if is_refusal(&error) => tally
+                    .refused
+                    .push(format!("{}: {error}", user_file::excerpt(key))),
                 Err(error) => return Err((key.clone(), error)),
             }
             progress.count(tally.written + tally.expired, dump.nodes.len());
@@ -321,15 +373,8 @@ async fn write_one(client: &Client, source: &Source, saved: &Saved) -> Result<u6
 }
 
 async fn put(client: &Client, source: &Source, saved: &Saved) -> Result<u64, Error> {
-    let exact = source
-        .backup
-        .as_ref()
-        .and_then(|backup| backup.value(&saved.key));
     let mut put = Put {
-        value: saved
-            .value
-            .as_ref()
-            .map(|text| exact.unwrap_or_else(|| Bytes::from(text.clone()))),
+        value: saved.value.as_ref().map(|value| value.0.clone()),
         directory: saved.value.is_none(),
         // A directory that expires during the import must still take its content with it.
         ttl: saved

@@ -1,53 +1,62 @@
-//! Warns if `etcdctl import` takes a running site back to the state of a file.
+//! Keeps `etcdctl import` from taking a running site back to the state of a file.
+
+use std::collections::BTreeSet;
 
 use oxetcd_base::access::site_layout as layout;
-use oxetcd_base::util::lossy::lossy;
-use oxetcd_client::RecordError;
-use oxetcd_system::host::stderr;
+use oxetcd_client::error_code::NOT_FOUND;
+use oxetcd_client::{Client, Error, Get};
+use oxetcd_template::watched::tree::is_within;
 
 use super::dump::Saved;
-use crate::session::Session;
 
-/// Lists the sites whose definitions are among `nodes`.
-pub(super) fn list_sites(nodes: &[Saved]) -> Vec<String> {
+/// Removes the keys and announcements of each site that the cluster already has, unless `prefix` names that site.
+/// Returns the names of those sites.
+pub(super) async fn skip_existing(
+    client: &Client,
+    nodes: &mut Vec<Saved>,
+    prefix: &str,
+) -> Result<Vec<String>, Error> {
     let sites = nodes
         .iter()
-        .filter_map(|saved| layout::parse_assignments_key(&saved.key));
-    sites.map(String::from).collect()
-}
+        .filter_map(|saved| layout::parse_key(&saved.key));
+    let sites = BTreeSet::from_iter(sites.map(|(site, _)| site));
 
-/// Warns of each of `sites` that `nodes` change in the cluster.
-pub(super) async fn warn_of_changes(session: &Session, sites: &[String], nodes: &[Saved]) {
+    let mut skipped = Vec::new();
     for site in sites {
-        let problem = match would_change(session, site, nodes).await {
-            Ok(false) | Err(RecordError::Unsupported(_)) => continue,
-            Ok(true) => format!(
-                "the file has another version of the site {site}, to which its hosts now go back"
-            ),
-            Err(error) => format!(
-                "the file has the site {site}, whose hosts may go back to that version; cannot compare it: {error}"
-            ),
-        };
-        stderr::line(format_args!(
-            "warning: {problem}\nto return to your current version, run etcdctl apply in the site, with its secrets; \
-             --prefix imports only your own keys"
-        ));
+        if !is_within(prefix, &to_prefix(site)) && has_site(client, site).await? {
+            skipped.push(site.to_owned());
+        }
+    }
+
+    nodes.retain(|saved| !skipped.iter().any(|site| is_of_site(&saved.key, site)));
+    Ok(skipped)
+}
+
+/// Returns the prefix that names a site.
+pub(super) fn to_prefix(site: &str) -> String {
+    format!("{}/{site}", layout::SITES_PREFIX)
+}
+
+/// Returns whether `key` is the one by which a site exists. An import writes it last, so that a repetition completes the
+/// site instead of skipping it.
+pub(super) fn is_mark(key: &str) -> bool {
+    layout::parse_assignments_key(key).is_some()
+}
+
+async fn has_site(client: &Client, site: &str) -> Result<bool, Error> {
+    let get = Get {
+        quorum: true,
+        ..Get::default()
+    };
+    match client.get(&layout::assignments_key(site), &get).await {
+        Ok(_) => Ok(true),
+        Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
-/// Returns whether the cluster has a key of `site` with another value. A missing key does not count, because an
-/// interrupted import leaves such keys.
-async fn would_change(session: &Session, site: &str, nodes: &[Saved]) -> Result<bool, RecordError> {
-    let is_of_site =
-        |saved: &Saved| layout::parse_key(&saved.key).is_some_and(|(name, _)| name == site);
-    if !nodes.iter().any(is_of_site) {
-        return Ok(false);
-    }
-
-    let client = session.with_secrecy(true).client;
-    let stored = client.fetch_site_keys(site).await?;
-    Ok(nodes.iter().any(|saved| {
-        let both = stored.keys.get(&saved.key).zip(saved.value.as_ref());
-        both.is_some_and(|(current, imported)| lossy(current) != **imported)
-    }))
+fn is_of_site(key: &str, site: &str) -> bool {
+    let defining = layout::parse_key(key).map(|(owner, _)| owner);
+    let announcing = layout::parse_instance_key(key).map(|(owner, ..)| owner);
+    defining.or(announcing) == Some(site)
 }

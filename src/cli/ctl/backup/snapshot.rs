@@ -1,13 +1,9 @@
 //! `etcdctl snapshot`: backups.
 
-use std::fs;
 use std::io::{self, Cursor, IsTerminal, Read, SeekFrom};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::{ArgMatches, Command, ValueHint, value_parser};
-use jiff::Timestamp;
-use jiff::civil::DateTime;
 use serde_json::{Value, json};
 
 use oxetcd_base::util::plural::counted;
@@ -19,17 +15,14 @@ use oxetcd_system::host::atomic_file;
 use oxetcd_system::host::{stderr, systemd};
 
 use super::destination::Destination;
-use super::etcd_snapshot;
-use super::expired::{self, DROP_EXPIRED, Expired};
+use super::expired::{self, Expired};
+use super::{etcd_snapshot, rotation};
 use crate::dash::is_dash;
 use crate::security::host_print;
 use crate::session::{self, Session};
 use crate::terminal::progress::Progress;
 use crate::terminal::table;
 use crate::{Exit, GlobalOptions, Output, args};
-
-/// The name of a backup in a directory, as a format for the time in UTC.
-const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";
 
 /// The command line.
 pub(crate) fn command() -> Command {
@@ -60,7 +53,7 @@ pub(crate) fn command() -> Command {
                     args::number(
                         "keep",
                         "COUNT",
-                        "Number of timestamped backups to keep in the directory (default: all).",
+                        "Number of timestamped backups of this cluster to keep in the directory (default: all). Those of other clusters stay.",
                     ),
                     args::switch(
                         "local",
@@ -93,8 +86,8 @@ pub(crate) fn command() -> Command {
                     )
                     .allow_negative_numbers(true)
                     .value_parser(value_parser!(u64)),
-                    expired::flag(),
-                ]),
+                ])
+                .args(expired::flags()),
         ])
 }
 
@@ -158,9 +151,18 @@ pub(crate) fn cannot_write(path: &Path) -> impl Fn(io::Error) -> Exit {
 
 async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let is_directory = !is_dash(file) && file.is_dir();
+    let keep = args::read_number(matches, "keep");
+    if keep.is_some() && !is_directory {
+        // Each run would replace the only backup.
+        return Err(Exit::usage(format!(
+            "--keep needs a directory, but {} is none; create it, or leave --keep out",
+            file.display()
+        )));
+    }
+
     let complete = if is_directory {
         atomic_file::remove_abandoned(file);
-        unused_name(file).await
+        rotation::choose_name(file).await
     } else {
         file.to_owned()
     };
@@ -181,14 +183,15 @@ async fn save(session: &Session, file: &Path, matches: &ArgMatches) -> Result<()
         stderr::line(format_args!("saved to stdout: {content}"));
     }
 
-    match args::read_number(matches, "keep") {
-        Some(keep) if is_directory => {
-            remove_old(file, keep, &complete).map_err(cannot_write(file))?
+    if let Some(keep) = keep {
+        let foreign = rotation::remove_old(file, keep, &complete).map_err(cannot_write(file))?;
+        if foreign > 0 {
+            stderr::line(format_args!(
+                "kept {} of another cluster in {}, which only you can remove",
+                counted(foreign, "backup", "backups"),
+                file.display()
+            ));
         }
-        Some(_) => stderr::line(format_args!(
-            "warning: --keep is ignored: {path} is not a directory"
-        )),
-        None => {}
     }
     Ok(())
 }
@@ -265,41 +268,6 @@ fn refusal(response: &Answer) -> Exit {
     }
 }
 
-/// Returns the path for a backup made now, after waiting for a second that has none.
-async fn unused_name(directory: &Path) -> PathBuf {
-    loop {
-        let path = directory.join(Timestamp::now().strftime(NAME).to_string());
-        if path.symlink_metadata().is_err() {
-            return path;
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-fn is_generated_name(name: &str) -> bool {
-    DateTime::strptime(NAME, name).is_ok_and(|time| time.strftime(NAME).to_string() == name)
-}
-
-/// Remove the oldest backups in a directory until `keep` are left, of which the one just written is the latest: the clock of
-/// the host may have been wrong.
-fn remove_old(directory: &Path, keep: u64, latest: &Path) -> io::Result<()> {
-    let mut backups = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_str().unwrap_or_default();
-        if is_generated_name(name) && entry.file_type()?.is_file() && entry.path() != latest {
-            backups.push((entry.metadata()?.modified()?, entry.path()));
-        }
-    }
-    backups.sort();
-    let keep = usize::try_from(keep.saturating_sub(1)).unwrap_or(usize::MAX);
-    for (_, old) in &backups[..backups.len().saturating_sub(keep)] {
-        fs::remove_file(old)?;
-    }
-    Ok(())
-}
-
 fn restore(format: Output, file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
     let data_dir = args::read_path(matches, "data-dir");
     let given = args::text(matches, "name").map(String::from);
@@ -335,7 +303,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.contains('/') && !name.contains(char::is_control)
 }
 
-/// Restores a backup for the member `name`, with `--bump-revision` and `--drop-expired`. Returns the result as text and as JSON.
+/// Restores a backup for the member `name`, with `--bump-revision` and `--keep-expired`. Returns the result as text and as JSON.
 pub(crate) fn restore_as(
     file: &Path,
     data_dir: &Path,
@@ -356,7 +324,7 @@ pub(crate) fn restore_as(
 
     let (mut backup, joint) = open(file)?;
     let index = backup.summary().index;
-    let expired = Expired::find(&mut backup, file, matches.get_flag(DROP_EXPIRED));
+    let expired = Expired::find(&mut backup, file, expired::is_dropped(matches));
     let v3 = backup.v3_summary();
     let v3_text = describe_v3(v3);
     if let Some(count) = args::read_number(matches, "bump-revision") {

@@ -18,7 +18,7 @@ use oxetcd_system::config::values::urls::parse_peer_url;
 use oxetcd_system::config::{OWN_FOLDER, is_same_place};
 use oxetcd_system::host::{LOST_AND_FOUND, stderr, systemd};
 
-use crate::backup::expired::DROP_EXPIRED;
+use crate::backup::expired;
 use crate::backup::snapshot;
 use crate::client_config::{parse_endpoint, split};
 use crate::{Exit, args, private_directory};
@@ -65,7 +65,7 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
                 snapshot: digest(&mut input).map_err(invalid(path))?,
                 token: digest(&mut token.as_bytes()).map_err(invalid(path))?,
                 bump: args::read_number(matches, "bump-revision").unwrap_or_default(),
-                drops_expired: matches.get_flag(DROP_EXPIRED),
+                drops_expired: expired::is_dropped(matches),
                 members,
             });
             input.rewind().map_err(invalid(path))?;

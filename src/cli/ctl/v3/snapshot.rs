@@ -47,7 +47,9 @@ pub(super) fn command() -> Command {
                 args::option("initial-advertise-peer-urls", "URL,...", "Peer URLs of this member, as in --initial-cluster."),
                 args::option("bump-revision", "COUNT", "Raise the revision by more than COUNT.")
                     .value_parser(value_parser!(u64)),
-                expired::flag(),
+            ])
+            .args(expired::flags())
+            .args([
                 args::switch("mark-compacted", "Has no effect: the history is always compacted."),
                 args::switch("skip-hash-check", "Accept a copy of etcd's member/snap/db, which has no checksum and can lack the last writes."),
                 args::option("initial-cluster-token", "TEXT", "Text that must be equal on all hosts (default: etcd-cluster)."),

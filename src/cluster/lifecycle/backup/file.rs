@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use oxetcd_replication::wal::{ReadError, SnapshotMeta, read_snapshot};
+use oxetcd_replication::wal::{ReadError, SnapshotMeta, peek_snapshot, read_snapshot};
 use oxetcd_store::HistoryLimits;
 use oxetcd_store::image::{Decoder, ImageError, Inspector};
 
@@ -31,6 +31,16 @@ pub fn open(path: &Path) -> Result<Box<dyn Input>, BackupError> {
         Ok(Box::new(Cursor::new(bytes)))
     };
     open().map_err(|error| BackupError::Unreadable(path.into(), error))
+}
+
+/// Reads the ids of the members that made the backup at `path`. Returns none for a file that is no backup.
+///
+/// # Errors
+///
+/// The file cannot be read.
+pub fn read_member_ids(path: &Path) -> io::Result<Option<Vec<u64>>> {
+    let configuration = peek_snapshot(File::open(path)?)?.map(|meta| meta.configuration);
+    Ok(configuration.map(|members| [members.voters, members.learners].concat()))
 }
 
 impl Backup {

@@ -22,7 +22,7 @@ use oxetcd_system::host::Failure;
 
 use crate::bootstrap::{self, RestoreInputs};
 use crate::upstream::etcd3::Origin;
-pub use file::{Input, open};
+pub use file::{Input, open, read_member_ids};
 pub use v3::V3Summary;
 
 /// The peer URL of a member that runs with our defaults.
@@ -177,6 +177,11 @@ impl Backup {
                 .roles
                 .keys()
                 .any(|role| !matches!(role.as_str(), "guest" | "root"))
+    }
+
+    /// Returns whether its cluster had access control on.
+    pub fn is_protected(&self) -> bool {
+        self.store.access().enabled
     }
 
     /// Lets hosts join a restored snapshot of etcd by `member add` alone, as they joined etcd.

@@ -45,7 +45,7 @@ pub use log::recover::{Dropped, Recovered};
 pub use log::segment::LOG_VERSION;
 pub use log::{LogOptions, SEGMENT_BYTES, Wal};
 pub use snapshot::snapshot_file::{
-    InvalidSnapshot, ReadError, decode_snapshot, encode_snapshot, read_snapshot,
+    InvalidSnapshot, ReadError, decode_snapshot, encode_snapshot, peek_snapshot, read_snapshot,
 };
 pub use snapshot::{
     SNAPSHOT_VERSION, Snapshot, SnapshotWriter, remove_old_snapshots, write_snapshot,

@@ -5,17 +5,23 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine};
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::user_file::excerpt;
 use oxetcd_base::yaml::scalar::is_null;
 use oxetcd_base::yaml::strict::needs_escape;
 
 use super::parse::{is_valid_key, parse};
 use super::{KeysFileError, SIZE_MAX};
 
+/// The maximum number of levels of a key below the prefix. The YAML reader refuses deeper nesting.
+const LEVELS_MAX: usize = 128;
+
 /// The reason why keys cannot be exported as a keys file that `apply` would restore exactly.
 #[derive(Debug, thiserror::Error)]
 pub enum UnwritableKeys {
     #[error("a keys file cannot hold the key {0:?}")]
     Key(String),
+    #[error("the key {0:?} exceeds the limit of {LEVELS_MAX} levels")]
+    TooDeep(String),
     #[error("the file would exceed the limit of {} MiB", SIZE_MAX >> 20)]
     TooLarge,
     #[error("apply would refuse the file: {0}")]
@@ -35,11 +41,19 @@ pub fn format_keys_file(
     let mut text = format!("api: {}\nkeys:\n  {}:", api.name(), format_line(prefix));
     text += if keys.is_empty() { " {}\n" } else { "\n" };
 
-    let unwritable = |key| UnwritableKeys::Key(String::from_utf8_lossy(key).into_owned());
+    let unwritable = |key| UnwritableKeys::Key(excerpt(&String::from_utf8_lossy(key)));
     let mut previous_parents = Vec::new();
     for (key, value) in keys {
         let path = str::from_utf8(key).ok().filter(|key| is_valid_key(key));
         let path = path.ok_or_else(|| unwritable(key))?;
+
+        // Check this first, because the indentation grows with the square of the depth.
+        if path[prefix.len()..].matches('/').count() > LEVELS_MAX {
+            return Err(UnwritableKeys::TooDeep(excerpt(path)));
+        }
+        if (text.len() + key.len() + value.len()) as u64 > SIZE_MAX {
+            return Err(UnwritableKeys::TooLarge);
+        }
 
         let mut parents = Vec::new();
         let mut start = prefix.len() + 1;
@@ -96,7 +110,12 @@ fn format_value(value: &[u8], indent: &str) -> String {
     let (head, body) = text
         .strip_suffix('\n')
         .map_or(("|-", text), |body| ("|", body));
-    if !body.contains('\n') || body.trim() != body || body.contains(needs_escape) {
+    let indentation = body.matches('\n').count() * indent.len();
+    if indentation == 0
+        || indentation as u64 > SIZE_MAX
+        || body.trim() != body
+        || body.contains(needs_escape)
+    {
         return format_line(text);
     }
 

@@ -83,7 +83,7 @@ fn list(tree: Tree, prefix: &str, now: Timestamp) -> (Vec<Saved>, usize) {
         if is_needed && !is_of_cluster(own) {
             saved.push(Saved {
                 key: String::from(own),
-                value: node.value.clone(),
+                value: node.value.clone().map(Into::into),
                 ttl: node.expires.map(|time| seconds_left(time, now)),
             });
         }

@@ -31,7 +31,16 @@ fn read_at(directory: &Path) -> (Dump, Vec<String>) {
 fn keys(dump: &Dump) -> Vec<(&str, Option<&str>, Option<u64>)> {
     let saved = dump.nodes.iter();
     saved
-        .map(|saved| (saved.key.as_str(), saved.value.as_deref(), saved.ttl))
+        .map(|saved| {
+            (
+                saved.key.as_str(),
+                saved
+                    .value
+                    .as_ref()
+                    .map(|value| str::from_utf8(&value.0).expect("text")),
+                saved.ttl,
+            )
+        })
         .collect()
 }
 

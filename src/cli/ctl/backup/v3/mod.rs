@@ -10,13 +10,15 @@ mod put;
 mod renewals;
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use clap::{Arg, ArgMatches};
 use jiff::Timestamp;
-use serde::de::Error as _;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use oxetcd_client::v3::Error;
@@ -81,15 +83,11 @@ pub(crate) struct LeaseId(pub(crate) i64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Data(pub(crate) Bytes);
 
+/// The notation of [`Data`] that is not UTF-8.
 #[derive(Serialize, Deserialize)]
-#[serde(
-    untagged,
-    deny_unknown_fields,
-    expecting = "expected a string, or an object with the field base64"
-)]
-enum Notation<T> {
-    Text(T),
-    Binary { base64: String },
+#[serde(deny_unknown_fields)]
+struct Binary {
+    base64: String,
 }
 
 /// The keyspaces that `--api` selects.
@@ -219,25 +217,47 @@ impl<'de> Deserialize<'de> for LeaseId {
     }
 }
 
+impl From<String> for Data {
+    fn from(text: String) -> Self {
+        Self(text.into())
+    }
+}
+
 impl Serialize for Data {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let binary = |_| Notation::Binary {
-            base64: STANDARD.encode(&self.0),
-        };
-        str::from_utf8(&self.0)
-            .map_or_else(binary, Notation::Text)
-            .serialize(serializer)
+        if let Ok(text) = str::from_utf8(&self.0) {
+            return text.serialize(serializer);
+        }
+        let base64 = STANDARD.encode(&self.0);
+        Binary { base64 }.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Data {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes = match Notation::<String>::deserialize(deserializer)? {
-            Notation::Text(text) => text.into_bytes(),
-            Notation::Binary { base64 } => STANDARD
-                .decode(base64)
-                .map_err(|error| D::Error::custom(format!("invalid base64: {error}")))?,
-        };
-        Ok(Self(bytes.into()))
+        deserializer.deserialize_any(DataVisitor)
+    }
+}
+
+/// The parser of [`Data`]. An untagged enum would first buffer a wrong value whole, in many times its size.
+struct DataVisitor;
+
+impl<'de> Visitor<'de> for DataVisitor {
+    type Value = Data;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a string, or an object with the field base64")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Data, E> {
+        Ok(text.to_owned().into())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Data, A::Error> {
+        let Binary { base64 } = Binary::deserialize(MapAccessDeserializer::new(map))?;
+        let bytes = STANDARD
+            .decode(base64)
+            .map_err(|error| A::Error::custom(format!("invalid base64: {error}")))?;
+        Ok(Data(bytes.into()))
     }
 }

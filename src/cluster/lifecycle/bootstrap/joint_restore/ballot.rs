@@ -18,7 +18,7 @@ pub struct RestoreInputs {
     /// The SHA-256 of `--initial-cluster-token`, in hex.
     pub token: String,
     pub bump: u64,
-    /// Whether `--drop-expired` was given. Each host may have dropped other keys, but only the founder's copy is used.
+    /// Whether expired keys were left out. Each host may have dropped other keys, but only the founder's copy is used.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drops_expired: bool,
     /// The peer URL of each member, by name.
@@ -69,7 +69,7 @@ impl RestoreInputs {
         } else if self.bump != other.bump {
             "--bump-revision"
         } else if self.drops_expired != other.drops_expired {
-            "choice of --drop-expired"
+            "choice of --keep-expired"
         } else {
             return None;
         };

@@ -101,6 +101,23 @@ pub fn read_snapshot<E>(
     Ok(meta)
 }
 
+/// Reads the metadata of a file of any version, without checking the rest. Returns none for another kind of file.
+///
+/// # Errors
+///
+/// The file cannot be read.
+pub fn peek_snapshot(input: impl Read) -> io::Result<Option<SnapshotMeta>> {
+    let mut head = Vec::new();
+    let length = (FIXED_BYTES + META_BYTES_MAX) as u64;
+    input.take(length).read_to_end(&mut head)?;
+
+    if !head.starts_with(&MAGIC) {
+        return Ok(None);
+    }
+    let meta = head.get(FIXED_BYTES..);
+    Ok(meta.and_then(|meta| Fields::new(meta).snapshot_meta()))
+}
+
 /// Checks the file in the first `length` bytes of `input`. Returns its metadata, and the offset of its image.
 fn check<E>(
     input: &mut (impl Read + Seek),

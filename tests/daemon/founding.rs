@@ -251,6 +251,22 @@ fn members_recovered_separately_name_each_other() {
     let warning = format!("its peer {} belongs to", cluster.members[0].peer);
     wait_for_log(&cluster, 1, &warning);
     wait_for_log(&cluster, 0, "two clusters");
+
+    let diagnose =
+        |member: &Member| crate::etcdctl::run(&[], &format!("-C {} doctor", member.client));
+    for number in 0..2 {
+        let peer = cluster.members[1 - number].peer;
+        cluster.wait_for(number, |member| {
+            let (status, text) = diagnose(member);
+            status == Some(5) && text.contains(&format!("another cluster at its peers {peer}"))
+        });
+    }
+
+    wipe(&mut cluster, 1);
+    cluster.members[1].remove_argument("-force-new-cluster");
+    cluster.members[1].start();
+    cluster.wait_until_formed();
+    assert!(!diagnose(&cluster.members[0]).1.contains("another cluster"));
 }
 
 #[test]

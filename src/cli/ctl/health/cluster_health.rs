@@ -4,6 +4,7 @@ use clap::{ArgMatches, Command};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::util::plural::counted;
 use oxetcd_client::Get;
 
 use super::survey::{self, Answered, Route, Survey};
@@ -14,7 +15,9 @@ use crate::{Exit, GlobalOptions};
 /// The command line.
 pub(crate) fn command() -> Command {
     Command::new("cluster-health")
-        .about("Check the health of each member; exit with 5 unless all are healthy.")
+        .about(
+            "Check the health of each member; exit with 5 unless all have joined and are healthy.",
+        )
         .after_help("Example: etcdctl cluster-health")
 }
 
@@ -42,14 +45,22 @@ pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
         let survey = Survey::take(session).await?;
         let all = join_all(survey.members.iter().map(|one| check(session, one))).await;
         let healthy = all.iter().filter(|health| health.healthy).count();
-        let text = format_table(&all, healthy, !survey.conflicts.is_empty());
+        let awaited = count_awaited(&survey);
+        let text = format_table(&all, healthy, awaited, !survey.conflicts.is_empty());
         session.output.print_result(&text, &all)?;
         survey::refuse_split(&survey.conflicts)?;
-        Exit::unless_healthy(healthy == all.len() && healthy > 0)
+        Exit::unless_healthy(healthy == all.len() && healthy > 0 && awaited == 0.0)
     })
 }
 
-fn format_table(all: &[Health], healthy: usize, is_split: bool) -> String {
+/// Returns how many hosts of a static list have yet to join. Without them, the founder would look like a whole cluster.
+fn count_awaited(survey: &Survey) -> f64 {
+    let reports = survey.members.iter().flat_map(|member| &member.answer);
+    let awaited = reports.map(|report| report.metrics.number_or_0("oxetcd_awaited_members"));
+    awaited.fold(0.0, f64::max)
+}
+
+fn format_table(all: &[Health], healthy: usize, awaited: f64, is_split: bool) -> String {
     let word = |health: &Health| {
         if health.healthy {
             "healthy"
@@ -71,11 +82,15 @@ fn format_table(all: &[Health], healthy: usize, is_split: bool) -> String {
             ]
         })
         .collect();
-    let table = table::aligned(["NAME", "HEALTH", "CLIENT", "REASON"], &rows);
+    let mut table = table::aligned(["NAME", "HEALTH", "CLIENT", "REASON"], &rows);
+    if awaited > 0.0 {
+        let hosts = counted(awaited, "listed host has", "listed hosts have");
+        table += &format!("{hosts} not joined yet\n");
+    }
     let cluster = match healthy {
         _ if is_split => "unhealthy",
         0 => "unhealthy",
-        some if some == all.len() => "healthy",
+        some if some == all.len() && awaited == 0.0 => "healthy",
         _ => "degraded",
     };
     format!("{table}cluster is {cluster}\n")

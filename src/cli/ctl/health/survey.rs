@@ -130,11 +130,21 @@ impl Survey {
                 conflicts.push(text.clone());
             }
         }
+        conflicts.extend(members.iter().filter_map(Answered::describe_foreign_peers));
         Self { members, conflicts }
     }
 }
 
 impl Answered {
+    /// Names the peers at which the member has found another cluster, if there are any.
+    fn describe_foreign_peers(&self) -> Option<String> {
+        let metrics = &self.answer.as_ref().ok()?.metrics;
+        let addresses = metrics.label("oxetcd_foreign_peers", "addresses");
+        let name = &self.member.name;
+        (!addresses.is_empty())
+            .then(|| format!("{name} finds another cluster at its peers {addresses}"))
+    }
+
     /// Requests another endpoint of the member, by the route that worked for its metrics.
     pub(crate) async fn fetch(&self, session: &Session, path: &str) -> Result<Answer, Absence> {
         match &self.answer {

@@ -173,8 +173,9 @@ impl Member {
             .with_static_list(config.cluster_size.map_or(&[], |_| &config.peers))
             .with_presence(managed.is_some().then(|| handle_presence(service.clone())));
 
-        let superseded =
-            OtherClusters::start(config, access, &handle, &known, &directory, &member)?;
+        let superseded = OtherClusters::start(
+            config, access, &handle, &known, &directory, &member, metrics,
+        )?;
         let search = Search::new(config, &local, member.clone().into())?;
         let mut tasks = search.start(&handle, &inbox);
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));

@@ -1,5 +1,5 @@
 //! Detects peers that belong to a different cluster, as can happen after a reinstall or restore,
-//! and logs a warning.
+//! and reports them in the log and in the metrics.
 //!
 //! If this member is alone and holds no client data yet, it may also give up its cluster, so
 //! that the host can join the other one.
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use oxetcd_base::cluster::{Address, Member, MemberSpec, peer_address};
+use oxetcd_base::cluster::{Address, ClusterId, Member, MemberSpec, peer_address};
 use oxetcd_base::util::backoff::Backoff;
 use oxetcd_lifecycle::bootstrap::{can_authenticate, listen_time};
 use oxetcd_lifecycle::membership::PeerAccess;
@@ -25,6 +25,8 @@ use oxetcd_replication::transport::{
 use oxetcd_replication::wal::{DataDir, Founding};
 use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::Failure;
+
+use crate::http::ServerMetrics;
 
 /// The interval between probes of a reachable peer, to learn which cluster it belongs to.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -49,6 +51,7 @@ pub(super) struct OtherClusters {
     local: Local,
     spec: MemberSpec,
     founding: Option<Founding>,
+    metrics: Arc<ServerMetrics>,
 }
 
 impl OtherClusters {
@@ -61,6 +64,7 @@ impl OtherClusters {
         known: &Arc<KnownMembers>,
         directory: &DataDir,
         member: &Member,
+        metrics: &Arc<ServerMetrics>,
     ) -> Result<JoinSet<String>, Failure> {
         let spec = member.clone().into();
         let checks = Self {
@@ -71,6 +75,7 @@ impl OtherClusters {
             local: access.identify(directory, &spec)?,
             spec,
             founding: directory.identity().map(|identity| identity.founding),
+            metrics: metrics.clone(),
         };
         Ok(JoinSet::from_iter([checks.run()]))
     }
@@ -179,8 +184,24 @@ impl OtherClusters {
                 "two clusters: this member belongs to {ours}, but its peer {address} belongs to {theirs}; keep one, and \
                  run etcdctl recover --join on the hosts of the other"
             );
+            self.follow_foreign_peer(address, theirs).await;
+            return Duration::ZERO;
         }
         WARNING_INTERVAL
+    }
+
+    /// Shows a peer in the metrics for as long as it belongs to the cluster `theirs`. Returns when that ends, or when
+    /// the next warning is due.
+    async fn follow_foreign_peer(&self, address: &Address, theirs: ClusterId) {
+        let next_warning = Instant::now() + WARNING_INTERVAL;
+        while Instant::now() < next_warning {
+            let is_foreign = probe(&self.local, address).await == PeerState::Member(theirs);
+            self.metrics.foreign_peers.record(address, is_foreign);
+            if !is_foreign {
+                return;
+            }
+            sleep(RECHECK_INTERVAL).await;
+        }
     }
 
     /// Watches for connections from another cluster that expects a member at this address. They
@@ -223,7 +244,10 @@ impl OtherClusters {
                 "two clusters: {caller} expects a member at this address; to give up the data of this host and join it, \
                  run etcdctl recover --join {address}"
             );
-            sleep(WARNING_INTERVAL).await;
+            tokio::join!(
+                self.follow_foreign_peer(address, caller.cluster),
+                sleep(WARNING_INTERVAL)
+            );
         }
     }
 

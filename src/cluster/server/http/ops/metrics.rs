@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
-use oxetcd_base::cluster::{ClusterVersion, Member};
+use oxetcd_base::cluster::{ClusterVersion, Member, peer_address};
 use oxetcd_base::metrics::{Format, Sample, WAL_WRITES, rare};
 use oxetcd_fleet::report::Level;
 use oxetcd_fleet::report::view::{Check, Host, Presence};
@@ -23,6 +23,7 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
     {
         let view = api.service.applied();
         sample_raft(&mut sample, api, &view);
+        sample_formation(&mut sample, &api.policy.metrics, &view);
         sample_store(&mut sample, &view);
         sample_v3(&mut sample, &view);
         sample_exposure(&mut sample, view.store.access().refuses_guest_writes());
@@ -55,6 +56,24 @@ pub(crate) async fn server(metrics: &ServerMetrics, request: &HeaderMap) -> Repl
     metrics.sample(&mut sample).await;
     sample_exposure(&mut sample, false);
     encode(sample, request)
+}
+
+/// Adds what keeps the hosts in this member's options from being one cluster.
+fn sample_formation(sample: &mut Sample, server: &ServerMetrics, view: &AppliedState) {
+    // A peer may have joined since its last probe.
+    let members = view.store.members();
+    let own = members.flat_map(|member| peer_address(&member.peer_url));
+    let own = Vec::from_iter(own.map(|address| address.to_string()));
+    let mut foreign = server.foreign_peers.list();
+    foreign.retain(|address| !own.contains(address));
+    let addresses = foreign.join(", ");
+    sample.set_for("oxetcd_foreign_peers", [&addresses], foreign.len() as u64);
+
+    // Once a member has been removed, the list may name hosts that are gone for good.
+    let is_new = view.store.removed_ids().next().is_none();
+    let expected = if is_new { server.listed_size } else { 0 };
+    let joined = view.store.members().count() as u64;
+    sample.set("oxetcd_awaited_members", expected.saturating_sub(joined));
 }
 
 fn sample_exposure(sample: &mut Sample, needs_user: bool) {

@@ -1,13 +1,16 @@
 //! Metrics of a server as a member, as a standby, and while it starts.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
+use oxetcd_base::cluster::Address;
 use oxetcd_base::metrics::Sample;
 use oxetcd_base::proto::VERSION;
+use oxetcd_base::util::mutex::lock;
 use oxetcd_system::config::table::help::COMMIT;
 use oxetcd_system::host::{memory_limit, process};
 use oxetcd_system::limits::{Budget, Resource};
@@ -17,6 +20,9 @@ use super::requests::Requests;
 
 /// Timeout for what may wait for a disk.
 const SYSTEM_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time for which a probe of another cluster counts. It bridges the pauses between the probes.
+const PROBE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// The resources of a port, with their names.
 const RESOURCES: [(&str, Resource); 5] = [
@@ -44,6 +50,32 @@ pub struct ServerMetrics {
     pub data_dir: PathBuf,
     /// When the process started.
     pub started: Timestamp,
+    /// The number of members that a static list promises; 0 without such a list.
+    pub listed_size: u64,
+    pub foreign_peers: ForeignPeers,
+}
+
+/// The peers at which a member has lately found another cluster.
+#[derive(Default)]
+pub struct ForeignPeers(Mutex<BTreeMap<String, Instant>>);
+
+impl ForeignPeers {
+    /// Records the result of a probe.
+    pub(crate) fn record(&self, address: &Address, is_foreign: bool) {
+        let mut peers = lock(&self.0);
+        if is_foreign {
+            peers.insert(address.to_string(), Instant::now());
+        } else {
+            peers.remove(&address.to_string());
+        }
+    }
+
+    /// Lists their addresses, sorted.
+    pub(crate) fn list(&self) -> Vec<String> {
+        let mut peers = lock(&self.0);
+        peers.retain(|_, probed| probed.elapsed() < PROBE_LIFETIME);
+        peers.keys().cloned().collect()
+    }
 }
 
 impl ServerMetrics {

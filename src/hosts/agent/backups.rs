@@ -1,8 +1,9 @@
-//! The status of the scheduled backups of this host. It is read from two files:
+//! The status of the scheduled backups of this host. It is read from these files:
 //!
 //! - `.last-result` holds systemd's result, and the maximum backup age (in hours, or with a time
 //!   unit).
 //! - `.last-success` is touched after each successful backup.
+//! - `.timer-started` exists if the timer has run without being enabled.
 //!
 //! The unit `etcd-backup.service` writes these files itself, so a failure is recorded even if the
 //! backup command is killed or cannot start.
@@ -18,6 +19,9 @@ use oxetcd_fleet::report::{Item, Level};
 
 /// The state directory of `etcd-backup.service`. `ETCDCTL_BACKUP_STATE` overrides it.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
+
+/// The file that shows that the backup timer was started, but not enabled.
+const TIMER_STARTED: &str = "/var/lib/etcd-backup/.timer-started";
 
 /// The symlinks that show that the backup timer is enabled, permanently or until the next boot.
 const TIMER_LINKS: [&str; 2] = [
@@ -49,7 +53,10 @@ impl BackupStatus {
         let custom_directory = env::var_os("ETCDCTL_BACKUP_STATE").filter(|path| !path.is_empty());
         let scheduled_at = match &custom_directory {
             Some(directory) => modified(directory),
-            None => TIMER_LINKS.iter().find_map(modified),
+            None => TIMER_LINKS
+                .iter()
+                .chain([&TIMER_STARTED])
+                .find_map(modified),
         };
 
         let directory = custom_directory.map_or(PathBuf::from(DIRECTORY), PathBuf::from);
@@ -104,6 +111,9 @@ impl fmt::Display for BackupStatus {
         }
         if self.is_overdue {
             f.write_str("a backup is overdue; ")?;
+            if Path::new(TIMER_STARTED).exists() {
+                write!(f, "enable etcd-backup.timer, or remove {TIMER_STARTED}; ")?;
+            }
         }
         match self.succeeded_at {
             Some(time) => write!(f, "the newest backup is {} h old", to_age(time) / HOUR),

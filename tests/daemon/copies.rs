@@ -259,7 +259,7 @@ fn deep_or_endless_input_is_refused_within_a_gigabyte() {
 
     for (command, message) in [
         ("ctl export --format keys /deep", "limit of 128 levels"),
-        ("ctl import v2", "/deep/a/a/a"),
+        ("ctl import v2", "limit of 16 KiB"),
         ("ctl import list", "expected a string"),
         ("truncate -s 3G huge; ctl import huge", "325 MiB"),
         ("ctl import /dev/zero", "325 MiB"),

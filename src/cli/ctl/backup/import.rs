@@ -29,6 +29,9 @@ use crate::{Exit, GlobalOptions, args};
 /// The size limit of the file, which is held in memory.
 const FILE_BYTES_MAX: u64 = 4 << 30;
 
+/// The length limit of a v2 key. Percent-encoded, it still fits into the URL of a request.
+const KEY_BYTES_MAX: usize = 16 << 10;
+
 /// The number of levels that a member allows in a v2 key.
 const LEVELS_MAX: usize = 128;
 
@@ -224,6 +227,17 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
             dump.format
         )));
     }
+    if let Some(Saved { key, .. }) = dump
+        .nodes
+        .iter()
+        .find(|saved| saved.key.len() > KEY_BYTES_MAX)
+    {
+        return Err(invalid(format!(
+            "the v2 key {} is longer than the limit of {} KiB",
+            user_file::excerpt(key),
+            KEY_BYTES_MAX >> 10
+        )));
+    }
     if let Some(keyspace) = &dump.v3 {
         keyspace.check().map_err(invalid)?;
     }
@@ -253,8 +267,7 @@ async fn write(session: &Session, source: &Source, skipped_sites: &[String]) -> 
     let total = dump.nodes.len();
     stopped.map_err(|(key, error)| {
         Exit::refused(format!(
-            "{}: {error}; {written} of {total} written; repeat the import to continue",
-            user_file::excerpt(&key)
+            "{key}: {error}; {written} of {total} written; repeat the import to continue"
         ))
     })?;
     let mut text = format!("imported {written} of {total}, expired since the export: {expired}\n");
@@ -340,9 +353,7 @@ async fn write_all(
                     tally.written += 1;
                     tally.index = tally.index.max(index);
                 }
-                Err(error) if is_refusal(&error) => tally
-                    .refused
-                    .push(format!("{}: {error}", user_file::excerpt(key))),
+                Err(error) if is_refusal(&error) => tally.refused.push(format!("{key}: {error}")),
                 Err(error) => return Err((key.clone(), error)),
             }
             progress.count(tally.written + tally.expired, dump.nodes.len());

@@ -259,3 +259,26 @@ case_restored_ports() { # optional
   recovery_check_recipes /var/lib/etcd /root/own.snap etcdutl
   recovery_check_recipes /var/lib/etcd /root/etcd.snap etcdutl
 }
+
+# What an operator has left behind earlier hides neither a second recovery nor the end of the backups.
+case_leftovers() {
+  local before
+  install_on_disk h1
+  host_boot h1
+  within 20 host_run h1 etcdctl set /kept 1
+
+  for _ in first second; do
+    before=$(host_run h1 'curl -s http://127.0.0.1:4001/health | grep -o "clusterId\":\"[0-9a-f]*"')
+    host_run h1 'systemctl stop etcd; etcdctl recover --yes' >/dev/null
+    within 20 host_run h1 'etcdctl cluster-health'
+    if host_run h1 'curl -s http://127.0.0.1:4001/health' | grep -F "$before"; then fail "the recovery was ignored"; fi
+  done
+  is 1 host_run h1 etcdctl get /kept
+
+  # The stop stands for a reboot, which ends a timer that is not enabled.
+  host_run h1 'set -e; systemctl start etcd-backup.timer etcd-backup; systemctl stop etcd-backup.timer
+    touch -d "2 days ago" /var/lib/etcd-backup/.last-success'
+  within 70 host_run h1 'etcdctl doctor | grep "^problem.*overdue; enable etcd-backup.timer"'
+  host_run h1 'set -e; systemctl --quiet enable etcd-backup.timer; systemctl start etcd-backup
+    test ! -e /var/lib/etcd-backup/.timer-started'
+}

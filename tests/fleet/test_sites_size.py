@@ -3,6 +3,7 @@
 import json
 import re
 
+import pytest
 from fixture.fleet import request
 from fixture.sites import FAILED, MISTAKE, SiteDirectory, SiteFleet, read_tree
 
@@ -78,3 +79,39 @@ def test_a_site_beyond_the_limit_is_refused_with_its_largest_files(programs, tmp
 
     printed = site.ctl("render", ".", status=MISTAKE)
     assert re.findall(r"files/srv/(\w):1:.*above the limit of 16 MiB", printed) == ["b", "d", "e"]
+
+
+ALIASES = f"text: &text {'a' * 100_000}\nlist: [{', '.join(['*text'] * 70)}]\n"
+LARGE = "{{ 'x' * 30000000 }}"
+ENDLESS = "{% for i in range(100000) %}{% for j in range(100000) %}{% endfor %}{% endfor %}"
+
+# The numbers of hosts and services, the files with a placeholder for each of 40 numbers, and the limit.
+EXPANSIONS = {
+    "aliases in many files": (40, 1, {"host_vars/h%d.yml": ALIASES}, "64 MiB"),
+    "a variable of many services": (1, 40, {"services/s%d/files/srv/a.j2": "{{ text[0] }}{{ list[0][0] }}", "group_vars/all.yml": ALIASES}, "64 MiB"),
+    "a setting of many hosts": (1000, 1, {"services/s0/service.yaml": f"prepare: echo {'a' * 100_000}"}, "64 MiB"),
+    "large templates": (1, 1, {"services/s0/files/srv/%d.j2": LARGE}, "64 MiB"),
+    "large templates after a wrong one": (1, 1, {"services/s0/files/srv/a%d.j2": LARGE, "services/s0/files/srv/0.j2": "{{ 1 / 0 + [] }}"}, "64 MiB"),
+    "a large template of many hosts": (40, 1, {"services/s0/files/srv/a.j2": LARGE}, "256 MiB"),
+    "endless templates": (1, 1, {"services/s0/files/srv/%d.j2": ENDLESS}, "4 s"),
+    "endless services": (1, 40, {"services/s%d/files/srv/a%d.j2": ENDLESS}, "4 s"),
+    "hosts": (10_001, 1, {}, "10000 hosts"),
+    "instances": (3000, 40, {}, "100000 instances"),
+}
+
+
+@pytest.mark.parametrize("name", EXPANSIONS)
+def test_what_a_site_expands_to_has_a_limit(programs, tmp_path, name):
+    hosts, services, files, limit = EXPANSIONS[name]
+    site = SiteDirectory(programs, tmp_path)
+    group = {"hosts": [f"h{number}" for number in range(hosts)], "services": [f"s{number}" for number in range(services)]}
+    site.write("site.yaml", {"name": "production", "members": {"m1": "10.0.0.1"}, "groups": {"web": group}})
+    for service in group["services"]:
+        site.write(f"services/{service}/service.yaml", "")
+    for path, text in files.items():
+        for number in range(40 if "%d" in path else 1):
+            site.write(path.replace("%d", str(number)), text)
+
+    printed = site.ctl("render", ".", status=MISTAKE, wrapper=["prlimit", f"--data={1 << 30}", "--cpu=10"])
+    assert limit in printed
+    assert printed.count("\n") <= 3, printed

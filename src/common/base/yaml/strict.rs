@@ -114,7 +114,10 @@ pub fn explain(text: &str, mut error: Unreadable) -> Unreadable {
     // The library has neither a type nor a position for this error.
     if error.cause == "repetition limit exceeded" {
         let line = find_last_line(text, |line| line.contains('*'));
-        return Unreadable::at_line(line.unwrap_or(1), "the aliases expand to too many nodes");
+        return Unreadable::at_line(
+            line.unwrap_or(1),
+            "the aliases expand beyond the limit of 100 aliases for each node of the file",
+        );
     }
 
     if let Some(cause) = find_cause(text, error.position) {

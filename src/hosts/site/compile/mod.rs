@@ -8,6 +8,7 @@ pub(crate) mod size;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::report::suggestion;
@@ -34,6 +35,9 @@ use crate::settings::document::Names;
 use health::HeaderFile;
 use hook::format_hook;
 use resolve::{Resolved, Scope};
+
+/// The time after which a site with an error is not searched for more. Each service can hit the time limit of a template.
+const ERROR_SEARCH_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compiled {
@@ -109,10 +113,7 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         variables: &variables,
         secrets: secrets.cloned().collect(),
     };
-    let resolved: BTreeMap<&str, Resolved<'_>> = services
-        .iter()
-        .map(|(name, service)| (*name, scope.resolve(service, &mut findings)))
-        .collect();
+    let resolved = resolve_all(&scope, &services, &mut findings)?;
     let used = resolved.values().flat_map(|service| &service.usage.words);
     let mappings = read_mappings(sources);
     let unused = slips::check(
@@ -151,6 +152,24 @@ pub fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     compiled.warnings = findings.check()?;
     compiled.policy = findings.policy;
     Ok(compiled)
+}
+
+/// Resolves each service. Fails early if going on would only delay a certain refusal.
+fn resolve_all<'a>(
+    scope: &Scope<'_>,
+    services: &'a BTreeMap<&'a str, Service<'a>>,
+    findings: &mut Findings,
+) -> Result<BTreeMap<&'a str, Resolved<'a>>, Vec<Diagnostic>> {
+    let deadline = Instant::now() + ERROR_SEARCH_MAX;
+    let mut resolved = BTreeMap::new();
+
+    for (name, service) in services {
+        resolved.insert(*name, scope.resolve(service, findings));
+        if findings.has_given_up() || Instant::now() >= deadline {
+            findings.check()?;
+        }
+    }
+    Ok(resolved)
 }
 
 /// Compares the names in the site file with the services and the other sites of its directory.

@@ -96,6 +96,10 @@ impl Scope<'_> {
             vars
         });
 
+        findings.expand(&service.file, |expansion| {
+            expansion.add_text(&vars.to_json())
+        });
+
         usage.words.extend(setting_words.unwrap_or_default());
         if usage.words.contains("hostvars") || usage.words.contains(addresses::VARIABLE) {
             addresses.check_variables(&with_all_hosts(), findings);
@@ -325,6 +329,7 @@ fn evaluate_settings<'a>(
                 return findings.reject(&service.file, field.position.line, message);
             };
 
+            findings.expand(&service.file, |expansion| expansion.add_text(&canonical))?;
             let settings = values.0.entry(field.path.as_str()).or_default();
             let items = settings.entry(field.name).or_default();
             if items.contains(&canonical) {

@@ -3,13 +3,19 @@
 use std::collections::BTreeSet;
 
 use super::Diagnostic;
+use super::expansion::Expansion;
 use crate::checks::{Check, Policy};
+
+/// The number of errors in the format after which no further file is read. Each may have cost a file's whole limit.
+const FORMAT_ERRORS_MAX: usize = 50;
 
 /// The diagnostics found so far. A step reports all its mistakes, instead of stopping at the first.
 #[derive(Default)]
 pub(crate) struct Findings {
     diagnostics: Vec<Diagnostic>,
     ignored_files: BTreeSet<String>,
+    format_errors: usize,
+    expansion: Expansion,
     /// The exemptions read so far. They also apply to earlier diagnostics.
     pub(crate) policy: Policy,
 }
@@ -46,6 +52,27 @@ impl Findings {
         None
     }
 
+    /// Counts the values that `add` adds for `file`. Reports an error and returns `None` if the site becomes too large.
+    pub(crate) fn expand(&mut self, file: &str, add: impl FnOnce(&mut Expansion)) -> Option<()> {
+        if self.expansion.is_excessive() {
+            return None;
+        }
+
+        add(&mut self.expansion);
+        if self.expansion.is_excessive() {
+            // Report this even for an ignored file, because the files after it stay unread.
+            let error = Diagnostic::error(file, 1, Expansion::describe_excess());
+            self.diagnostics.push(error);
+            return None;
+        }
+        Some(())
+    }
+
+    /// Returns whether the site is refused, and the search for further mistakes would take too long.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.expansion.is_excessive() || self.format_errors >= FORMAT_ERRORS_MAX
+    }
+
     /// Returns the warnings in order, or fails with all diagnostics if one of them is an error.
     pub(crate) fn check(&self) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
         let mut sorted = self.diagnostics.clone();
@@ -56,6 +83,7 @@ impl Findings {
 
     pub(crate) fn add(&mut self, diagnostic: Diagnostic) {
         if !self.ignored_files.contains(&diagnostic.file) {
+            self.format_errors += usize::from(diagnostic.check.is_none());
             self.diagnostics.push(diagnostic);
         }
     }

@@ -1,5 +1,6 @@
 //! Errors and warnings about a site, each with its file and line.
 
+mod expansion;
 pub(crate) mod findings;
 pub(crate) mod spelling;
 pub(crate) mod syntax;

@@ -27,6 +27,12 @@ pub(super) const ALL: &str = "all";
 /// The group that Ansible always defines, for the hosts that have no other.
 const UNGROUPED: &str = "ungrouped";
 
+/// The limits of a site file. They are far above the size of a fleet that a cluster serves.
+const HOSTS_MAX: usize = 10_000;
+const GROUPS_MAX: usize = 2000;
+const MEMBERSHIPS_MAX: usize = 200_000;
+const INSTANCES_MAX: usize = 100_000;
+
 /// The lowest port at which a program without privileges may listen.
 pub const UNPRIVILEGED_PORT_MIN: u16 = 1024;
 
@@ -107,11 +113,24 @@ impl Inventory {
             document.check_literal("a group", key, Kind::Group, findings);
             inventory.add_group(key, section, findings);
         }
+        let hosts = inventory.header.hosts.len();
+        if !inventory.check_count("hosts", hosts, HOSTS_MAX, findings)
+            || !inventory.check_count("groups", inventory.groups.len(), GROUPS_MAX, findings)
+        {
+            return inventory;
+        }
+
         inventory.read_members(&document, findings);
         inventory.read_v3_port(root, findings);
         inventory.header.clients = read_clients(&document, &inventory.header, findings);
         inventory.addresses = Addresses::read(&document, findings);
         inventory.link_groups(findings);
+
+        let groups = inventory.groups.values();
+        let instances = groups
+            .map(|group| group.targets.len() * group.services.len())
+            .sum();
+        inventory.check_count("instances of services", instances, INSTANCES_MAX, findings);
         inventory
     }
 
@@ -198,6 +217,15 @@ impl Inventory {
             groups.push((name.to_owned(), hosts.cloned().collect()));
         }
         groups
+    }
+
+    /// Returns whether `count` is within its `limit`, and otherwise reports an error.
+    fn check_count(&self, noun: &str, count: usize, limit: usize, findings: &mut Findings) -> bool {
+        if count > limit {
+            let message = format!("the site exceeds the limit of {limit} {noun}; split it");
+            findings.error(&self.file, 1, message);
+        }
+        count <= limit
     }
 
     fn read_members(&mut self, document: &Document, findings: &mut Findings) {
@@ -349,6 +377,7 @@ impl Inventory {
         }
 
         let mut expanded = Vec::new();
+        let mut memberships = 0;
         for name in self.sort_by_depth() {
             let mut seen = BTreeSet::new();
             let family = self.list_family(name).into_iter();
@@ -357,6 +386,16 @@ impl Inventory {
                 .filter(|target| seen.insert(*target))
                 .cloned()
                 .collect();
+
+            memberships += targets.len();
+            if !self.check_count(
+                "memberships of hosts in groups",
+                memberships,
+                MEMBERSHIPS_MAX,
+                findings,
+            ) {
+                return;
+            }
             expanded.push((name.to_owned(), targets));
         }
 
@@ -394,10 +433,11 @@ impl Inventory {
     /// Returns a group and its descendants, breadth first.
     fn list_family<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
         let mut family = vec![name];
+        let mut seen = BTreeSet::from([name]);
         let mut next = 0;
         while let Some(parent) = family.get(next).copied() {
             for child in self.list_children(parent) {
-                if !family.contains(&child) {
+                if seen.insert(child) {
                     family.push(child);
                 }
             }

@@ -240,6 +240,11 @@ pub(crate) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
         Ok(entries) => entries,
         Err((line, message)) => return findings.reject(file, line, message),
     };
+    findings.expand(file, |expansion| {
+        for (name, _, value) in &entries {
+            expansion.add_variable(name, value);
+        }
+    })?;
     if let Ok((root, _)) = read_first(&text) {
         check_names(file, &root, findings);
     }

@@ -232,6 +232,7 @@ impl<'a> Loader<'a> {
             {
                 self.check_spelling(&name);
             } else if (is_yaml(&name) || name == ANSIBLE_CONFIG)
+                && !self.is_full()
                 && let Ok(file) = self.read_file(&name)
             {
                 // Other YAML files matter only if they are site files, so an unreadable one is no error.

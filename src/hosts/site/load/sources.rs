@@ -73,6 +73,9 @@ impl Sources {
 
     /// Returns the text of a file of settings, with LF line ends and without a byte order mark.
     pub(crate) fn read_text(&self, file: &str, findings: &mut Findings) -> Option<String> {
+        if findings.has_given_up() {
+            return None;
+        }
         let Some(source) = self.files.get(file) else {
             return findings.reject(file, 1, "the file is missing; create it");
         };

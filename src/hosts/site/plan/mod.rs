@@ -7,7 +7,7 @@
 //! - `binding` matches the site's targets with the cluster's hosts.
 //! - `releases` names the hosts that are too old for a setting.
 //! - `secrets` merges the supplied secrets with the stored ones.
-//! - `version` parses a site's keys, and `rendering` renders a service for one host.
+//! - `version` parses a site's keys, and `rendering` renders a service for one host, within the site's `budget`.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
 //! - `harms` makes errors of the findings that would harm a service that changes.
 //! - `delivery` checks that secrets reach their programs unaltered, and stay private.
@@ -26,6 +26,7 @@ mod addresses;
 mod after;
 mod batches;
 mod binding;
+mod budget;
 mod compat;
 mod copies;
 mod delivery;

@@ -8,6 +8,7 @@ use oxetcd_hookfile::wanted::{Content, Rendered};
 use oxetcd_template::host::HostFacts;
 use oxetcd_template::sandbox::Batch;
 
+use super::budget::RenderBudget;
 use super::inspection::inspect;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::secret_faults::{confirm_doubt, list_confirmed};
@@ -71,7 +72,9 @@ fn render_services(
     let misreadings = secrets::list_new_misreadings(compiled, &StoredSite::default(), supplied);
     let readers = survey::find_readers(site, &batch);
 
-    for service in site.services.values() {
+    let mut budget = RenderBudget::default();
+
+    'services: for service in site.services.values() {
         let backends = survey::list_stand_ins(site, service);
         let renderer = Renderer::new(service, &backends, &batch)?;
 
@@ -82,12 +85,12 @@ fn render_services(
                 address: Some(address.to_owned()),
                 failure: String::new(),
             };
-            let rendering = match renderer.render(target, host) {
+            let rendering = match budget.render(&renderer, target, host) {
                 Ok(rendering) => rendering,
                 Err(errors) => {
                     faults.add(target, &errors);
-                    if renderer.has_runaway() {
-                        break;
+                    if budget.is_spent() {
+                        break 'services;
                     }
                     continue;
                 }

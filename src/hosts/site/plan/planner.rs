@@ -12,6 +12,7 @@ use oxetcd_fleet::site::Assignments;
 use oxetcd_template::host::HostFacts;
 use oxetcd_template::sandbox::Batch;
 
+use super::budget::RenderBudget;
 use super::effect::{Comparer, retire, to_unit_name};
 use super::inspection::inspect;
 use super::model::{Action, CommandKind, Effect, Plan, PlanInput, ServiceChange};
@@ -41,6 +42,7 @@ struct Planner<'a> {
     old: &'a SiteVersion,
     new: &'a SiteVersion,
     batch: &'a Batch,
+    budget: RenderBudget,
     misreadings: Vec<&'a Misreading>,
     readers: SiteReaders,
     old_readers: OnceCell<SiteReaders>,
@@ -179,6 +181,7 @@ fn compare_services(
         old,
         new,
         batch: &batch,
+        budget: RenderBudget::default(),
         misreadings: secrets::list_new_misreadings(compiled, input.stored, input.secrets),
         readers: survey::find_readers(new, &batch),
         old_readers: OnceCell::new(),
@@ -419,11 +422,12 @@ impl Planner<'_> {
         host: &str,
         target: &str,
     ) -> Option<HostRendering<'r>> {
-        if renderer.has_runaway() {
+        if self.budget.is_spent() {
             return None;
         }
 
-        match renderer.render(target, self.to_facts(host)) {
+        let facts = self.to_facts(host);
+        match self.budget.render(renderer, target, facts) {
             Ok(rendering) => {
                 inspect(
                     self.input.compiled,

@@ -76,6 +76,8 @@ pub(super) struct HostRendering<'a> {
     pub(super) warnings: Vec<Fault>,
     /// The failures that a placeholder may have caused.
     pub(super) doubts: Vec<Fault>,
+    /// The bytes by which the rendered files exceed their templates.
+    pub(super) growth_bytes: usize,
 }
 
 #[derive(Clone)]
@@ -154,7 +156,9 @@ impl<'a> Renderer<'a> {
         for result in self.run(&job, &self.tree, &mut warnings) {
             match &result {
                 Ok(_) => {}
-                Err(fault) if self.lacks_secret(&fault.key) => doubts.push(fault.clone()),
+                Err(fault) if self.lacks_secret(&fault.key) && !fault.is_runaway => {
+                    doubts.push(fault.clone())
+                }
                 Err(fault) => errors.push(self.to_error(fault.clone())),
             }
             texts.push(result.unwrap_or_default());
@@ -167,6 +171,11 @@ impl<'a> Renderer<'a> {
             return Err(errors);
         }
         warnings.retain(|warning| !self.lacks_secret(&warning.key));
+
+        let pairs = texts.iter().zip(&job.templates);
+        let growth_bytes = pairs
+            .map(|(text, template)| text.len().saturating_sub(template.text.len()))
+            .sum();
 
         let wanted = list_wanted(hook, &self.tree, texts, &[])
             .map_err(|error| to_faults(&error.to_string()))?;
@@ -182,6 +191,7 @@ impl<'a> Renderer<'a> {
             paths: paths.collect(),
             warnings,
             doubts,
+            growth_bytes,
         })
     }
 
@@ -335,16 +345,13 @@ impl<'a> Renderer<'a> {
             }
             Err(error) => error,
         };
-        if let SandboxError::Runaway(name, _) = &error
-            && error.is_of_whole_job()
-        {
+
+        // Give up the whole job at a limit, because each of its other templates could spend that limit again.
+        if let SandboxError::Runaway(name, _) = &error {
             return fail_all(job, name, &error);
         }
         if let [template] = job.templates.as_slice() {
-            return vec![Err(Fault {
-                is_runaway: matches!(error, SandboxError::Runaway(..)),
-                ..Fault::new(&template.name, &error.to_string())
-            })];
+            return vec![Err(Fault::new(&template.name, &error.to_string()))];
         }
 
         // Run the templates singly, because a job ends at its first failure.
@@ -353,6 +360,11 @@ impl<'a> Renderer<'a> {
         for template in &job.templates {
             single.templates = vec![template.clone()];
             results.extend(self.run(&single, tree, warnings));
+            if let Some(Err(fault)) = results.last()
+                && fault.is_runaway
+            {
+                return vec![Err(fault.clone()); job.templates.len()];
+            }
 
             // The sandbox cannot limit the output of single jobs together.
             if results.iter().flatten().map(String::len).sum::<usize>() > OUTPUT_BYTES_MAX {

@@ -58,6 +58,8 @@ pub(super) fn visit_targets(
         };
         if let Ok(rendering) = renderer.render(target, host) {
             visit(&renderer, target, &rendering);
+        } else if renderer.has_runaway() {
+            return;
         }
     }
 }

@@ -57,6 +57,7 @@ impl Document {
                 return findings.reject(file, error.position.line, error.cause);
             }
         };
+        findings.expand(file, |expansion| expansion.add_document(&root))?;
         if let Some(key) = root.find_duplicate() {
             findings.error(
                 file,

@@ -12,8 +12,6 @@ write_files:
           name: $hostname
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
-          bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: $private_ipv4
           peers: [10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001]
           cluster-size: 3
           metrics-addr: $private_ipv4:2381

@@ -16,8 +16,6 @@ write_files:
           name: $hostname
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
-          bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: [$private_ipv4, 127.0.0.1]
         hooks:
           # Keeps the servers of a proxy in line with the keys below /services/web, and reloads the proxy once after changes.
           - name: proxy

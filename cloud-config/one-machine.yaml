@@ -13,8 +13,6 @@ write_files:
           name: $hostname
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
-          bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: [$private_ipv4, 127.0.0.1]
         units:
           - name: etcd.service
             command: start

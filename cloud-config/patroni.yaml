@@ -14,8 +14,6 @@ write_files:
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
           v3-addr: $private_ipv4:2379
-          bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: [$private_ipv4, 127.0.0.1]
           peers: [10.0.0.1:7001, 10.0.0.2:7001, 10.0.0.3:7001]
           cluster-size: 3
           tls: managed

@@ -31,8 +31,6 @@ write_files:
           discovery: http://discovery.example.com:8087/7f3c0d9be4a24d0e8f5ad4c6fd5a1b90
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
-          bind-addr: [$private_ipv4, 127.0.0.1]
-          peer-bind-addr: $private_ipv4
           ca-file: /etc/etcd/tls/ca.crt
           cert-file: /etc/etcd/tls/member.crt
           key-file: /etc/etcd/tls/member.key

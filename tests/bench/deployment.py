@@ -22,7 +22,6 @@ ACCESS_CONTROL = (
     "role grant bench --path /* --readwrite",
     "user grant bench --roles bench",
     "auth enable",
-    "-u root:secret role revoke guest --path /* --readwrite",
 )
 
 

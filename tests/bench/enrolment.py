@@ -70,7 +70,7 @@ def start_with_password(fleet):
         one.wait_until_served()
     commands = ["user add root --no-password", "user add worker:password", "role add worker"]
     commands += [f"role grant worker --path {path} --readwrite" for path in PATHS]
-    commands += ["user grant worker --roles worker", "auth enable", "role revoke guest --path /* --readwrite"]
+    commands += ["user grant worker --roles worker", "auth enable"]
     for command in commands:
         fleet.members[0].ctl(*command.split())
     return ["-C", f"unix://{worker.socket}", "-u", "worker:password"]

@@ -49,15 +49,6 @@ fn all_examples_are_valid() {
             !text.contains("\ncoreos:"),
             "cloud-init's schema refuses {name}"
         );
-        for (advertised, bound) in [
-            (" addr:", " bind-addr:"),
-            (" peer-addr:", " peer-bind-addr:"),
-        ] {
-            assert!(
-                !text.contains(advertised) || text.contains(bound),
-                "{name} listens on every interface"
-            );
-        }
         let needs_cloud_init = text.contains("\npackages:");
         let whole = (!needs_cloud_init).then(|| format!("--from-file {name}"));
         for options in whole.into_iter().chain([documented]) {

@@ -222,7 +222,6 @@ pub fn set_up(root: &Caller<'_>) {
             "/v2/auth/users/alice",
             r#"{"user":"alice","password":"al","roles":["r"]}"#,
         ),
-        put("/v2/auth/roles/guest", r#"{"role":"guest"}"#),
         put("/v2/auth/enable", ""),
     ] {
         let status = (root.send)(route);

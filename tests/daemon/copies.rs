@@ -60,7 +60,7 @@ fn an_export_says_what_it_lacks() {
     assert!(!output.contains("warning"), "{output}");
     succeed(
         &cluster,
-        "ctl user add root:pw; ctl auth enable; ctl -u root:pw role revoke guest --path '/*' --readwrite
+        "ctl user add root:pw; ctl auth enable
          for path in / /app '/app/*'; do ctl -u root:pw role grant guest --path \"$path\" --read; done",
     );
     let output = succeed(

@@ -36,13 +36,9 @@ pub fn at(peers: impl Display, line: &str, code: i32, part: &str) -> String {
     expect(&[], &format!("-C {peers} {line}"), code, part)
 }
 
-/// Enables access control with the user `root:pw`, and takes all rights from guests.
+/// Enables access control with the user `root:pw`.
 pub fn lock_down(peers: impl Display) {
-    for line in [
-        "user add root:pw",
-        "auth enable",
-        "-u root:pw role revoke guest --path /* --readwrite",
-    ] {
+    for line in ["user add root:pw", "auth enable"] {
         at(&peers, line, 0, "");
     }
 }

@@ -124,7 +124,8 @@ fn a_user_without_v3_rights_is_told_what_is_missing() {
     let cluster = Cluster::start(1);
     succeed(
         &cluster,
-        "ctl v3 put /a 1; ctl user add root:pw; ctl user add anna:pw; ctl auth enable",
+        "ctl v3 put /a 1; ctl user add root:pw; ctl user add anna:pw
+         ctl role add guest; ctl role grant guest --path '/*' --readwrite; ctl auth enable",
     );
     let member = cluster.members[0].client;
     for line in ["export", "export --prefix /a"] {

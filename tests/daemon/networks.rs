@@ -12,7 +12,7 @@ reach() { for _ in $(seq 200); do $ctl --no-sync -C "$@" set /a 1 2>err && retur
 "#;
 
 /// Runs a script that must succeed, and returns its output.
-fn run_in_namespace(script: &str) -> String {
+pub fn run_in_namespace(script: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let (status, text) = run(isolated("unshare")
         .args(["--net", "bash", "-ec", &format!("{SETUP}{script}")])

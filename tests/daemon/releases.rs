@@ -14,6 +14,7 @@ use tempfile::NamedTempFile;
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};
 use crate::copies::succeed;
 use crate::discovery_service::Service;
+use crate::etcdctl::at;
 use crate::exec_watch::{TIMEOUT, Watcher, wait_for_lines};
 use crate::v3_keys::{Keys, encode};
 
@@ -449,6 +450,26 @@ fn v3_keys_leases_users_and_hooks_continue() {
         let missed = ["set /a/unhandled", "delete /a/handled"];
         wait_for_lines(&fixture.path("v3.log"), &missed);
     }
+}
+
+#[test]
+fn open_guests_fail_doctor_until_access_control_is_enabled_again() {
+    // This release has given `guest` every right, and its cluster version is not raised.
+    let mut fixture = Fixture::new(WITH_V3[7], "v3", 1);
+    fixture.restart_whole();
+    let member = &fixture.cluster.members[0];
+    at(member.client, "set /a/guest 1", 0, "1");
+    at(member.client, "doctor", 5, "may write every v2 key");
+
+    at(member.client, "-u root:pw auth disable", 0, "");
+    at(member.client, "auth enable", 0, "");
+    at(
+        member.client,
+        "set /a/guest 2",
+        4,
+        "Insufficient credentials",
+    );
+    at(member.client, "get /a/guest", 4, "Insufficient credentials");
 }
 
 #[test]

@@ -140,14 +140,6 @@ fn a_token_works_at_every_member_until_the_password_changes() {
         "V3 Read:\n\t[/web/, /web0) (prefix /web/)\nV3 Write:\n",
     );
     basic("alice:b").fail("kv/put", &key("/web/a"), 7, "permission denied");
-    assert!(doctor(peers).contains("may still write the v2 tree"));
-    at(
-        peers,
-        "-u root:pw role revoke guest --path /* --write",
-        0,
-        "",
-    );
-    cluster.wait_for(0, |_| !doctor(peers).contains("v2 tree"));
 }
 
 #[test]
@@ -291,11 +283,14 @@ fn changes_of_users_and_roles_have_the_results_of_etcd() {
     );
     alice.call("auth/role/get", &json!({"role": "web"}));
     alice.call("cluster/member/list", &json!({}));
-    // Patroni lists the members before it logs in.
+    open.fail("cluster/member/list", &json!({}), 3, "user name is empty");
+    // Patroni 4.0 lists the members before it logs in.
+    let patroni = open.with("User-Agent: Patroni/4.0.7 Python/3.13.5 Linux\r\n");
     assert_eq!(
-        open.call("cluster/member/list", &json!({}))["members"][0]["name"],
+        patroni.call("cluster/member/list", &json!({}))["members"][0]["name"],
         "m0"
     );
+    patroni.fail("auth/user/list", &json!({}), 3, "user name is empty");
     open.fail("cluster/member/add", &json!({}), 3, "user name is empty");
     for path in [
         "auth/user/get",

@@ -76,6 +76,10 @@ fn secured(size: usize, arguments: &[&str]) -> Cluster {
             "auth/users/alice",
             r#"{"user":"alice","password":"a","roles":["a"]}"#,
         ),
+        (
+            "auth/roles/guest",
+            r#"{"role":"guest","permissions":{"kv":{"read":["/*"],"write":["/*"]}}}"#,
+        ),
         ("auth/enable", ""),
     ] {
         as_root(&cluster.members[0], "PUT", path, body);

@@ -66,7 +66,6 @@ def secured(programs, start_cluster):
     cluster.enable_access_control()
     root = [programs / "etcdctl", "-C", cluster.members[0].client_url, "-u", ":".join(cluster.login)]
     for line in (
-        "role revoke guest --path /* --readwrite",
         "role add web",
         "role grant web --path /web/* --readwrite",
         "role grant web --path /locks/* --readwrite",

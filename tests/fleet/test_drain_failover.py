@@ -11,8 +11,7 @@ USER = """user add job:pw
 role add job
 role grant job --path /jobs/* --readwrite
 v3 role grant-permission job readwrite /jobs/ --prefix
-user grant job --roles job
-role revoke guest --path /* --readwrite"""
+user grant job --roles job"""
 
 
 def test_they_fail_over_and_still_follow_the_drain(programs, start_cluster, processes):

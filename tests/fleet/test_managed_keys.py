@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import json
 import os
+import re
 import shutil
 import ssl
 import subprocess
@@ -180,16 +181,48 @@ def test_the_end_of_a_lifetime_ends_connections_and_watches(fleet):
     assert v2.status == 200 and b'"created":true' in v3.readline()
     # The client keeps its longer certificate: the record decides.
     renew = ["host", "add", "alice", "--dir", fleet.folder / "renewed"]
-    member.ctl(*renew, "--ttl", "1")
+    member.ctl(*renew, "--ttl", "1s")
     for watch in [v2, v3]:
         with watch, contextlib.suppress(HTTPException, ConnectionError, ssl.SSLError):
             assert not watch.read().strip()
     assert "has expired" in read(member, files)[1]
     assert "expired" in member.ctl("host", "show", "alice")
     assert "--ttl" in member.ctl(*renew, status=4)
-    assert "at most 100 years" in member.ctl(*renew, "--ttl", str(2**62), status=4)
+    assert "at most 100 years" in member.ctl(*renew, "--ttl", "40000d", status=4)
     member.ctl(*renew, "--ttl", "0")
     assert (read(member, files)[0], fleet.list_hosts()["alice"]["expiry"]) == (200, None)
+
+
+def test_an_expiring_client_is_a_problem_until_it_is_renewed_or_forgotten(fleet):
+    [member], files = fleet.members, fleet.folder / "app"
+    add = ["host", "add", "app", "--dir", files]
+
+    def list_findings():
+        findings = json.loads(member.diagnose())
+        return [(finding["level"], finding["finding"]) for finding in findings if finding["check"] == "certificates"]
+
+    def is_alerting():
+        return 'oxetcd_hosts_failing{check="certificate"} 1' in request(member.as_root(), "GET", "/metrics")[1]
+
+    assert "20d for days" in member.ctl(*add, "--role", "reader", "--ttl", "20", status=1)
+    assert "app" not in fleet.list_hosts()
+
+    printed = re.search(r"it expires on (.*) UTC", member.ctl(*add, "--role", "reader", "--ttl", "2d"))[1]
+    assert abs(datetime.fromisoformat(f"{printed}Z").timestamp() - (time.time() + 2 * 86400)) < 120
+    [(level, text)] = list_findings()
+    assert level == "problem" and "the client app expires in 2 days" in text and is_alerting()
+    assert "it expires on" in member.ctl(*add)
+
+    member.ctl(*add, "--ttl", "90d")
+    assert list_findings() == [("ok", "no certificate expires within 30 days")] and not is_alerting()
+
+    member.ctl(*add, "--ttl", "1s")
+    wait_for(lambda: fleet.list_hosts()["app"]["expired"], "the client expires")
+    [(level, text)] = list_findings()
+    assert level == "problem" and "the client app has expired" in text and is_alerting()
+
+    member.ctl("host", "forget", "app")
+    assert not is_alerting()
 
 
 def test_a_use_at_one_member_is_listed_at_another(programs, processes):
@@ -212,7 +245,7 @@ def test_keys_from_before_version_5(programs, processes):
     [member], kept, lost = fleet.members, fleet.add_client("kept", "reader"), fleet.add_client("lost", "reader")
     member.ctl("host", "revoke", "lost")
     renew = ["host", "add", "kept", "--dir", fleet.folder / "renewed"]
-    for command in [["host", "forget", "lost"], [*renew, "--ttl", "60"]]:
+    for command in [["host", "forget", "lost"], [*renew, "--ttl", "60s"]]:
         assert "cluster-version raise" in member.ctl(*command, status=4)
     assert "only etcd.ca is written" in fleet.read_warnings(*renew)
     shutil.copy(kept / "etcd.cert", fleet.folder / "renewed")

@@ -92,12 +92,27 @@ def test_a_worker_has_no_warning_but_of_the_secret(fleet, worker):
     fleet.restart_worker(worker, None, "-peer-secret-file", fleet.secret_file).wait_for_log(warning)
 
 
-@pytest.mark.usefixtures("worker")
-def test_a_removed_role_is_reported(fleet):
+def test_the_role_of_an_enrolled_host_cannot_be_removed(fleet, worker):
     [member] = fleet.members
-    command = [fleet.programs / "etcdctl", "-C", f"unix://{member.socket}", "role", "remove", "worker"]
-    removed = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=True)
-    assert "until the role worker is added again: w1" in removed.stderr
+    fleet.add_client("app", "worker")
+    assert "in use by app, w1" in member.ctl("role", "remove", "worker", status=1)
+    assert "in use by app, w1" in request(member.as_root(), "POST", "/v3/auth/role/delete", {"role": "worker"})[1]
+    assert worker.try_read()[0] == 404
+
+    member.ctl("host", "revoke", "w1")
+    member.ctl("host", "forget", "app")
+    member.ctl("role", "remove", "worker")
+
+
+@pytest.mark.usefixtures("worker")
+def test_a_role_that_was_removed_without_managed_tls_is_reported(fleet):
+    [member] = fleet.members
+    member.stop()
+    member.start("-tls", "off", "-peer-secret-file", fleet.secret_file).wait_until_served()
+    member.ctl("role", "remove", "worker")
+
+    member.stop()
+    fleet.start_member(member).wait_until_served()
     assert "since their role worker does not exist: w1" in member.diagnose()
 
 
@@ -132,3 +147,25 @@ def test_a_v3_watch_is_resumed_unless_its_worker_was_revoked(fleet, worker, toke
         member.ctl("v3", "put", "/config/a", "1")
         assert b"the host w2 was revoked" in ended.read()
         assert b'"events"' in resumed.readline()
+
+
+def test_the_v3_watch_of_a_revoked_worker_ends_although_its_member_is_dead(programs, processes):
+    fleet = Fleet(programs, processes, 3, elections=())
+    for member in fleet.members:
+        fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "3")
+    fleet.wait_for_voters()
+    worker = fleet.start_worker("w1", fleet.make_token(), "-peers", f"127.0.0.1:{fleet.members[0].port}")
+    worker.wait_until_served()
+
+    creation = {"create_request": {"key": encode("/config/a")}}
+    with send(worker.as_root(), "POST", "/v3/watch", creation) as watch:
+        assert b'"created":true' in watch.readline()
+
+        worker.process.send_signal(signal.SIGSTOP)
+        kill_tree(fleet.members[0].process)
+        survivor = fleet.members[1].wait_until_served()
+        survivor.ctl("host", "revoke", "w1")
+        fleet.members[2].wait_until_served()
+        worker.process.send_signal(signal.SIGCONT)
+
+        assert b"the host w1 was revoked" in watch.read()

@@ -279,7 +279,7 @@ def check_doctor_on_a_worker(worker):
 def test_with_access_control_a_report_needs_a_certificate_or_a_permission(programs, processes):
     fleet = Fleet(programs, processes, 1)
     member = fleet.members[0].start().wait_until_served()
-    for command in ("user add root --no-password", "auth enable", "role revoke guest --path /* --readwrite"):
+    for command in ("user add root --no-password", "auth enable"):
         member.ctl(*command.split())
     start_worker(fleet, "w1", member).wait_for_log("a host needs a certificate to report")
     assert read_view(member).keys() == {"n1"}

@@ -117,6 +117,7 @@ def test_a_deployer_changes_no_right(site):
 
 def test_a_group_cannot_have_the_role_of_a_client(site):
     files = site.add_db()
+    site.member.ctl("host", "forget", "db")
     site.member.ctl("role", "remove", ROLE)
     before = site.read_rights()
 
@@ -129,7 +130,9 @@ def test_a_group_cannot_have_the_role_of_a_client(site):
     # Creating the role again would also give its grants to another holder.
     site.declare(db=DB)
     site.accept("db")
-    site.fleet.add_client("other", ROLE)
+    site.fleet.add_client("other", ROLE, "--ttl", "1s")
+    wait_for(lambda: site.fleet.list_hosts()["other"]["expired"], "the other holder expires")
+    site.member.ctl("host", "forget", "db")
     site.member.ctl("role", "remove", ROLE)
     assert f"other also has the role {ROLE}" in site.accept("db", status=REFUSED)
 
@@ -162,6 +165,46 @@ def test_a_client_without_the_current_ca_counts_as_missing(site):
     site.ctl("host", "add", "db", "--dir", files)
     assert "client" not in site.attempt("status", ".").stdout
     assert site.put(files, "/service/leader") == 200
+
+
+def test_a_replacement_of_the_secret_waits_for_the_client(site):
+    files, replace = site.add_db(), ["site", "replace-secret", "--yes"]
+    saved = site.home / ".config/etcdctl/sites/production"
+
+    def read():
+        return request(connect(site.member.port, files, files / "etcd.ca"), "GET", "/v2/keys/service/a")[0]
+
+    assert "would be locked out: db" in site.ctl(*replace, status=REFUSED)
+    assert not (saved / "fleet.secret.new").exists()
+
+    site.ctl(*replace, "--add-only")
+    assert "would be locked out: db" in site.ctl(*replace, status=REFUSED)
+
+    # The client has not got the files of this renewal, and connects with its old ones.
+    site.ctl("host", "add", "db", "--dir", site.fleet.folder / "undelivered")
+    assert read() == 404
+    assert "would be locked out: db" in site.ctl(*replace, status=REFUSED)
+
+    site.ctl("host", "add", "db", "--dir", files)
+    assert read() == 404
+    assert "need the new CA" not in site.ctl(*replace)
+    assert read() == 404
+    assert "no current CA" not in site.attempt("status", ".").stdout
+    assert "locked out" not in site.member.diagnose()
+
+
+def test_a_client_that_a_forced_replacement_has_locked_out_is_reported(site):
+    files = site.add_db("--ttl", "90d")
+    expiry = site.fleet.list_hosts()["db"]["expiry"]
+
+    assert "new secret: db." in site.ctl("site", "replace-secret", "--yes", "--force")
+    assert "the client db has no current CA" in site.attempt("status", ".").stdout
+    assert "locked out, since they have no current CA: db" in site.member.diagnose()
+    assert site.fleet.list_hosts()["db"]["expiry"] == expiry
+
+    site.ctl("host", "add", "db", "--dir", files)
+    assert request(connect(site.member.port, files, files / "etcd.ca"), "GET", "/v2/keys/service/a")[0] == 404
+    assert "no current CA" not in site.attempt("status", ".").stdout + site.member.diagnose()
 
 
 def test_a_client_keeps_its_certificate_and_its_expiry_through_a_rebuild(site):

@@ -12,6 +12,7 @@ from fixture.sites import MISTAKE, REFUSED, SiteFleet
 
 UNAUTHENTICATED = 3
 REPLACE = ["site", "replace-secret", "--yes"]
+FORCE = [*REPLACE, "--force"]
 DROPPED = "has only a dropped secret"
 
 
@@ -74,7 +75,7 @@ def test_a_replacement_under_traffic_and_the_rebuild_after_it(site_of_three):
 
     expected = read_as_worker()
     with repeating(read_as_worker) as reads, repeating(write_as_laptop) as writes:
-        said = site.ctl("--debug", *REPLACE)
+        said = site.ctl("--debug", *FORCE)
         counts = len(reads), len(writes)
         wait_for(lambda: len(reads) > counts[0] + 1 and len(writes) > counts[1] + 1, "later requests")
     assert expected in (200, 404) and set(reads) == {expected} and set(writes) == {0}
@@ -83,7 +84,8 @@ def test_a_replacement_under_traffic_and_the_rebuild_after_it(site_of_three):
     for host in ["n1 member", "n2 member", "n3 member", "w1 worker", "w2 worker", "colleague client"]:
         assert host.split() in listed
     assert "get the new CA when they return: w2." in said and "new secret: colleague." in said
-    assert "still trust a dropped secret: colleague, w2" in site.member.diagnose()
+    findings = site.member.diagnose()
+    assert "still trust a dropped secret: w2" in findings and "no current CA: colleague" in findings
 
     new_file = locate_secret(site)
     check_is_stored_nowhere(site, new_file.read_text().strip())
@@ -165,6 +167,7 @@ def test_another_run_completes_an_interrupted_one(site):
     new = pending.read_text()
     assert read_as_client() == 404 and saved.read_text() == site.fleet.secret
     site.ctl("host", "add", "grafana", "--dir", client)
+    assert read_as_client() == 404
     shutil.copytree(saved.parent, before)
 
     site.member.stop()
@@ -179,7 +182,7 @@ def test_another_run_completes_an_interrupted_one(site):
     assert saved.read_text() == new and not pending.exists()
     assert new.strip() in site.ctl("site", "user-data", "n1")
 
-    site.ctl(*REPLACE)
+    site.ctl(*FORCE)
     [cas], dropped = list_cas(site)
     assert saved.read_text() != new and (len(cas), len(dropped)) == (1, 2)
 
@@ -187,19 +190,19 @@ def test_another_run_completes_an_interrupted_one(site):
 def test_an_interrupted_run_that_another_laptop_has_overtaken_asks_for_a_login(site):
     colleague = add_laptop(site, "colleague")
     write_private(locate_secret(colleague).with_name("fleet.secret.new"), site.fleet.ctl("secret", "new"))
-    site.ctl(*REPLACE)
+    site.ctl(*FORCE)
 
     said = colleague.ctl(*REPLACE, status=UNAUTHENTICATED)
     assert "this secret was replaced" in said and "site login" in said and "replace-secret again" not in said
     colleague.ctl("site", "login", "--secret-file", locate_secret(site))
-    colleague.ctl(*REPLACE)
+    colleague.ctl(*FORCE)
 
 
 def test_a_stale_saved_secret_is_refused_or_replaced(site):
     colleague, old = add_laptop(site, "colleague"), site.fleet.secret
     staging = site.write_groups({"idle": {"hosts": []}}, "staging")
     site.ctl("site", "login", "--site", staging, "--secret-file", site.fleet.secret_file)
-    site.ctl(*REPLACE)
+    site.ctl(*FORCE)
     new_file = locate_secret(site)
     assert locate_secret(site, "staging").read_text() == new_file.read_text() != old
     site.ctl("--site", staging, "member", "list")

@@ -136,7 +136,7 @@ def test_a_guest_gets_no_v2_keys_as_a_worker(programs, processes):
     site = Site(programs, processes, "http").start()
     site.member.ctl("user", "add", "root", "--no-password")
     site.member.ctl("auth", "enable")
-    assert "/*" in site.member.ctl("role", "get", "guest")
+    site.member.ctl("role", "grant", "guest", "--path", "/*", "--readwrite")
     for method, path, body in [("GET", "/v2/keys/", None), ("PUT", "/v2/keys/a", "value=1"), ("POST", "/v2/txn", {})]:
         assert request(site.connect(), method, path, body, AS_WORKER)[0] == 401
         assert request(site.worker.as_root(), method, path, body)[0] == 401

@@ -4,8 +4,8 @@
 
 PUBLIC_ADDRESS=203.0.113.7
 
-# accepts HOST ADDRESS PORT: whether a host accepts a TCP connection at one of its own addresses.
-accepts() { host_run "$1" bash -c ": </dev/tcp/$2/$3" 2>/dev/null; }
+# print_status HOST ADDRESS PORT: print the status with which a host responds to itself at one of its own addresses.
+print_status() { host_run "$1" curl -s -o /dev/null -w '%{http_code}' "http://$2:$3/version"; }
 
 # print_alarms HOST: print the warnings of etcd's units, and the lines in which systemd misses a credential.
 print_alarms() {
@@ -40,44 +40,32 @@ case_quick_start() {
   is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
   is hello host_run h1 runuser -u nobody etcdctl get /message
 
-  accepts h1 "$(host_address h1)" 7001 || fail "the peer port is closed"
-  for port in 2379 4001 7001; do
-    ! accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is open at the public address"
+  for port in 4001 7001; do
+    is 200 print_status h1 "$(host_address h1)" "$port"
+    is 403 print_status h1 "$PUBLIC_ADDRESS" "$port"
   done
   is "" print_exposure h1
 }
 
-# Without bind addresses, the start and doctor name each open port until access control protects it.
+# With wildcard bind addresses, the start and doctor name each open port until access control protects it.
 scenario_quick_start_public() {
   local own port
   own=$(host_address h1)
-  host_run h1 "sed -i 's/^\( *\)name: .hostname/&\n\1v3-addr: $own:2379\n\1metrics-addr: 0.0.0.0:2381/' /root/user-data.yaml
-    sed '/bind-addr/d' /root/user-data.yaml >/root/open.yaml"
-  says "$(print_failure 1 host_run h1 etcd-cloudinit --join /root/open.yaml)" 'the document leaves out bind-addr'
-
-  # A boot makes no comparison with the host.
-  host_run h1 "sed '1,/content: |/d; s/^      //' /root/open.yaml >/etc/credstore/etcd.cloud-config
-    systemctl restart etcd-cloudinit; systemctl start etcd"
-  for port in 2379 2381 4001 7001; do
-    within 20 has_warned h1 "$PUBLIC_ADDRESS:$port"
-    accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is closed"
-  done
+  host_run h1 "printf '%s\n' ETCD_V3_ADDR=$own:2379 ETCD_METRICS_ADDR=0.0.0.0:2381 ETCD_BIND_ADDR=0.0.0.0 \
+    ETCD_PEER_BIND_ADDR=0.0.0.0 >>/etc/default/etcd; systemctl restart etcd"
+  for port in 2379 2381 4001 7001; do within 20 has_warned h1 "$PUBLIC_ADDRESS:$port"; done
+  for port in 2379 4001 7001; do is 200 print_status h1 "$PUBLIC_ADDRESS" "$port"; done
   # The hook has to reconnect after the restart.
   within 20 host_run h1 etcdctl doctor
   is "h1: ports are open to anyone at a public address: client, peer, metrics" print_exposure h1
 
   host_run h1 "systemd-run --quiet --unit worker -p Type=notify etcd -name w1 -proxy on -peers $own:7001 -addr $own:4002 \
-    -data-dir /srv/worker -unix-socket /run/etcd/worker.sock"
+    -bind-addr 0.0.0.0 -data-dir /srv/worker -unix-socket /run/etcd/worker.sock"
   within 20 host_run h1 "journalctl -u worker -p warning | grep -F $PUBLIC_ADDRESS:4002"
   host_run h1 "etcdctl -C unix:///run/etcd/worker.sock doctor | grep 'this host: ports are open.*: client$'" >/dev/null
 
   host_run h1 'etcdctl user add root --no-password; etcdctl auth enable' >/dev/null
-  is "h1: ports are open to anyone at a public address: client, peer, metrics" print_exposure h1
-  host_run h1 "etcdctl role revoke guest --path '/*' --readwrite" >/dev/null
   is "h1: ports are open to anyone at a public address: metrics" print_exposure h1
-
-  host_run h1 "echo ETCD_DISCOVERY_ADDR=$own:8087 >/etc/default/etcd-discovery; systemctl restart etcd-discovery"
-  within 20 host_run h1 "journalctl -u etcd-discovery -p warning | grep -F $PUBLIC_ADDRESS:8087"
 }
 
 # Three hosts that boot together form a cluster without a warning.

@@ -363,7 +363,7 @@ scenario_ssh_other_secret() {
 
   host_run h1 systemctl start etcd
   within 60 shop_run 'etcdctl cluster-health'
-  print_failure 0 shop_run 'etcdctl site replace-secret --yes' >/dev/null
+  print_failure 0 shop_run 'etcdctl site replace-secret --yes --force' >/dev/null
   host_run h1 systemctl stop etcd
   says "$(ssh_join 0 ../oxetcd_new.deb)" '^h1 +changed'
   ssh_check_no_change

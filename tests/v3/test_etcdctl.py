@@ -189,6 +189,10 @@ def test_access_control(ctl, connect, cluster, programs, folder):
     ctl("put", "/r/a", "1")
     enable_access_control(connect(cluster.follower().url))
     root, app = ctl.with_user(*ROOT), ctl.with_user("app", "app-secret")
+    assert "user name is empty" in ctl("member", "list", status=1)
+    trust = ["--ca-file", cluster.ca] if cluster.tls else []
+    as_guest = [programs / "etcdctl", "-C", cluster.members[0].client_url, *trust]
+    assert "Insufficient credentials" in run(*as_guest, "set", "/v2", "forged", status=4)
     check_snapshot(root, programs, folder / "root.snap")
     assert root("user", "list").split() == ["app", "root"]
     assert "[/app/, /app0) (prefix /app/)" in root("role", "get", "app")

@@ -110,8 +110,10 @@ def test_a_majority_forms_and_a_late_host_joins_after_auth_enable(create_hosts, 
     second.gateway.call("auth/enable")
     hosts.login = ROOT
     anonymous = Gateway(third.v3_port)
-    assert len(anonymous.call("cluster/member/list")["members"]) == 3
-    with anonymous.open("cluster/member/list", {}, headers={"Authorization": "expired.1"}) as stream:
+    with pytest.raises(Refused, match="user name is empty"):
+        Gateway(second.v3_port).call("cluster/member/list")
+    as_patroni = {"Authorization": "expired.1", "User-Agent": "Patroni/4.0.7"}
+    with anonymous.open("cluster/member/list", {}, headers=as_patroni) as stream:
         assert len(stream.read()["members"]) == 3
     with pytest.raises(Refused, match="user name is empty"):
         Gateway(second.v3_port).call("cluster/member/add", {"peerURLs": ["http://127.0.0.1:1"]})

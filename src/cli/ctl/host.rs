@@ -43,7 +43,8 @@ pub(crate) fn command() -> Command {
                     name(),
                     args::option("role", "ROLE", "Role of the client; not needed if it is enrolled."),
                     args::option("dir", "DIR", "Directory for the files (default: NAME)."),
-                    args::ttl().help("Time after which the cluster refuses the client, such as 90d (0 = no limit; default: no limit, or the expiry that it has)."),
+                    args::option("ttl", "DURATION", "Time after which the cluster refuses the client, with a unit, such as 90d (0 = no limit; default: no limit, or the expiry that it has).")
+                        .value_parser(crate::number::parse_lifetime),
                     args::switch("browser", "Also write etcd.p12, the PKCS#12 file that browsers import. Needs openssl."),
                 ]),
             Command::new("ca")

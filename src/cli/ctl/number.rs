@@ -38,6 +38,17 @@ pub(super) fn parse_whole_seconds(text: &str) -> Result<u64, String> {
     parse_duration(text, Unit::SECONDS, parse)
 }
 
+/// Parses the lifetime of a certificate into seconds. It needs a unit, because a number that is meant as days would lock the client out at once.
+pub(super) fn parse_lifetime(text: &str) -> Result<u64, String> {
+    let seconds = parse_whole_seconds(text)?;
+    if seconds > 0 && !duration::has_unit(text) {
+        return Err(format!(
+            "it needs a unit: write {seconds}d for days, or {seconds}s for seconds"
+        ));
+    }
+    Ok(seconds)
+}
+
 /// Parses the TTL of a v3 lease, whose bare number is decimal and signed, as in etcd.
 pub(super) fn parse_lease_ttl(text: &str) -> Result<i64, String> {
     parse_duration(text, Unit::SECONDS, str::parse::<i64>)

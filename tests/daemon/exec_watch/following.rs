@@ -71,7 +71,6 @@ fn a_hook_that_loses_its_rights_or_its_member_says_so_and_catches_up() {
     site.wait_for("h", "k1");
     site.ctl("user add root:secret");
     site.ctl("auth enable");
-    site.ctl("-u root:secret role revoke guest --path '/*' --readwrite");
     site.ctl("-u root:secret set /a/k 2");
     site.wait_for_status("may not read the keys");
     site.wait_for("h", "k1");

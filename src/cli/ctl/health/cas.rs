@@ -65,6 +65,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
             if findings.is_empty() {
                 findings.push(finding(Level::Ok, CHECK, text, ""));
             }
+            findings.extend(check_counted_expiries(survey));
             return findings;
         }
         Err(error) => {
@@ -90,7 +91,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
             .filter(|ca| all.contains(ca.as_str()))
             .count()
         {
-            0 => locked_out.push(host.name.as_str()),
+            count if count == 0 || host.lacks_ca => locked_out.push(host.name.as_str()),
             count if count < all.len() => behind.push(host.name.as_str()),
             _ => {}
         }
@@ -186,12 +187,26 @@ fn check_tokens(hosts: &[ListedHost], tokens: &[ListedToken]) -> Option<Finding>
     Some(finding(Level::Warning, CHECK, text, advice))
 }
 
-/// Warns of a client whose lifetime ends soon. That may be intended, so it is never a problem.
+/// Rates the expiry of a client like that of any other certificate.
 fn check_expiry(host: &ListedHost) -> Option<Finding> {
-    let (_, when) = expiry::rate_now(host.expiry?)?;
-    let text = format!("the certificate of the client {} {when}", host.name);
-    let advice = "renew it with etcdctl host add NAME --ttl DURATION, or run etcdctl host forget";
-    Some(finding(Level::Warning, CHECK, text, advice))
+    let (level, when) = expiry::rate_now(host.expiry?)?;
+    let name = &host.name;
+    let text = format!("the certificate of the client {name} {when}");
+    let advice = format!(
+        "renew it with etcdctl host add {name} --ttl DURATION; if it is no longer needed, run etcdctl host forget {name}"
+    );
+    Some(finding(level, expiry::CHECK, text, advice))
+}
+
+/// Finds an expiry in the members' metrics, for a caller that may not list the clients.
+fn check_counted_expiries(survey: &Survey) -> Option<Finding> {
+    let reports = survey.members.iter().flat_map(|member| &member.answer);
+    let mut failing = reports.flat_map(|report| report.metrics.all("oxetcd_hosts_failing"));
+    failing.find(|value| value.label("check") == "certificate" && value.number > 0.0)?;
+
+    let text = "the certificate of an enrolled client has expired, or expires within 7 days";
+    let advice = "run doctor as root on a member, which names the client";
+    Some(finding(Level::Problem, expiry::CHECK, text, advice))
 }
 
 /// Fetches the enrolled hosts and the names of the roles; none if the caller may not list them.

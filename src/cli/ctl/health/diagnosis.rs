@@ -50,7 +50,7 @@ const CHECKS: [(&str, Check, &str); 9] = [
     ("limits", limits, "no client was refused because of a limit"),
 ];
 
-/// Checks everything that the members report. `own` are the findings about this host's certificates, and `has_quorum`
+/// Checks everything that the members report. `own` are the findings about the certificates of this host and of clients, and `has_quorum`
 /// tells whether the leader has confirmed its quorum.
 pub(crate) fn diagnose(answered: &[Answered], own: Vec<Finding>, has_quorum: bool) -> Vec<Finding> {
     let members: Vec<Member<'_>> = answered
@@ -346,18 +346,18 @@ fn cluster_version(members: &[Member<'_>]) -> Finding {
     )
 }
 
-/// Warns if access control protects the v3 keys while the tree is open: operators who know only etcd 3 do not expect it.
+/// Fails if access control is on, but protects no v2 key from clients without a user.
 fn guest_writes(members: &[Member<'_>]) -> Option<Finding> {
-    let is_open = members.iter().any(|(_, report)| {
-        let of = |metric| report.metrics.number_or_0(metric);
-        of("oxetcd_guest_may_write") > 0.0 && of("etcd_debugging_mvcc_current_revision") > 1.0
-    });
+    let is_open = members
+        .iter()
+        .any(|(_, report)| report.metrics.number_or_0("oxetcd_guest_may_write_all") > 0.0);
     is_open.then(|| {
         finding(
-            Level::Warning,
+            Level::Problem,
             "access",
-            "access control protects the v3 keys, but clients without a user may still write the v2 tree and fill the quota",
-            "unless they need it: etcdctl role revoke guest --path '/*' --readwrite (etcdctl role get guest shows its paths)",
+            "access control is on, but clients without a user may write every v2 key",
+            "give those clients users, or grant guest only the paths that they need; then run etcdctl role revoke guest \
+             --path '/*' --readwrite",
         )
     })
 }

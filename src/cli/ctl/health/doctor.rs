@@ -99,6 +99,12 @@ pub(super) async fn examine(
     );
     let local = host::diagnose(hooks, &rollouts, &hosts).await;
 
+    // The diagnosis must know of every expiry, because it otherwise says that there is none.
+    let (clients, managed): (Vec<_>, Vec<_>) = managed
+        .into_iter()
+        .partition(|finding| finding.check == expiry::CHECK);
+    let own = own.into_iter().chain(clients).collect();
+
     let conflicts = survey.conflicts.iter();
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))

@@ -32,7 +32,10 @@ pub(crate) fn command() -> Command {
         .subcommands([
             Command::new("enable")
                 .about("Enable access control; the user root must exist.")
-                .after_help("Example: etcdctl auth enable"),
+                .after_help(
+                    "Example: etcdctl auth enable\n\
+                     Callers without a user then have only the rights that you grant to the role guest.",
+                ),
             Command::new("disable")
                 .about("Disable access control. Users and roles are kept.")
                 .after_help("Example: etcdctl -u root auth disable"),

@@ -4,9 +4,11 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::ArgMatches;
 use hyper::Method;
+use jiff::Timestamp;
 use serde_json::json;
 use x509_parser::pem::parse_x509_pem;
 
@@ -90,12 +92,26 @@ pub(crate) async fn add(session: &Session, name: &str, matches: &ArgMatches) -> 
         browser::export(files.directory, name)?;
     }
     let directory = files.directory.display();
-    let done = if has_key {
+    let mut done = if has_key {
         format!("Host {name} enrolled; its files are in {directory}")
     } else {
         format!("Host {name} renewed; it keeps its key, and needs the files in {directory}")
     };
+    if let Some(expiry) = find_expiry(list.get(name), ttl) {
+        done += &format!("; it expires on {}", expiry.strftime("%F %R UTC"));
+    }
     auth::print_done(session, &done)
+}
+
+/// Returns the expiry of a client that has just been enrolled or renewed. `known` is its earlier enrolment.
+fn find_expiry(known: Option<&ListedHost>, ttl: Option<u64>) -> Option<Timestamp> {
+    match ttl {
+        None => known?.expiry,
+        Some(0) => None,
+        Some(seconds) => Timestamp::now()
+            .checked_add(Duration::from_secs(seconds))
+            .ok(),
+    }
 }
 
 /// Renews the administrator whose present or replaced key is in `directory`, or else enrols a new key there. Returns the client's name.
@@ -156,14 +172,14 @@ pub(crate) async fn refresh(
     list: &HostList,
     directory: &Path,
 ) -> Result<Option<String>, Exit> {
-    let Ok(files @ Files { key: Some(key), .. }) = Files::open(directory) else {
-        return Ok(None);
-    };
-    let is_own = |host: &&ListedHost| is_key_of(host, &key) && !host.revoked && !host.expired;
-    let Some(host) = list.hosts.iter().find(is_own) else {
+    let Some((host, key)) = find_valid_client(list, directory) else {
         return Ok(None);
     };
 
+    let files = Files {
+        directory,
+        key: Some(key),
+    };
     let client = NewClient {
         role: host.role.clone(),
         key: Some(key.to_string()),
@@ -176,6 +192,16 @@ pub(crate) async fn refresh(
     }
     files.write(CA, &issued.ca)?;
     Ok(Some(host.name.clone()))
+}
+
+/// Returns the client whose key is in `directory`, and that key, unless the client is revoked or expired.
+pub(crate) fn find_valid_client<'l>(
+    list: &'l HostList,
+    directory: &Path,
+) -> Option<(&'l ListedHost, P256Key)> {
+    let key = Files::open(directory).ok()?.key?;
+    let is_own = |host: &&ListedHost| is_key_of(host, &key) && !host.revoked && !host.expired;
+    Some((list.hosts.iter().find(is_own)?, key))
 }
 
 /// Requests a new certificate for an enrolled client.

@@ -11,7 +11,7 @@ use oxetcd_client::clean_key_with_slash;
 use oxetcd_system::host::stderr;
 
 use super::auth::{exists, fail, name, parse, path, print_answer, print_done, read_name, send};
-use super::{host_api, role_ranges};
+use super::role_ranges;
 use crate::session::{self, Session};
 use crate::{Exit, GlobalOptions, args};
 
@@ -73,7 +73,12 @@ pub(crate) fn command() -> Command {
             verb("add", "Create a role without permissions.", "add web").arg(role()),
             verb("get", "Print a role with its permissions.", "get web").arg(role()),
             verb("list", "List all roles.", "list"),
-            verb("remove", "Remove a role.", "remove web").arg(role()),
+            verb(
+                "remove",
+                "Remove a role, unless an enrolled host has it.",
+                "remove web",
+            )
+            .arg(role()),
             change(verb(
                 "grant",
                 "Grant a permission to a role.",
@@ -130,7 +135,6 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             }
             "remove" => {
                 send(session, Method::DELETE, &path, None).await?;
-                warn_of_hosts(session, name).await;
                 print_done(session, &format!("Role {name} removed"))
             }
             verb => change(session, verb, (name, &path), matches).await,
@@ -168,20 +172,6 @@ pub(crate) async fn fetch_permissions(
         read: read.into_iter().flatten().collect(),
         write: write.into_iter().flatten().collect(),
     })
-}
-
-/// Names the enrolled hosts that have a role that was removed. Other servers have no list of hosts.
-async fn warn_of_hosts(session: &Session, role: &str) {
-    let hosts = host_api::list(session).await.into_iter();
-    let hosts = hosts.flat_map(|list| list.hosts);
-    let hosts = hosts.filter(|host| host.role == role && !host.revoked);
-    let names: Vec<_> = hosts.map(|host| host.name).collect();
-    if !names.is_empty() {
-        stderr::line(format_args!(
-            "warning: these hosts have no rights until the role {role} is added again: {}",
-            names.join(", ")
-        ));
-    }
 }
 
 /// Warns if a role keeps the path with the keys of a revoked range. Other servers may have no paths.

@@ -1,6 +1,7 @@
 //! `etcdctl secret new`.
 
 use std::fs;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 
 use clap::{ArgMatches, Command};
@@ -8,7 +9,6 @@ use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::json;
 
 use oxetcd_base::cluster::secret::Secret;
-use oxetcd_system::host::stderr;
 
 use super::token::MEMBER_SECRET_FILE;
 use crate::{Exit, GlobalOptions};
@@ -40,32 +40,35 @@ pub(crate) fn command() -> Command {
 
 /// Print a new secret.
 pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
-    warn_if_overwritten();
+    if let Some(secrets) = find_overwritten() {
+        // The shell has emptied the file before this command began, so refusing alone would lose the secret.
+        let restored = io::stdout().write_all(secrets.as_bytes());
+        restored
+            .and_then(|()| io::stdout().flush())
+            .map_err(Exit::cannot("restore", MEMBER_SECRET_FILE))?;
+        return Err(Exit::refused(format!(
+            "{MEMBER_SECRET_FILE} has its secret back, because another one would lock this host out of its fleet; to \
+             replace the secret, see docs/operate/access.md, or stop etcd first"
+        )));
+    }
 
     let secret = generate()?;
     let json = json!({ "secret": secret });
     global.output.print_result(&format!("{secret}\n"), &json)
 }
 
-/// Warns if the shell has just emptied the secret of this host's running member, while a copy of that still exists.
-fn warn_if_overwritten() {
-    let (Ok(output), Ok(stored)) = (
-        fs::metadata("/proc/self/fd/1"),
-        fs::metadata(MEMBER_SECRET_FILE),
-    ) else {
-        return;
-    };
-
+/// Returns the secrets of this host's running member, if the shell has just emptied their file for this command's output.
+fn find_overwritten() -> Option<String> {
+    let output = fs::metadata("/proc/self/fd/1").ok()?;
+    let stored = fs::metadata(MEMBER_SECRET_FILE).ok()?;
     let is_same_file = (output.dev(), output.ino()) == (stored.dev(), stored.ino());
-    let is_in_use = || {
-        fs::read_to_string(RUNNING_SECRET_FILE).is_ok_and(|text| Secret::parse_list(&text).is_ok())
-    };
-    if is_same_file && stored.len() == 0 && is_in_use() {
-        stderr::line(format_args!(
-            "warning: this has overwritten the secret of this host's etcd, which will be locked out of its fleet when it \
-             restarts; to take that back while etcd still runs: cat {RUNNING_SECRET_FILE} >{MEMBER_SECRET_FILE}"
-        ));
+    if !is_same_file || stored.len() > 0 {
+        return None;
     }
+
+    let secrets = fs::read_to_string(RUNNING_SECRET_FILE).ok()?;
+    Secret::parse_list(&secrets).ok()?;
+    Some(secrets)
 }
 
 /// Returns 256 random bits as hex digits.

@@ -51,12 +51,14 @@ pub(crate) fn command() -> Command {
         .about("Replace the fleet's secret on all members, without an outage.")
         .after_help(
             "Example: etcdctl site replace-secret\n\n\
-             It lists the members and hosts that stay trusted, and asks. All members must be up. The old secret and its \
-             join tokens never work again. If the command is interrupted, run it again.",
+             It lists the members and hosts that stay trusted, and asks. All members must be up, and every other \
+             client must have connected with the new CA. The old secret and its join tokens never work again. If the command is interrupted, run it again.",
         )
         .args([
             args::switch("yes", "Do not ask for consent."),
             args::switch("add-only", "Stop before the old secret is dropped, so that you can give other clients the new CA first."),
+            args::switch("force", "Drop the old secret although other clients lack the new CA, as after a theft. They are locked out until they get it.")
+                .conflicts_with("add-only"),
         ])
 }
 
@@ -140,6 +142,10 @@ async fn prepare<'a>(
         }
     }
 
+    if !matches.get_flag("add-only") && !matches.get_flag("force") {
+        check_clients(&trusted, credentials, pending.as_ref())?;
+    }
+
     ask(matches, &header.name, &trusted, pending.is_some()).await?;
     let new = match pending {
         Some(secret) => secret,
@@ -156,6 +162,47 @@ async fn prepare<'a>(
         new,
     };
     Ok((replacement, approver))
+}
+
+/// Refuses a drop that would lock out a client. `pending` is the new secret, if an earlier run has made one.
+fn check_clients(
+    trusted: &Trusted,
+    credentials: &Credentials,
+    pending: Option<&Secret>,
+) -> Result<(), Exit> {
+    let ca = pending.map(derive_ca).transpose()?;
+    let ca = ca.map(|ca| ca.id().to_string()).unwrap_or_default();
+    if trusted.secrets.has_only(&ca) {
+        // An interrupted run has already dropped the old secret.
+        return Ok(());
+    }
+
+    // This command renews the clients of this computer itself.
+    let others = credentials.list_others();
+    let own = others.iter().chain([credentials]);
+    let own = own.filter_map(|site| host_add::find_valid_client(&trusted.hosts, &site.directory));
+    let own = Vec::from_iter(own.map(|(host, _)| host.name.clone()));
+
+    let mut waiting = trusted.list_clients_without(&ca, &own);
+    if pending.is_none() {
+        // The cluster does not learn which secrets a standby has, but none can have one that does not exist yet.
+        waiting.extend(trusted.list_standbys());
+    }
+    if waiting.is_empty() {
+        return Ok(());
+    }
+    let first_step = if pending.is_some() {
+        ""
+    } else {
+        "run this command with --add-only; then "
+    };
+    Err(Exit::refused(format!(
+        "nothing was changed, because these have not connected with the new CA, and would be locked out: {}",
+        waiting.join(", ")
+    ))
+    .with_note(&format!(
+        "hint: {first_step}run etcdctl host add NAME for each client, give it the new files, and let it connect; a standby needs the new secret instead. To lock them out now, as after a theft, use --force"
+    )))
 }
 
 /// Connects with the saved secret, or with the new one if an interrupted run has dropped the saved one.
@@ -190,9 +237,6 @@ async fn ask(
     is_resumed: bool,
 ) -> Result<(), Exit> {
     let mut text = trusted.format();
-    if !matches.get_flag("add-only") {
-        text += "Clients on other computers cannot connect until they have the new CA. To give it to them first, use --add-only.\n";
-    }
     if is_resumed {
         text += "This continues an earlier run, with its new secret.\n";
     }
@@ -296,7 +340,7 @@ impl Replacement<'_> {
         let text = format!(
             "The members accept both secrets. The new one is in {file}.\n\
              For each other client, run etcdctl host add NAME, and give it the new etcd.ca and etcd.cert.\n\
-             Then run etcdctl site replace-secret, to drop the old secret.\n"
+             Once each has connected with them, run etcdctl site replace-secret, to drop the old secret.\n"
         );
         let json = json!({ "isComplete": false, "ca": self.ca, "secretFile": file });
         self.session.output.print_report(&text, &json)
@@ -316,10 +360,7 @@ impl Replacement<'_> {
                 .filter(|host| self.is_behind(host))
                 .map(to_name),
         );
-        let clients = now
-            .list_clients()
-            .filter(|host| !renewed.contains(&host.name));
-        let clients = Vec::from_iter(clients.map(to_name));
+        let clients = now.list_clients_without(&self.ca, renewed);
         let standbys = self.trusted.list_standbys();
 
         let mut text = String::from(

@@ -41,6 +41,17 @@ impl Trusted {
         self.list_admitted().filter(|host| host.token.is_none())
     }
 
+    /// Returns the names of the valid clients that have not connected with the CA `ca`, other than those in `except`.
+    pub(super) fn list_clients_without(&self, ca: &String, except: &[String]) -> Vec<String> {
+        let lacks_ca =
+            |host: &ListedHost| !host.cas.contains(ca) || host.undelivered_cas.contains(ca);
+        let clients = self.list_clients();
+        clients
+            .filter(|host| !host.expired && lacks_ca(host) && !except.contains(&host.name))
+            .map(|host| host.name.clone())
+            .collect()
+    }
+
     fn list_admitted(&self) -> impl Iterator<Item = &ListedHost> {
         let members = &self.secrets.members;
         let is_in_use = move |ca: &String| members.iter().any(|member| member.cas.contains(ca));

@@ -4,6 +4,7 @@
 use oxetcd_base::cluster::secret::{Proof, Prover, Secret, Transcript};
 use oxetcd_base::cluster::{Address, Member, Refusal, RefusalKind, peer_address};
 use oxetcd_replication::transport::Request;
+use oxetcd_system::net::exposure::is_public;
 use oxetcd_system::net::is_for_name;
 
 use super::secrets::Secrets;
@@ -17,8 +18,10 @@ pub struct AdmissionPolicy {
     pub token: Option<Secret>,
     /// A certificate of the peer CA for one of these names.
     pub allowed_names: Vec<String>,
-    /// Nothing: any host may join.
+    /// Nothing: any host on a private network may join.
     pub is_open: bool,
+    /// Whether `is_open` also admits hosts with a public address, because the peer port is meant for them.
+    pub is_open_to_public: bool,
 }
 
 /// The state that decides whether a joiner on loopback needs a proof.
@@ -96,7 +99,8 @@ impl AdmissionPolicy {
         let is_same_host = request.is_loopback && urls.into_iter().all(is_loopback);
         let needs_proof = has_file || conditions.has_access_control;
         let is_trusted = self.has_allowed_name(request) || is_same_host && !needs_proof;
-        let may_join = self.is_open || is_trusted && !conditions.is_etcd3;
+        let is_open = self.is_open && (self.is_open_to_public || !is_public(request.source));
+        let may_join = is_open || is_trusted && !conditions.is_etcd3;
         match (may_join, proofs.is_empty()) {
             (true, true) => Ok(None),
             (true, false) => Err(Refusal::OtherSecret),

@@ -96,6 +96,9 @@ pub struct ListedHost {
     /// The CAs with which a renewed client has not connected yet.
     #[serde(default)]
     pub undelivered_cas: Vec<String>,
+    /// Whether it has none of the members' CAs, and so cannot connect.
+    #[serde(default)]
+    pub lacks_ca: bool,
     /// The ids of the other tokens that a worker has shown.
     #[serde(default)]
     pub later_tokens: Vec<String>,
@@ -149,6 +152,7 @@ impl ListedHost {
             expiry: details.expiry.and_then(to_timestamp),
             expired: host.is_expired(now),
             undelivered_cas: details.undelivered.iter().map(ShortId::to_string).collect(),
+            lacks_ca: false,
             later_tokens: details
                 .later_tokens
                 .iter()

@@ -21,16 +21,15 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::info;
 
-use oxetcd_system::config::{DiscoveryConfig, PortAddress};
+use oxetcd_system::config::DiscoveryConfig;
 use oxetcd_system::host::Failure;
 use oxetcd_system::limits;
-use oxetcd_system::net::exposure::{PortKind, is_public, list_exposed};
 use oxetcd_system::net::tls::{Acceptor, Connector};
 
 use crate::http::{AllowedHosts, ConnectionPolicy, Cors, Endpoint, Limits, PeerNames, Protocols};
-use crate::server::Port;
+use crate::server::{Port, audiences};
 use backend::Backend;
 pub use program::main;
 pub(crate) use program::run_until_signal;
@@ -58,6 +57,7 @@ impl Service {
     /// - [`Failure::Directory`]: the data directory is damaged or not a member's.
     /// - [`Failure::Other`]: the port cannot be bound, or the embedded member cannot be started.
     pub(crate) async fn start(config: DiscoveryConfig) -> Result<Self, Failure> {
+        let audience = audiences::of_discovery(&config);
         let tls = config.tls.map(Acceptor::open).transpose();
         let tls = tls.map_err(|why| Failure::Options(format!("TLS: {why}")))?;
         let mut port = Port::reserve(
@@ -71,7 +71,9 @@ impl Service {
             },
             limits::client_port(&config.client_limits, limits::raise_open_files()),
         )
-        .await?;
+        .await?
+        .with_audience(Some(audience))
+        .await;
         let url = port.url(&config.port)?;
         info!(version = env!("CARGO_PKG_VERSION"), "starting");
         info!(%url, listen = %config.port.listen, "port bound");
@@ -89,7 +91,6 @@ impl Service {
         let base_url = config.base_url.unwrap_or(url);
         let handler = handlers::handler(base_url.clone(), backend.handle(), config.token_limits);
         port.show(Endpoint::Service(Arc::new(policy), handler))?;
-        warn_if_public(&config.port);
         info!("serving, new tokens at {base_url}/new");
         Ok(Self {
             port,
@@ -135,19 +136,5 @@ impl Service {
         let stopped = self.backend.close().await;
         info!("stopped");
         stopped
-    }
-}
-
-/// Warns if a service with a private address also listens on a public one. Any other service may be public on purpose.
-fn warn_if_public(port: &PortAddress) {
-    let advertised = port.advertised.host.parse::<std::net::IpAddr>();
-    if advertised.ok().is_none_or(is_public) {
-        return;
-    }
-
-    for address in list_exposed(PortKind::Client, false) {
-        warn!(
-            "the port is open to anyone at a public address ({address}): set -bind-addr to private addresses"
-        );
     }
 }

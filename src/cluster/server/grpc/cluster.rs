@@ -19,9 +19,9 @@ pub(super) async fn list_members(
     request: MemberListRequest,
 ) -> Result<MemberListResponse, Status> {
     let header = call.respond(if request.linearizable {
-        call.admit_current(Restriction::Anyone).await?
+        call.admit_current(Restriction::User).await?
     } else {
-        call.admit(Restriction::Anyone).await?
+        call.admit(Restriction::User).await?
     });
     let members = list(call);
     Ok(MemberListResponse { header, members })

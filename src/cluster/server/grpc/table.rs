@@ -205,10 +205,11 @@ impl Method {
     /// Returns whether the credentials of a call are ignored. A client whose token has expired still sends it with the calls
     /// that need none.
     pub(crate) fn is_anonymous(self) -> bool {
-        matches!(
-            self.path,
-            "/etcdserverpb.Auth/Authenticate" | "/etcdserverpb.Cluster/MemberList"
-        ) || self.path.starts_with("/grpc.health.")
+        self.path == "/etcdserverpb.Auth/Authenticate" || self.path.starts_with("/grpc.health.")
+    }
+
+    pub(crate) fn is_member_list(self) -> bool {
+        self.path == "/etcdserverpb.Cluster/MemberList"
     }
 
     /// Returns whether a call may change users, roles, members or alarms.

@@ -54,6 +54,7 @@ pub use route::clean;
 pub use standby::StandbyPages;
 pub use starting::starting;
 
+pub(crate) use auth::audience::Audience;
 pub(crate) use conn::listener::ListenerOptions;
 pub(crate) use conn::serve::serve_listeners;
 pub(crate) use conn::unix::serve_unix_with;

@@ -451,6 +451,8 @@ fn admission_policy(
         token: token.filter(|_| !is_revoked),
         allowed_names: config.peer_allowed_names.clone(),
         is_open: config.peer_open_join,
+        is_open_to_public: config.peer_open_join
+            && super::audiences::of_peers(config).is_none_or(|audience| audience.resolve()),
     }
 }
 

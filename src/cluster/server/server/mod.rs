@@ -10,6 +10,7 @@
 //! - `embedded` runs a member without ports.
 //! - [`daemon`] adds signal handling and systemd notifications.
 
+pub(crate) mod audiences;
 pub mod daemon;
 mod damage;
 mod disk_watch;

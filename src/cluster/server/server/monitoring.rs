@@ -12,7 +12,7 @@ use oxetcd_system::host::{Failure, memory_limit};
 use oxetcd_system::limits;
 use oxetcd_system::net::exposure::PortKind;
 
-use super::{Port, Tls};
+use super::{Port, Tls, audiences};
 use crate::http::{Endpoint, Protocols, ServerMetrics};
 
 /// Opens the monitoring port, if one is configured.
@@ -45,7 +45,9 @@ pub(super) async fn open_port(
     let port = Port::reserve(None, listen, "-metrics-addr", runtime, protocols, budget).await?;
     let mut port = port
         .with_kind(PortKind::Metrics)
-        .without_tls_at(listen, &plain);
+        .without_tls_at(listen, &plain)
+        .with_audience(audiences::of_metrics(config))
+        .await;
     port.show(endpoint)?;
 
     for address in listen.addresses() {

@@ -16,6 +16,7 @@ use oxetcd_system::limits;
 use oxetcd_system::net::RuntimeThread;
 use oxetcd_system::net::exposure::PortKind;
 
+use super::audiences;
 use super::ports::{Port, PortError};
 use super::tls::Tls;
 use crate::http::{
@@ -127,9 +128,11 @@ pub(super) async fn reserve_ports(
     .await?;
 
     Ok((
-        client.for_clients(config),
+        client.for_clients(config).await,
         peer.with_kind(PortKind::Peer)
-            .without_tls_at(listen, &config.etcd3.plain_peers),
+            .without_tls_at(listen, &config.etcd3.plain_peers)
+            .with_audience(audiences::of_peers(config))
+            .await,
     ))
 }
 

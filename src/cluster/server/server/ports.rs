@@ -18,9 +18,10 @@ use oxetcd_base::cluster::Address;
 use oxetcd_system::config::{Listen, MemberConfig, PortAddress};
 use oxetcd_system::host::Failure;
 use oxetcd_system::limits::Budget;
-use oxetcd_system::net::exposure::{self, Listener, PortKind};
+use oxetcd_system::net::exposure::{self, Listener, PortKind, is_public};
 
-use crate::http::{self, Endpoint, ListenerOptions, Protocols};
+use super::audiences;
+use crate::http::{self, Audience, Endpoint, ListenerOptions, Protocols};
 
 /// The length of a port's accept queue.
 const BACKLOG: u32 = 1024;
@@ -39,6 +40,10 @@ pub(crate) struct Port {
     /// The addresses of the listeners that answer `/version` in the v3 format.
     v3_listeners: Vec<SocketAddr>,
     plain_listeners: Vec<SocketAddr>,
+    /// The callers that the port is meant for; none if it serves every address.
+    audience: Option<Arc<Audience>>,
+    /// The same for the listeners of `-v3-addr`.
+    v3_audience: Option<Arc<Audience>>,
     /// The base options, which `options_at` adjusts for each TCP listener.
     pub(super) options: ListenerOptions,
     budget: Arc<Budget>,
@@ -145,6 +150,8 @@ impl Port {
             v3_sockets: Vec::new(),
             v3_listeners: Vec::new(),
             plain_listeners: Vec::new(),
+            audience: None,
+            v3_audience: None,
             options: ListenerOptions::default(),
             budget,
             state,
@@ -154,6 +161,21 @@ impl Port {
     /// Declares that this is not a client port.
     pub(super) fn with_kind(self, kind: PortKind) -> Self {
         Self { kind, ..self }
+    }
+
+    /// Sets the callers that the port is meant for.
+    pub(crate) async fn with_audience(self, audience: Option<Arc<Audience>>) -> Self {
+        // The default of a socket unit is a wildcard, so only a public address there shows the operator's intent.
+        if let State::Inherited(listener) = &self.state
+            && listener
+                .local_addr()
+                .is_ok_and(|bound| is_public(bound.ip()))
+        {
+            return self;
+        }
+
+        let audience = keep_if_private(audience).await;
+        Self { audience, ..self }
     }
 
     /// Disables TLS on each address of `listen` that is also in `plain`.
@@ -168,7 +190,7 @@ impl Port {
 
     /// Configures this port for clients, using the etcd 3 compatibility options, such as whether to
     /// serve the v2 API.
-    pub(super) fn for_clients(mut self, config: &MemberConfig) -> Self {
+    pub(super) async fn for_clients(mut self, config: &MemberConfig) -> Self {
         let etcd3 = &config.etcd3;
         let hosts = &etcd3.host_whitelist;
         self.options = ListenerOptions {
@@ -184,6 +206,8 @@ impl Port {
         };
 
         self.without_tls_at(&config.client.listen, &etcd3.plain_clients)
+            .with_audience(audiences::of_clients(config))
+            .await
     }
 
     fn options_at(&self, address: io::Result<SocketAddr>) -> ListenerOptions {
@@ -200,6 +224,14 @@ impl Port {
             // With TLS, skip the `Host` header allowlist, which protects against DNS rebinding. The
             // server's certificate already limits which names clients can use.
             options.hosts = None;
+        }
+
+        if !self.needs_certificate(&options) {
+            options.audience = if is_among(&self.v3_listeners) {
+                self.v3_audience.clone()
+            } else {
+                self.audience.clone()
+            };
         }
         options
     }
@@ -238,6 +270,11 @@ impl Port {
             if shared.len() == before {
                 missing.push(v3_address.clone());
             }
+        }
+
+        // A listener that serves both addresses is public if either of them is.
+        if shared.is_empty() || self.audience.is_some() {
+            self.v3_audience = keep_if_private(Some(audiences::of_v3_clients(address))).await;
         }
 
         self.v3_sockets = if shared.is_empty() {
@@ -376,13 +413,15 @@ impl Port {
         Ok(())
     }
 
-    /// Records a listener that asks for no certificate, so that its public addresses can be reported.
-    fn record_if_open(&self, listener: &TcpListener, options: &ListenerOptions) {
+    fn needs_certificate(&self, options: &ListenerOptions) -> bool {
         let tls = self.protocols.tls.as_ref().filter(|_| !options.is_plain);
-        let needs_certificate =
-            tls.is_some_and(|tls| tls.managed.is_some() || !tls.is_trusted(&[]));
+        tls.is_some_and(|tls| tls.managed.is_some() || !tls.is_trusted(&[]))
+    }
 
-        if !needs_certificate && let Ok(bound) = listener.local_addr() {
+    /// Records a listener that serves any caller, so that its public addresses can be reported.
+    fn record_if_open(&self, listener: &TcpListener, options: &ListenerOptions) {
+        let is_open = options.audience.is_none() && !self.needs_certificate(options);
+        if is_open && let Ok(bound) = listener.local_addr() {
             exposure::record(Listener {
                 kind: self.kind,
                 bound,
@@ -399,6 +438,14 @@ impl Port {
             let _ = serving.await;
         }
     }
+}
+
+/// Returns `audience`, unless it is known to include every caller.
+async fn keep_if_private(audience: Option<Arc<Audience>>) -> Option<Arc<Audience>> {
+    if audience.as_ref()?.includes_public().await {
+        return None;
+    }
+    audience
 }
 
 /// Returns whether sockets at these addresses would compete for the same connections.

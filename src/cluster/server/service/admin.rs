@@ -8,10 +8,13 @@ use oxetcd_store::mvcc::Operation;
 use oxetcd_store::{Alarm, AlarmChange, Command};
 
 use super::v3::V3Error;
-use super::{Service, ServiceError};
+use super::{Service, ServiceError, guests, unix_time};
 
 const NAME_NEEDS_VERSION: &str = "not a valid name below cluster version 5: use 1 to 128 characters, without slashes and colons; \
                                   or upgrade all members, and run etcdctl cluster-version raise";
+
+/// The number of hosts that the refusal to remove their role names.
+const NAMED_HOSTS_MAX: usize = 10;
 
 impl Service {
     /// Commits a change of users or roles. Returns whether a new user or role was created.
@@ -23,6 +26,50 @@ impl Service {
             )));
         }
 
+        if guests::is_needless_lockout(&self.rules(), &change) {
+            return Ok(false);
+        }
+        if let Change::RemoveRole(role) = &change {
+            self.check_role_is_unused(role)
+                .map_err(ServiceError::Access)?;
+        }
+        if matches!(change, Change::Enable) {
+            self.barrier().await?;
+            let preparation = guests::prepare_for_access_control(&self.applied().store);
+            if let Some(preparation) = preparation {
+                self.commit_access(preparation).await?;
+            }
+        }
+        self.commit_access(change).await
+    }
+
+    /// Refuses the removal of a role that would leave an enrolled worker or client without rights.
+    pub(super) fn check_role_is_unused(&self, role: &str) -> Result<(), Refusal> {
+        // Without managed TLS, enrolments give no rights.
+        if self.registrar.is_none() {
+            return Ok(());
+        }
+
+        let (hosts, now) = (self.hosts(), unix_time());
+        let holders = hosts.iter().filter(|(_, host)| {
+            host.enrolment.identity.role == role && !host.is_revoked && !host.is_expired(now)
+        });
+        let mut names = Vec::from_iter(holders.map(|(name, _)| name.as_str()));
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        if names.len() > NAMED_HOSTS_MAX {
+            names.truncate(NAMED_HOSTS_MAX);
+            names.push("and others");
+        }
+        Err(Refusal::RoleInUse {
+            role: role.to_owned(),
+            hosts: names.join(", "),
+        })
+    }
+
+    async fn commit_access(&self, change: Change) -> Result<bool, ServiceError> {
         if self.applied().store.hosts().is_managed {
             // With managed TLS, a role's v2 path permissions are mirrored as v3 key ranges. The new
             // ranges are computed from the local store, so wait until that store is up to date.

@@ -5,6 +5,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use oxetcd_base::access::hosts::{Enrolment, HostChange, HostIdentity, HostRefusal, KeyId, Terms};
 use oxetcd_base::cluster::join_token::P256Key;
+use oxetcd_fleet::report::view::EXPIRY_PROBLEM;
 use oxetcd_lifecycle::membership::enrolment::Issued;
 use oxetcd_system::net::managed::read_public_key;
 
@@ -80,6 +81,20 @@ impl Service {
                 .transpose()?,
             ca: tls.export_cas()?,
         })
+    }
+
+    /// Counts the enrolled clients whose certificates have expired, or are about to.
+    pub(crate) fn count_expiring_clients(&self) -> usize {
+        // Without managed TLS, enrolments are not in use.
+        if self.registrar.is_none() {
+            return 0;
+        }
+
+        let (hosts, soon) = (self.hosts(), unix_time() + EXPIRY_PROBLEM.unsigned_abs());
+        let expiring = hosts
+            .iter()
+            .filter(|(_, host)| !host.is_revoked && host.is_expired(soon));
+        expiring.count()
     }
 
     /// Returns the certificates of this member's CAs, as PEM.

@@ -42,6 +42,7 @@ mod coordination;
 pub(crate) mod drains;
 mod eviction;
 mod followers;
+mod guests;
 pub(crate) mod history;
 mod hook_groups;
 pub(crate) mod hosts;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use oxetcd_base::access::hosts::HostRefusal;
-use oxetcd_base::cluster::peer_address;
+use oxetcd_base::cluster::{Address, peer_address};
 use oxetcd_fleet::report::instance::Instance;
 use oxetcd_fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, RolloutStep, Verdict};
 use oxetcd_lifecycle::membership::reports::Reports;
@@ -34,6 +34,14 @@ pub(crate) struct OwnHost {
 }
 
 impl Service {
+    /// Returns the peer address and the client address of each member.
+    pub(crate) fn list_member_addresses(&self) -> Vec<Address> {
+        let applied = self.applied();
+        let members = applied.store.members();
+        let urls = members.flat_map(|member| [&member.peer_url, &member.client_url]);
+        urls.flat_map(|url| Address::parse(url)).collect()
+    }
+
     pub(crate) fn is_member_name(&self, name: &str) -> bool {
         self.applied().store.has_member_named(name)
     }

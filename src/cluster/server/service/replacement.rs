@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use oxetcd_base::access::hosts::HostChange;
+use oxetcd_base::access::hosts::{HostChange, Terms};
 use oxetcd_base::cluster::ClusterVersion;
 use oxetcd_base::cluster::join_token::{P256Key, ShortId};
 use oxetcd_base::cluster::secret::Secret;
@@ -19,8 +19,8 @@ use oxetcd_lifecycle::membership::keyring::MemberKeyring;
 use oxetcd_lifecycle::membership::replacement::{MemberSecrets, SecretList};
 use oxetcd_system::host::log_limit::RepeatFilter;
 
-use super::Service;
 use super::hosts::HostError;
+use super::{Service, unix_time};
 
 /// The longest time for which a member accepts a secret after it has applied the entry that drops it.
 const DROP_DELAY: Duration = Duration::from_millis(200);
@@ -65,9 +65,45 @@ impl Service {
         dropped.remove(&current);
 
         if !dropped.is_empty() {
+            self.record_undelivered(current, &dropped).await?;
             self.change_hosts(&HostChange::ReplaceCas { current, dropped })
                 .await?;
             info!(ca = %current, "secret replaced");
+        }
+        Ok(())
+    }
+
+    /// Records the CA `current` as undelivered for each client that has only `dropped` ones.
+    ///
+    /// The drop lists `current` for every host, so that an absent worker can return and fetch it. Other clients cannot
+    /// fetch it, and without this record they would look like those that have received it.
+    async fn record_undelivered(
+        &self,
+        current: ShortId,
+        dropped: &BTreeSet<ShortId>,
+    ) -> Result<(), HostError> {
+        for (name, host) in self.hosts().iter() {
+            let mut enrolment = host.enrolment.clone();
+            let is_client = enrolment.token.is_none() && !host.is_revoked;
+            if !is_client || enrolment.cas.is_disjoint(dropped) || !enrolment.cas.insert(current) {
+                continue;
+            }
+
+            let renewal = HostChange::Enrol {
+                name: name.clone(),
+                enrolment,
+                replaces: None,
+                terms: Some(Terms {
+                    time: unix_time(),
+                    expiry: host.details.expiry,
+                    ..Terms::default()
+                }),
+            };
+            match self.change_hosts(&renewal).await {
+                // A client that cannot be renewed, such as one without a role, must not keep a stolen secret in use.
+                Ok(()) | Err(HostError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }

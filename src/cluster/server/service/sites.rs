@@ -135,6 +135,7 @@ fn list_clients(
 ) -> BTreeMap<String, SiteClient> {
     let now = unix_time();
     let hook_prefixes = LazyCell::new(|| list_hook_prefixes(store, reports));
+    let cas = cas.iter().map(P256Key::id).collect();
     let mut clients = BTreeMap::new();
 
     for (name, host) in store.hosts().iter() {
@@ -156,7 +157,7 @@ fn list_clients(
             is_revoked: host.is_revoked,
             is_expired: host.is_expired(now),
             expiry: host.details.expiry,
-            lacks_ca: !cas.iter().any(|ca| host.enrolment.cas.contains(&ca.id())),
+            lacks_ca: host.lacks_ca(&cas),
             has_role: role.is_some(),
             has_other_ranges: has_other_ranges(store, &identity.role, &permissions),
             read: permissions.read,

@@ -99,6 +99,35 @@ impl Store {
     }
 
     /// Returns whether the cluster version supports `etcdctl restart`.
+    /// Returns the paths that the history shows as granted to a role since it was last removed. A grant is missing if
+    /// its record has left the history.
+    pub fn list_recorded_grants(&self, role: &str) -> Permissions {
+        let mut granted = Permissions::default();
+        let prefix = format!("{role}: ");
+
+        for change in self.list_changes_after(0) {
+            if change.action == "role remove" && change.subject == role {
+                granted = Permissions::default();
+            }
+            if !matches!(change.action.as_str(), "role add" | "role change") {
+                continue;
+            }
+
+            let details = change.subject.strip_prefix(&prefix).unwrap_or_default();
+            for detail in details.split("; ") {
+                for (label, paths) in [
+                    ("grant read ", &mut granted.read),
+                    ("grant write ", &mut granted.write),
+                ] {
+                    if let Some(list) = detail.strip_prefix(label) {
+                        paths.extend(list.split(", ").map(String::from));
+                    }
+                }
+            }
+        }
+        granted
+    }
+
     pub fn has_restarts(&self) -> bool {
         self.version >= ClusterVersion::V7
     }

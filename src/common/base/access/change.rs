@@ -97,6 +97,16 @@ pub enum Refusal {
     /// The role `root` cannot be changed.
     #[error("the role root cannot be changed")]
     RootRole,
+    /// Enrolled hosts would lose all their rights with this role.
+    #[error(
+        "the role {role} is in use by {hosts}: first run etcdctl host revoke or etcdctl host forget for each of them"
+    )]
+    RoleInUse {
+        /// The name of the role.
+        role: String,
+        /// The names of the first few hosts.
+        hosts: String,
+    },
     /// The user `root` cannot be removed while access control is enabled.
     #[error("the user root cannot be removed while access control is enabled: disable it first")]
     RootUser,

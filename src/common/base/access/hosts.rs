@@ -491,6 +491,14 @@ impl Host {
         self.details.expiry.is_some_and(|expiry| expiry <= now)
     }
 
+    /// Returns whether the host cannot verify members that have these CAs.
+    pub fn lacks_ca(&self, current: &BTreeSet<ShortId>) -> bool {
+        let listed = &self.enrolment.cas & current;
+        // A CA is listed as soon as it is issued. If a CA was dropped since then, only a connection shows its delivery.
+        let has_lost_ca = !self.enrolment.cas.is_subset(current);
+        listed.is_empty() || has_lost_ca && listed.is_subset(&self.details.undelivered)
+    }
+
     /// Returns the token that enrolled its key, and the later ones.
     pub fn tokens(&self) -> Vec<ShortId> {
         let later = self.details.later_tokens.iter().copied();

@@ -47,6 +47,11 @@ impl Rules {
         self.enabled && guest.is_none_or(|guest| guest.write.is_empty())
     }
 
+    /// Returns whether access control is on, and a client without a user may still write every v2 key.
+    pub fn lets_guests_write_all(&self) -> bool {
+        self.enabled && self.allows(&Principal::Anonymous, Need::WriteBelow, "/")
+    }
+
     /// Whether `caller` may do what has this `need`; `key` is the key for needs that concern one.
     ///
     /// While access control is disabled, everyone may read and write keys, and only root may do more.
@@ -220,8 +225,10 @@ impl Rules {
         Ok(false)
     }
 
-    /// Enable access control. A missing role `guest` is created with all permissions, so that clients continue to
-    /// work until it is restricted.
+    /// Enables access control.
+    ///
+    /// A missing role `guest` gets all permissions, because the logs of earlier releases must give the same rules on every
+    /// member. A member therefore creates that role without permissions before it proposes this change.
     fn enable(&mut self) -> Result<(), Refusal> {
         if self.enabled {
             return Err(Refusal::AlreadyEnabled);

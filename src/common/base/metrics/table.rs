@@ -144,10 +144,11 @@ pub static TABLE: &[Metric] = &[
     row("oxetcd_v3_watch_streams", Gauge, Count, &[], "Number of v3 watch streams at this member."),
     row("oxetcd_v3_watches", Gauge, Count, &[], "Number of watches in these streams."),
     row("oxetcd_guest_may_write", Gauge, Count, &[], "Whether access control is enabled and clients without a user may write keys of the v2 tree."),
+    row("oxetcd_guest_may_write_all", Gauge, Count, &[], "Whether access control is enabled and clients without a user may write every key of the v2 tree."),
     row("oxetcd_joining_blocked", Gauge, Count, &[], "Whether access control is enabled and this member has no secret or other proof by which a new host could join."),
     row("oxetcd_foreign_peers", Gauge, Count, &["addresses"], "Number of this member's peers that belong to another cluster, with their addresses."),
     row("oxetcd_awaited_members", Gauge, Count, &[], "Number of hosts of a static list that have yet to join the new cluster."),
-    row("oxetcd_exposed_addresses", Gauge, Count, &["port"], "Number of public addresses at which the client, peer or metrics port needs neither a certificate nor a user."),
+    row("oxetcd_exposed_addresses", Gauge, Count, &["port"], "Number of public addresses at which the client, peer or metrics port serves public callers without a certificate or a user."),
     row("oxetcd_hosts", Gauge, Count, &["state"], "Number of hosts that this member knows, by state: reporting, silent, unknown or revoked."),
     row("oxetcd_hosts_failing", Gauge, Count, &["check"], "Number of hosts with a problem, by check: hook, service, lock, backup, certificate, rollout, name, report, or silent without a drain."),
 

@@ -24,7 +24,7 @@ const DAY: i64 = 24 * 3600;
 const EXPIRY_WARNING: i64 = 30 * DAY;
 
 /// The remaining lifetime below which a certificate is reported as a problem, in seconds.
-const EXPIRY_PROBLEM: i64 = 7 * DAY;
+pub const EXPIRY_PROBLEM: i64 = 7 * DAY;
 
 /// The maximum length of the text that explains the state of a rollout or a reboot. It is long
 /// enough for a reason and the command that the operator is advised to run.

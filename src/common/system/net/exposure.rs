@@ -1,4 +1,5 @@
-//! The listeners of this process that anyone can reach: they ask for no certificate, and cover a public address.
+//! The listeners of this process that anyone can use: they ask for no certificate, serve public callers, and cover a
+//! public address.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use nix::ifaddrs::getifaddrs;
 
-/// The open listeners that ask for no certificate. A port stays open for the life of the process.
+/// The open listeners that serve any caller. A port stays open for the life of the process.
 static LISTENERS: Mutex<Vec<Listener>> = Mutex::new(Vec::new());
 
 /// The purpose of a port.
@@ -30,7 +31,7 @@ impl PortKind {
     }
 }
 
-/// A listening TCP socket that asks for no certificate.
+/// A listening TCP socket that serves any caller.
 #[derive(Clone, Copy, Debug)]
 pub struct Listener {
     pub kind: PortKind,
@@ -89,6 +90,8 @@ pub fn list_exposed(kind: PortKind, needs_user: bool) -> BTreeSet<SocketAddr> {
 
 /// Returns whether an address is neither loopback, private, link-local, unique-local, nor of carrier-grade NAT.
 pub fn is_public(address: IpAddr) -> bool {
+    // A dual-stack socket shows an IPv4 caller as an IPv4-mapped IPv6 address.
+    let address = address.to_canonical();
     let is_local = match address {
         IpAddr::V4(v4) => v4.is_private() || v4.is_link_local() || is_shared(v4),
         IpAddr::V6(v6) => v6.is_unique_local() || v6.is_unicast_link_local(),

@@ -28,6 +28,16 @@ pub(crate) enum Denied {
          and use the credentials of root"
     )]
     Remote,
+    /// The caller has a public address, and the port is neither protected nor meant for such callers.
+    #[error(
+        "the caller's address {caller} is public, and this port serves only private networks: use a private address, or \
+         protect the port with client certificates or access control; to serve everyone on purpose, name a public address \
+         or 0.0.0.0 in {option}"
+    )]
+    Public {
+        caller: IpAddr,
+        option: &'static str,
+    },
     /// The request is for a host name that is not one of this host.
     #[error("{0:?} is not a name of this host: use its address, or add the name to -allowed-hosts")]
     Host(String),
@@ -55,6 +65,7 @@ impl Denied {
             Self::Credentials => Some("permission"),
             Self::Password => Some("password"),
             Self::Remote
+            | Self::Public { .. }
             | Self::Host(_)
             | Self::Origin(_)
             | Self::Enrolment(_)

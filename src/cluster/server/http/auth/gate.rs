@@ -19,11 +19,11 @@ use oxetcd_system::net::managed::{MemberTls, identify_key};
 use super::denied::Denied;
 use super::enrolled::{CertifiedStandby, EnrolledHost};
 use crate::http::reply::{self, Reply};
-use crate::http::{ApiState, Endpoint, ListenerOptions, Port, Source, v2};
+use crate::http::{ApiState, Endpoint, ListenerOptions, Port, ServicePages, Source, v2};
 use crate::service::Service;
 use crate::service::hosts::{CATCH_UP_TIMEOUT, HostError};
 
-/// The limits of a connection that is not enrolled.
+/// The limits of a connection that is not admitted.
 pub(in crate::http) const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
 const STRANGER_BODY_BYTES_MAX: usize = 4096;
 
@@ -97,7 +97,7 @@ pub(in crate::http) async fn admit(
         ..ListenerOptions::default()
     };
     let is_retired = certificate.is_some_and(|own| tls.is_retired(own));
-    *endpoint = restrict(endpoint.clone(), key, is_retired);
+    *endpoint = restrict(endpoint, key, is_retired);
     None
 }
 
@@ -129,23 +129,36 @@ fn wait_for_withdrawal(
     Box::pin(async move { service.wait_for_withdrawal(is_admitted).await })
 }
 
-/// Returns an endpoint that has only enrolment, and one request for each connection of HTTP/1. The holder of a retired
-/// secret is only told that it was dropped.
-fn restrict(endpoint: Endpoint, key: Option<KeyId>, is_retired: bool) -> Endpoint {
+/// Returns an endpoint that has only enrolment. The holder of a retired secret is only told that it was dropped.
+fn restrict(endpoint: &Endpoint, key: Option<KeyId>, is_retired: bool) -> Endpoint {
+    let original = endpoint.clone();
+    for_strangers(
+        endpoint,
+        Arc::new(move |source, request| {
+            let endpoint = original.clone();
+            Box::pin(async move {
+                if is_retired {
+                    return reply::dropped_secret();
+                }
+                respond(&endpoint, key, source, request).await
+            })
+        }),
+    )
+}
+
+/// Returns an endpoint with this handler, low limits, and one request for each connection of HTTP/1.
+pub(super) fn for_strangers(endpoint: &Endpoint, handler: ServicePages) -> Endpoint {
     let mut policy = endpoint.policy().clone();
     policy.limits.read = STRANGER_TIMEOUT;
     policy.limits.value_bytes = STRANGER_BODY_BYTES_MAX;
     Endpoint::Service(
         Arc::new(policy),
         Arc::new(move |source, request| {
-            let endpoint = endpoint.clone();
+            let is_http1 = request.version() != Version::HTTP_2;
+            let responding = handler(source, request);
             Box::pin(async move {
-                let mut reply = if is_retired {
-                    reply::dropped_secret()
-                } else {
-                    respond(&endpoint, key, source, request).await
-                };
-                if request.version() != Version::HTTP_2 {
+                let mut reply = responding.await;
+                if is_http1 {
                     let close = HeaderValue::from_static("close");
                     reply.headers_mut().insert(CONNECTION, close);
                 }

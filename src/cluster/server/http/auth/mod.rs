@@ -1,5 +1,6 @@
 //! Authentication of a request, and the checks of its origin.
 
+pub(super) mod audience;
 pub(super) mod author;
 pub(super) mod browser;
 pub(super) mod caller;
@@ -9,4 +10,5 @@ pub(super) mod enrolled;
 pub(super) mod gate;
 pub(super) mod hosts;
 pub(super) mod own_host;
+pub(super) mod public;
 pub(super) mod token;

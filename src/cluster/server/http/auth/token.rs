@@ -1,7 +1,7 @@
 //! Authentication of v3 calls.
 
 use hyper::HeaderMap;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use hyper::http::request::Parts;
 use tonic::Status;
 
@@ -68,6 +68,12 @@ pub(crate) fn has_credentials(headers: &HeaderMap) -> bool {
         || headers
             .get(AUTHORIZATION)
             .is_some_and(|value| !value.is_empty())
+}
+
+/// Returns whether a request says that it comes from Patroni. Anybody can say so.
+pub(in crate::http) fn is_from_patroni(headers: &HeaderMap) -> bool {
+    let agent = headers.get(USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Patroni/"))
 }
 
 fn find_token(headers: &HeaderMap) -> Option<&[u8]> {

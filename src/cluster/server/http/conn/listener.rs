@@ -14,7 +14,7 @@ use crate::http::auth::denied::Denied;
 use crate::http::auth::enrolled::{CertifiedStandby, EnrolledHost};
 use crate::http::proxy::ProxyApi;
 use crate::http::reply::{self, Reply};
-use crate::http::{Endpoint, route, v3};
+use crate::http::{Audience, Endpoint, route, v3};
 
 /// The settings that may differ between the listeners of one endpoint.
 #[derive(Clone, Default)]
@@ -33,6 +33,8 @@ pub(crate) struct ListenerOptions {
     pub(crate) certifies_administrators: bool,
     /// The hosts that HTTP/1 requests may be for; none for any.
     pub(crate) hosts: Option<Arc<[String]>>,
+    /// The callers that it is meant for; none if it serves every address.
+    pub(crate) audience: Option<Arc<Audience>>,
     /// The proxy that forwards v3 calls, if the endpoint is its client port.
     pub(crate) proxy: Option<Arc<ProxyApi>>,
     /// The source of this host's report, at a client port.
@@ -41,7 +43,7 @@ pub(crate) struct ListenerOptions {
     pub(crate) host: Option<EnrolledHost>,
     /// The standby at the other end, which the gate sets likewise.
     pub(crate) standby: Option<CertifiedStandby>,
-    /// The refusal of its gRPC calls, if the gate of a member's client port has found no such host.
+    /// The refusal of its gRPC calls, if the caller of one connection is not admitted.
     pub(crate) refusal: Option<Arc<Denied>>,
 }
 

@@ -35,7 +35,7 @@ use super::http2_requests::Requests;
 use super::interrupts::{GRACE, Interrupt, interrupts};
 use super::protocols::{HttpStream, Opened, Protocols};
 use super::{balance, burst, http2};
-use crate::http::auth::gate;
+use crate::http::auth::{gate, public};
 use crate::http::http1::body;
 use crate::http::http1::events::Events;
 use crate::http::http1::head::{HEADER_BYTES_MAX, LongQuery};
@@ -168,13 +168,14 @@ async fn open_stream(
     };
     match opened {
         Ok(Opened::Http(stream)) => {
-            let mut withdrawal = None;
-            if let Some(tls) = protocols.tls.as_ref().and_then(|tls| tls.managed.as_ref()) {
-                let is_peer_port = protocols.links.is_some();
-                let restricted = (&mut endpoint, &mut options);
-                let certificate = stream.certificate();
-                withdrawal = gate::admit(tls, certificate, &source, is_peer_port, restricted).await;
-            }
+            let restricted = (&mut endpoint, &mut options);
+            let withdrawal = match protocols.tls.as_ref().and_then(|tls| tls.managed.as_ref()) {
+                Some(tls) => {
+                    let is_peer_port = protocols.links.is_some();
+                    gate::admit(tls, stream.certificate(), &source, is_peer_port, restricted).await
+                }
+                None => public::admit(&source, restricted).await,
+            };
             let serving = serve_http(stream, source, endpoint, client, options);
             if ticket.is_none() && withdrawal.is_none() {
                 return Some(serving);

@@ -44,7 +44,8 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
         api,
         &api.member.traffic.read(std::time::Instant::now()),
     );
-    sample_hosts(&mut sample, &api.administration.reports.list_hosts());
+    let hosts = api.administration.reports.list_hosts();
+    sample_hosts(&mut sample, &hosts, api.service.count_expiring_clients());
     api.policy.metrics.sample(&mut sample).await;
     rare::complete(&mut sample);
     encode(sample, request)
@@ -178,10 +179,14 @@ fn sample_v3(sample: &mut Sample, view: &AppliedState) {
         "oxetcd_guest_may_write",
         (rules.enabled && !rules.refuses_guest_writes()).into(),
     );
+    sample.set(
+        "oxetcd_guest_may_write_all",
+        rules.lets_guests_write_all().into(),
+    );
 }
 
 /// Adds numbers of hosts. Their names are only for root.
-fn sample_hosts(sample: &mut Sample, hosts: &[Host]) {
+fn sample_hosts(sample: &mut Sample, hosts: &[Host], expiring_clients: usize) {
     for state in Presence::ALL {
         let count = hosts.iter().filter(|host| host.state == state).count();
         sample.set_for("oxetcd_hosts", [state.name()], count as u64);
@@ -192,11 +197,12 @@ fn sample_hosts(sample: &mut Sample, hosts: &[Host]) {
             let mut problems = host.problems.iter();
             problems.any(|one| one.check == check && (is_missed || one.level == Level::Problem))
         });
-        sample.set_for(
-            "oxetcd_hosts_failing",
-            [check.name()],
-            failing.count() as u64,
-        );
+        let mut count = failing.count();
+        if check == Check::Certificate {
+            // Clients send no reports.
+            count += expiring_clients;
+        }
+        sample.set_for("oxetcd_hosts_failing", [check.name()], count as u64);
     }
 }
 

@@ -109,9 +109,7 @@ impl ProxyApi {
             };
 
             match result {
-                Ok(Ok(Payload::One(list)))
-                    if method.path == "/etcdserverpb.Cluster/MemberList" && !self.is_standby =>
-                {
+                Ok(Ok(Payload::One(list))) if method.is_member_list() && !self.is_standby => {
                     return replace_client_urls(
                         format,
                         &list,

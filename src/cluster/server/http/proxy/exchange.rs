@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use hyper::header::{CONTENT_TYPE, HeaderValue, TE, VIA};
+use hyper::header::{CONTENT_TYPE, HeaderValue, TE, USER_AGENT, VIA};
 use hyper::{HeaderMap, Request, Uri};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -18,6 +18,7 @@ use super::messages::SendError;
 use super::upstream::Upstream;
 use crate::grpc::{Format, Handler, Method, to_frame};
 use crate::http::auth::caller::VIA_PROXY;
+use crate::http::auth::token::is_from_patroni;
 use crate::http::v3::reader::{Reader, read_status};
 use crate::http::v3::{Payload, grpc};
 
@@ -39,6 +40,10 @@ pub(super) fn select_metadata(headers: &HeaderMap, as_host: bool) -> HeaderMap {
         if let Some(value) = headers.get(name) {
             metadata.insert(name, value.clone());
         }
+    }
+    if is_from_patroni(headers) {
+        // A member lists the members for Patroni without a login.
+        metadata.insert(USER_AGENT, headers[USER_AGENT].clone());
     }
     metadata
 }

@@ -8,21 +8,22 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
 use hyper::body::Body as _;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, USER_AGENT};
 use tokio::net::lookup_host;
-use tokio::sync::{Notify, RwLock, watch};
+use tokio::sync::{Mutex, Notify, RwLock, watch};
 use tokio::time::timeout;
 
 use oxetcd_base::cluster::Address;
 use oxetcd_fleet::contact::MemberPort;
 use oxetcd_lifecycle::membership::contact::RegisteredPort;
+use oxetcd_system::net::http::OWN_AGENT;
 use oxetcd_system::net::tls::Connector;
 
 use super::attachments::Attachments;
 use super::channels::Channel;
 use super::connection::Connection;
 use super::dialer::Dialer;
-use super::messages::SendError;
+use super::messages::{SendError, make_get};
 
 /// The longest request on a shared connection. A longer one would delay the others, and a member may close the connection
 /// to refuse it.
@@ -31,6 +32,9 @@ const SHARED_BODY_BYTES_MAX: u64 = 256 << 10;
 
 /// The bytes that HTTP/2 counts for a header beside its name and value.
 const HEADER_OVERHEAD: usize = 32;
+
+/// The time for which the proxy relies on a member's statement about access control.
+const ACCESS_CONTROL_TTL: Duration = Duration::from_secs(1);
 
 /// The destination of requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,6 +80,14 @@ pub(crate) struct Upstream {
     /// The timeout for connecting, and for requests that a member serves without the cluster.
     pub(crate) time_limit: Duration,
     pub(crate) attachments: Attachments,
+    access_control: Mutex<AccessControl>,
+}
+
+/// The last known state of the cluster's access control.
+#[derive(Default)]
+struct AccessControl {
+    is_on: bool,
+    asked: Option<Instant>,
 }
 
 impl Upstream {
@@ -97,12 +109,47 @@ impl Upstream {
             disturbed,
             time_limit,
             attachments: Attachments::default(),
+            access_control: Mutex::default(),
         }
     }
 
     /// Returns whether the proxy connects with managed TLS: with the key of an enrolled host, or as a standby.
     pub(crate) fn is_managed(&self) -> bool {
         self.dialer.tls.is_required
+    }
+
+    /// Returns whether the cluster has access control. While no member can tell, the last answer stays in force.
+    pub(crate) async fn has_access_control(&self) -> bool {
+        if self.is_managed() {
+            return true;
+        }
+
+        let mut known = self.access_control.lock().await;
+        if known
+            .asked
+            .is_none_or(|asked| asked.elapsed() >= ACCESS_CONTROL_TTL)
+        {
+            if let Ok(Some(is_on)) = timeout(self.time_limit, self.ask_for_access_control()).await {
+                known.is_on = is_on;
+            }
+            known.asked = Some(Instant::now());
+        }
+        known.is_on
+    }
+
+    async fn ask_for_access_control(&self) -> Option<bool> {
+        let route = self.route.borrow().clone();
+        let mut request = make_get("/v2/auth/enable");
+        // Name our own program, so that a member without the v2 API responds too.
+        request.headers_mut().insert(USER_AGENT, OWN_AGENT);
+
+        let connecting = self.connect_for(&request, route.members.first()?, &route.cluster);
+        let mut connection = connecting.await.ok()?;
+        let response = connection.fetch(request).await.ok()?;
+        self.dialer.release(connection);
+
+        let state: serde_json::Value = serde_json::from_slice(response.body()).ok()?;
+        state["enabled"].as_bool()
     }
 
     /// Returns a member that the proxy would use without verifying its identity.

@@ -41,9 +41,11 @@ pub(super) fn denied_status(denied: &Denied) -> (StatusCode, Code) {
         Denied::Hostless | Denied::OtherHost(_) => {
             (StatusCode::MISDIRECTED_REQUEST, Code::Forbidden)
         }
-        Denied::Remote | Denied::Host(_) | Denied::Origin(_) | Denied::Enrolment(_) => {
-            (StatusCode::FORBIDDEN, Code::Forbidden)
-        }
+        Denied::Remote
+        | Denied::Public { .. }
+        | Denied::Host(_)
+        | Denied::Origin(_)
+        | Denied::Enrolment(_) => (StatusCode::FORBIDDEN, Code::Forbidden),
     }
 }
 

@@ -68,6 +68,7 @@ pub(in crate::http) fn refused_access(refusal: &access::Refusal) -> Reply {
         | R::NotGranted(_)
         | R::AlreadyEnabled
         | R::AlreadyDisabled
+        | R::RoleInUse { .. }
         | R::NoRootUser => StatusCode::CONFLICT,
         R::RootRole | R::RootUser => StatusCode::FORBIDDEN,
         R::Invalid(_)

@@ -236,7 +236,9 @@ async fn list(api: &ApiState) -> Reply {
     // `host add` chooses its key by this list, and `doctor` needs it without a leader too.
     let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, api.service.try_barrier()).await;
     let (hosts, now) = (api.service.hosts(), unix_time());
+    let cas = api.service.cas().iter().map(P256Key::id).collect();
     let listed = hosts.iter().map(|(name, host)| ListedHost {
+        lacks_ca: host.lacks_ca(&cas),
         last_used: api.service.find_last_use(host).and_then(to_timestamp),
         ..ListedHost::new(name, host, now)
     });

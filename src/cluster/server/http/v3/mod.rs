@@ -300,6 +300,10 @@ impl Session {
         }
         let caller = if method.is_anonymous() {
             Principal::Anonymous
+        } else if method.is_member_list() && token::is_from_patroni(&head.headers) {
+            // Patroni 4.0 lists the members before it logs in, and cannot start if that fails. The v2 API gives anybody
+            // the same list.
+            Principal::Root
         } else {
             token::identify(head, &self.source, &api.service, method.token_use()).await?
         };

@@ -70,7 +70,7 @@ impl Proxy {
             budget,
         )
         .await?;
-        let client = client.for_clients(&config);
+        let client = client.for_clients(&config).await;
         let socket = config.unix_socket.as_ref().map(unix_socket::open);
         let mut client = client.with_socket(socket.transpose()?);
         client.reserve_v3(&config).await?;

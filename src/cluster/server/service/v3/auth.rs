@@ -15,8 +15,6 @@ use crate::service::{Service, ServiceError};
 /// The access level that a v3 call requires.
 #[derive(Clone, Copy)]
 pub(crate) enum Restriction {
-    /// Any caller, even without authentication.
-    Anyone,
     /// Any authenticated user, or anyone if access control is off.
     User,
     /// Users with the role `root`, or anyone if access control is off.
@@ -32,15 +30,9 @@ impl Restriction {
     /// Checks that `caller` meets this restriction. Also fails if the cluster does not serve the v3
     /// API.
     pub(crate) fn check(self, store: &Store, caller: &Principal) -> Result<(), Error> {
-        let caller = if matches!(self, Self::Anyone) {
-            &Principal::Root
-        } else {
-            caller
-        };
-
         let is_root = store.rights(caller)?.is_all();
         let is_admitted = match self {
-            Self::Anyone | Self::User => true,
+            Self::User => true,
             Self::Root => is_root,
             Self::Administrator { is_trusted } => is_root && (is_trusted || store.access().enabled),
         };
@@ -221,11 +213,8 @@ impl Service {
     /// oxetcd creates this role automatically.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
-        let rules = applied.store.access();
-        let ranges = applied.store.grants();
-        !ranges.0.contains_key(GUEST)
-            && (rules.roles.get(GUEST))
-                .is_some_and(|paths| rules.enabled || *paths == Permissions::all())
+        let store = &applied.store;
+        store.access().roles.contains_key(GUEST) && !store.grants().0.contains_key(GUEST)
     }
 
     /// Returns the sorted names of all roles. Below cluster version 4, this includes the implicit
@@ -250,6 +239,9 @@ impl Service {
         if role == ROOT && rules.enabled {
             return Err(AdminError::InvalidAuthManagement);
         }
+
+        self.check_role_is_unused(&role)
+            .map_err(|refusal| AdminError::Refused(refusal.to_string()))?;
 
         if rules.roles.contains_key(&role) {
             // Revoke the role from each user who has it. The exception is the user `root`, which
@@ -342,6 +334,7 @@ impl Service {
             | Refusal::InvalidName(_)
             | Refusal::EmptyPattern
             | Refusal::TooMany
+            | Refusal::RoleInUse { .. }
             | Refusal::Unchanged(_) => AdminError::Refused(refusal.to_string()),
         })
     }

@@ -179,7 +179,7 @@ pub(crate) static OPTIONS: &[Etcd3Option] = &[
     value("discovery-fallback", NoEffect("A host beyond the size of the cluster becomes a standby.")),
     switch("strict-reconfig-check", NoEffect("No change of members may cost the quorum.")),
     value("feature-gates", NoEffect("Hashes are always compared, and leases logged. `SetMemberLocalAddr` and unknown gates get a warning.")),
-    value("v2-deprecation", NoEffect("v2 keys are always kept, because hooks and sites use them.")),
+    value("v2-deprecation", NoEffect("v2 keys are always kept, because hooks and sites use them. As in etcd, a new member refuses enable-v2 unless this is not-yet.")),
     value("bcrypt-cost", NoEffect("New passwords are hashed with Argon2.")),
     value("self-signed-cert-validity", NoEffect("Generated certificates do not expire.")),
     switch("experimental-peer-skip-client-san-verification", PEER_ADDRESSES),

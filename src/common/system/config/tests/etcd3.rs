@@ -274,20 +274,19 @@ fn each_refusal_names_its_option_and_the_cause() {
 }
 
 #[test]
-fn v2_stays_on_with_a_warning_although_it_is_deprecated() {
-    for (options, has_v2, has_warning) in [
-        ("--enable-v2 --v2-deprecation=write-only", true, true),
-        ("--enable-v2 --v2-deprecation=gone", true, true),
-        ("--enable-v2 --v2-deprecation=not-yet", true, false),
-        ("--v2-deprecation=write-only", false, false),
+fn a_new_member_refuses_to_enable_the_v2_api_that_it_deprecates() {
+    for stage in ["write-only", "gone"] {
+        let line = format!("{URLS} --enable-v2 --v2-deprecation={stage}");
+        let error = read(&line, &[]).expect_err(stage);
+        assert!(error.contains("contradicts enable-v2"), "{error}");
+    }
+
+    for (options, has_v2) in [
+        ("--enable-v2 --v2-deprecation=not-yet", true),
+        ("--v2-deprecation=write-only", false),
     ] {
-        let (config, notes) = read(&format!("{URLS} {options}"), &[]).expect(options);
+        let (config, _) = read(&format!("{URLS} {options}"), &[]).expect(options);
         assert_eq!(config.etcd3.has_v2, has_v2, "{options}");
-        assert_eq!(
-            notes.contains("contradicts enable-v2"),
-            has_warning,
-            "{options}"
-        );
     }
 }
 

@@ -1,15 +1,19 @@
 //! Opens a watch stream again after its member has failed, unless the cluster's history has changed.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
+use oxetcd_base::cluster::Address;
 use oxetcd_base::proto::{RangeRequest, RangeResponse};
 use oxetcd_base::util::backoff::{Backoff, jitter};
 use oxetcd_store::mvcc::Error;
@@ -115,8 +119,16 @@ impl WatchCall {
 
         let opening = async {
             let shared = self.upstream.dialer.share(member).await;
-            if let Some(refusal) = shared.as_ref().err().and_then(HostRefused::find) {
-                return Err(end_unless_routed(Status::unavailable(refusal.to_string())));
+            if let Some(refusal) = shared.as_ref().err().and_then(to_refusal) {
+                return Err(end_unless_routed(refusal));
+            }
+
+            if shared.is_err()
+                && route.fault.is_some()
+                && let Some(refusal) = self.find_refusal(&route.members[1..]).await
+            {
+                // The proxy stays with a dead member if all others refuse this host, so only they can tell why.
+                return Err(ReopenError::Final(refusal));
             }
 
             let channel = shared.ok().flatten().ok_or(ReopenError::Transient)?;
@@ -134,6 +146,22 @@ impl WatchCall {
             opened = opening => opened,
             () = self.upstream.abandoned(member) => Err(ReopenError::Transient),
         }
+    }
+
+    /// Returns the first reason that one of these members gives for not admitting this host.
+    async fn find_refusal(&self, members: &[Address]) -> Option<Status> {
+        let dialer = &self.upstream.dialer;
+        let mut attempts = FuturesUnordered::new();
+        for member in members {
+            attempts.push(dialer.share(member));
+        }
+
+        while let Some(shared) = attempts.next().await {
+            if let Some(refusal) = shared.as_ref().err().and_then(to_refusal) {
+                return Some(refusal);
+            }
+        }
+        None
     }
 
     /// Fails if the member lacks a write that the client has seen. A member that has started from an
@@ -202,6 +230,12 @@ impl WatchCall {
             response => Ok(response),
         }
     }
+}
+
+/// Returns the status for the client if a connection has failed because the member does not admit this host.
+fn to_refusal(error: &io::Error) -> Option<Status> {
+    let refusal = HostRefused::find(error)?;
+    Some(Status::unavailable(refusal.to_string()))
 }
 
 /// Waits until the member has applied all committed writes. Its permissions are then current, and a

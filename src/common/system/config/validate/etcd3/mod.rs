@@ -83,6 +83,7 @@ impl Translation {
         };
         translation.apply_outcomes()?;
         translation.check_discovery_ca()?;
+        translation.check_v2_deprecation()?;
         translation.check_force_new_cluster()?;
         translation.translate_addresses()?;
         if translation.is_etcd3 {
@@ -160,6 +161,26 @@ impl Translation {
             ));
         }
         Ok(())
+    }
+
+    /// Refuses `enable-v2` beside a `v2-deprecation` that forbids the v2 API, as etcd does.
+    fn check_v2_deprecation(&mut self) -> Result<(), ConfigError> {
+        // A worker serves the v2 API whatever these options say.
+        let mode = self.layer.get(OptionId::Proxy, super::proxy::parse_mode)?;
+        let has_v2 = self.layer.get_etcd("enable-v2", values::parse_bool)? == Some(true);
+        if !has_v2 || mode.flatten().is_some() {
+            return Ok(());
+        }
+        let checked = self.layer.get_etcd("v2-deprecation", |stage| match stage {
+            "not-yet" => Ok(()),
+            _ => values::invalid(
+                "contradicts enable-v2, which keeps the v2 API on",
+                "only one of the two",
+            ),
+        });
+        checked
+            .map(drop)
+            .or_else(|error| self.refuse_first_start(error))
     }
 
     /// Refuses the CA of v3 discovery beside a discovery URL, whose server it would not verify.

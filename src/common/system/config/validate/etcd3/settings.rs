@@ -83,16 +83,6 @@ impl Translation {
                 .collect(),
             ..Etcd3Settings::default()
         };
-
-        // Only warn, because releases up to 0.7.0 start with this pair.
-        if is_on("enable-v2")? == Some(true)
-            && let Some((source, stage)) = layer.find_etcd("v2-deprecation")
-            && stage != "not-yet"
-        {
-            notes.push(format!(
-                "{source}: {stage} contradicts enable-v2, so etcd 3.5 would not start; the v2 API stays on until you remove enable-v2"
-            ));
-        }
         Ok(())
     }
 

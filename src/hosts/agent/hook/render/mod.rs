@@ -2,6 +2,7 @@
 //!
 //! - `installed` reads and checks the templates on this host, for `oxetcd_hookfile::render`.
 //! - `prepare` renders all of them from one snapshot of the keys.
+//! - `complete` adds what only the cluster knows, and records a rendering.
 //! - `removals` lists the paths that a rendering removes, restores or leaves behind.
 //! - `latest` cancels a rendering when newer keys arrive.
 //! - `secrecy` keeps the text of secret templates out of messages.
@@ -12,6 +13,7 @@
 
 pub(crate) mod balancer_inputs;
 pub(crate) mod checkout;
+mod complete;
 pub(crate) mod empty_source;
 pub(crate) mod installed;
 pub(crate) mod latest;

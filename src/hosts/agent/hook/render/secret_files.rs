@@ -49,11 +49,7 @@ pub(super) async fn list_secrets(
     for subject in plan.subjects().iter().filter(|_| tree.is_oxetcd) {
         match fetch_marks(client, subject, tree).await {
             Ok(found) => marks.extend(found),
-            Err(cause) if has_new_content(plan, files) => {
-                return Err(PrepareError::Lost(format!(
-                    "the cluster does not say which keys are secret ({cause})"
-                )));
-            }
+            Err(error) if has_new_content(plan, files) => return Err(error),
             // A lost file must be restored even while the cluster has no quorum.
             Err(_) => {}
         }
@@ -96,7 +92,7 @@ async fn fetch_marks(
     client: &Client,
     subject: &Subject,
     tree: &Tree,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, PrepareError> {
     let Some(page) = fetch_page(client, subject.api, &subject.key).await? else {
         return Ok(Vec::new());
     };
@@ -126,7 +122,11 @@ fn is_marked(key: &str, marks: &[String]) -> bool {
 }
 
 /// Asks the history about `key`, without listing any change. Returns `None` if there is no history.
-async fn fetch_page(client: &Client, api: Api, key: &str) -> Result<Option<HistoryPage>, String> {
+async fn fetch_page(
+    client: &Client,
+    api: Api,
+    key: &str,
+) -> Result<Option<HistoryPage>, PrepareError> {
     // No change has the ID 0, so the member reads no record for this query.
     let query = HistoryQuery {
         id: Some(0),
@@ -135,14 +135,19 @@ async fn fetch_page(client: &Client, api: Api, key: &str) -> Result<Option<Histo
     };
     let fetching = timeout(QUERY_TIMEOUT, Box::pin(client.fetch_history(&query)));
 
-    match fetching.await.map_err(|_| "no response")? {
+    let unanswered = |cause: &str| {
+        PrepareError::Lost(format!(
+            "the cluster does not say which keys are secret ({cause})"
+        ))
+    };
+    match fetching.await.map_err(|_| unanswered("no response"))? {
         Ok(page) => Ok(Some(page)),
         // This cluster has no marks, or a proxy lets only the keys pass.
         Err(
             HistoryError::Refused(ChangeRefusal::Unsupported)
             | HistoryError::Request(RecordError::Unsupported(_) | RecordError::Refused(_)),
         ) => Ok(None),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(unanswered(&error.to_string())),
     }
 }
 

@@ -1,0 +1,49 @@
+//! The steps between a rendering and its use: questions to the cluster, and records on this host.
+
+use std::io;
+use std::sync::Arc;
+
+use oxetcd_client::Client;
+use oxetcd_template::watched::tree::Tree;
+
+use super::prepare::Prepared;
+use super::secrecy::hide_secrets;
+use super::secret_files::list_secrets;
+use crate::hook::plan::state::StatePlan;
+use crate::hook::record::access;
+use crate::hook::record::origin::{Origin, fetch_applied_prefixes, find_hold};
+
+impl Prepared {
+    /// Completes a rendering with what only the cluster knows: which keys are secret, and whether
+    /// an apply has ended the hold.
+    pub(crate) async fn consult(&mut self, plan: &StatePlan, tree: &Tree, client: &Client) {
+        if self.hold.is_some() && tree.is_oxetcd && !plan.is_service() {
+            let applied = Box::pin(fetch_applied_prefixes(plan, tree, client)).await;
+            if !applied.is_empty() {
+                self.hold = find_hold(plan, tree, self.files.as_deref().ok(), &applied);
+            }
+        }
+
+        hide_secrets(plan, tree, client, self).await;
+        if self.hold.is_none()
+            && let Ok(files) = &mut self.files
+        {
+            match Box::pin(list_secrets(plan, tree, client, &self.usages, files)).await {
+                Ok(()) => self.warnings.extend(access::warn_of_public_secrets(files)),
+                Err(error) => self.files = Err(Arc::new(error)),
+            }
+        }
+    }
+
+    /// Records what a later rendering must know about this one. This blocks.
+    pub(crate) fn record(&self, plan: &StatePlan, tree: &Tree) -> io::Result<()> {
+        match (&self.hold, &self.files) {
+            (Some(hold), _) => Origin::save_hold(plan, hold),
+            (None, Err(_)) => Origin::save(plan, tree, None),
+            (None, Ok(files)) => {
+                Origin::save(plan, tree, Some(&self.usages))?;
+                access::note(plan, files)
+            }
+        }
+    }
+}

@@ -1,5 +1,10 @@
 """Locks and announcers on a host whose member is cut off or down, with access control. Needs root."""
 
+import json
+import time
+
+import pytest
+from fixture.fleet import Fleet, connect, request
 from fixture.gateway import Gateway
 from fixture.members import ROOT
 from fixture.processes import TIMEOUT, run, wait_for
@@ -76,3 +81,51 @@ def test_root_at_the_socket_follows_the_drain_as_a_guest_of_another_member(progr
     own.kill()
     run(*etcdctl, leader.client_url, *AS_ROOT, "host", "drain", own.name)
     assert job.wait(TIMEOUT) == 4 and DRAINED in processes.read_log("job")
+
+
+def is_leader(member):
+    return json.loads(request(member.as_root(), "GET", "/v2/stats/self")[1])["state"] in ("leader", "StateLeader")
+
+
+@pytest.mark.parametrize("kind", ["member", "worker"])
+def test_an_announcer_outlives_its_daemon_with_the_certificate_of_its_host(programs, processes, kind):
+    fleet = Fleet(programs, processes, 3, logging=())
+    for member in fleet.members:
+        fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "3")
+    fleet.wait_for_voters()
+    # A stop of the leader would add an election, which can outlast the short TTL of this test.
+    other, own, _ = sorted(fleet.members, key=lambda member: not is_leader(member))
+    if kind == "worker":
+        own = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
+
+    for api in ("v2", "v3"):
+        key = f"/services/{api}/{own.label}"
+        processes.start(api, programs / "etcdctl", "-C", f"unix://{own.socket}", "announce", key, "up", "--api", api, "--ttl", "6")
+        wait_for(lambda api=api: "announcing" in processes.read_log(api), f"{api} is announced")
+
+    def list_keys():
+        return other.ctl("ls", "/services/v2").split() + other.ctl("v3", "get", "/services/v3/", "--prefix", "--keys-only").split()
+
+    keys = list_keys()
+    assert len(keys) == 2
+    own.stop()
+    deadline = time.monotonic() + 15
+    while time.monotonic() < deadline:
+        assert list_keys() == keys
+        time.sleep(0.5)
+
+    other.ctl("host", "drain", own.label)
+    wait_for(lambda: list_keys() == [], "the announcers follow the drain")
+    other.ctl("host", "resume", own.label)
+    wait_for(lambda: list_keys() == keys, "the announcers return")
+
+
+def test_a_client_of_a_worker_does_not_get_the_certificate_of_its_host(programs, processes):
+    fleet = Fleet(programs, processes, 1, logging=())
+    member = fleet.start_member(fleet.members[0]).wait_until_served()
+    worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
+    reader = fleet.add_client("app", "reader")
+
+    for stream in worker.as_guest(), connect(member.port, reader):
+        status, body = request(stream, "GET", "/v2/local/fallback")
+        assert status in (403, 404) and "credentials" not in body

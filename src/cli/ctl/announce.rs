@@ -181,6 +181,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             redundant: matches.get_one("redundant").copied(),
             is_ephemeral: matches.get_one("ephemeral") == Some(&true),
             has_default_delay: has_default_delay(matches),
+            may_leave_endpoints: global.sync,
         };
         Ok(service
             .announce(client, &connect, &publisher, &drain, &mut signals)

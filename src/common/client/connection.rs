@@ -20,6 +20,7 @@ use oxetcd_system::net::tls::Connector;
 use oxetcd_system::net::{ConnectOptions, ProxyRule};
 
 use super::error::{Cause, Failure};
+use super::fallback::FallbackRoute;
 use super::response::{BODY_BYTES_MAX, Response};
 use super::{Client, Request, v3};
 
@@ -99,6 +100,7 @@ pub(super) struct Transport {
     asks_for_output: bool,
     /// Whether requests have the header [`AS_HOST`].
     acts_as_host: bool,
+    pub(super) fallback: Mutex<FallbackRoute>,
     /// The servers that are sent the credentials.
     trusted: Mutex<Vec<Address>>,
 }
@@ -117,6 +119,7 @@ impl Transport {
             claim: None,
             asks_for_output: false,
             acts_as_host: false,
+            fallback: Mutex::default(),
             body_bytes_max: BODY_BYTES_MAX,
             authorization: Mutex::default(),
             login: v3::Login::default(),
@@ -126,6 +129,11 @@ impl Transport {
     /// Returns whether `server` is sent the credentials.
     pub(super) fn trusts(&self, server: &Address) -> bool {
         lock(&self.trusted).contains(server)
+    }
+
+    /// Returns whether `member` is shown the certificate of this host.
+    pub(super) fn shows_host_certificate(&self, member: &Address) -> bool {
+        lock(&self.fallback).find_connector(member).is_some()
     }
 
     /// Sends the credentials to `member` from now on.
@@ -234,7 +242,8 @@ impl Transport {
     }
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {
-        let tls = lock(&self.tls).clone();
+        let of_host = lock(&self.fallback).find_connector(member).cloned();
+        let tls = of_host.unwrap_or_else(|| lock(&self.tls).clone());
         let opened = Box::pin(Connection::open(member, &tls, &self.proxy, self.options)).await;
         opened.map_err(|error| Failure::unsent(Cause::Connect(error)))
     }
@@ -278,7 +287,7 @@ impl Transport {
         if let Some(claim) = self.claim.as_ref().filter(|_| !request.method.is_safe()) {
             message = message.header(CLAIM_HEADER, claim);
         }
-        if self.acts_as_host {
+        if self.acts_as_host || self.shows_host_certificate(member) {
             message = message.header(AS_HOST.0, AS_HOST.1);
         }
         if request.target == v3::WATCH {

@@ -45,7 +45,8 @@ impl Client {
 
     /// Fails if `member` would give this caller other rights than the unix socket did.
     pub(super) async fn check_same_rights(&self, member: &Address) -> Result<(), Failure> {
-        if member.is_socket() || !self.is_local() || self.has_user() {
+        let is_identified = self.has_user() || self.transport.shows_host_certificate(member);
+        if member.is_socket() || !self.is_local() || is_identified {
             return Ok(());
         }
         let response = self.transport.probe(member, "/v2/auth/enable").await;

@@ -7,7 +7,7 @@
 //! - `watch`: watches that resume. `liveness` checks their members.
 //! - `v3`: the calls and watches of the v3 API.
 //! - `fleet`, `records`, `report`, `renewal`, `history`, `hook_keys`, `site`: the fleet's routes.
-//! - `daemon`: the daemon of this host.
+//! - `daemon`, `fallback`: the daemon of this host, and the way to the members without it.
 //! - `relay`: passes on the requests of a browser.
 //! - `compat`: released trait implementations.
 
@@ -22,6 +22,7 @@ mod error;
 pub mod error_code;
 mod exact;
 mod failover;
+mod fallback;
 mod fault;
 pub mod fleet;
 mod history;

@@ -44,7 +44,8 @@ impl Client {
             match self.fetch_members(&member).await {
                 Ok(list) => {
                     let mut members = vec![member];
-                    for next in list.iter().chain(&self.configured) {
+                    let fallback = lock(&self.transport.fallback).members.clone();
+                    for next in list.iter().chain(&self.configured).chain(&fallback) {
                         if !members.contains(next) {
                             members.push(next.clone());
                         }

@@ -4,6 +4,7 @@
 //! - `rollout`: the messages and records of rollouts, drains and reboots.
 //! - `report`: the status reports of hosts.
 //! - `contact`: the results of new connections between a host and its cluster.
+//! - `fallback`: the way to the members while a host's daemon is down.
 //! - `services`: the view of the services.
 //! - `history`: past changes of keys, and atomic writes of several keys.
 //! - `site`, `site_names`: the assignments of a site, and the names that its author knows.
@@ -16,6 +17,7 @@
 pub mod compat;
 pub mod contact;
 pub mod copies;
+pub mod fallback;
 pub mod history;
 pub mod hook_keys;
 pub mod hook_source;

@@ -5,12 +5,13 @@ use hyper::body::Incoming;
 use hyper::{Method, Request};
 
 use oxetcd_fleet::contact::CONTACT_PATH;
+use oxetcd_fleet::fallback::FALLBACK_PATH;
 use oxetcd_fleet::report::own::Reporter;
 use oxetcd_fleet::report::{ITEMS_BYTES_MAX, OWN_REPORT_PATH, STATUS_PATH, WITHOUT_HOOKS, to_json};
 
 use super::auth::caller::{is_from_here, is_via_proxy};
 use super::http1::body;
-use super::ops::contact;
+use super::ops::{contact, fallback};
 use super::proxy::ProxyApi;
 use super::reply::{self, Reply};
 use super::{Endpoint, Source};
@@ -38,7 +39,8 @@ pub(super) async fn handle(
         }
         (OWN_REPORT_PATH, &Method::GET) => reply::json(to_json(&reporter.report())),
         (CONTACT_PATH, &Method::GET) => Box::pin(contact::respond(endpoint, worker)).await,
-        (OWN_REPORT_PATH | CONTACT_PATH, _) => reply::not_allowed("GET, OPTIONS"),
+        (FALLBACK_PATH, &Method::GET) => fallback::respond(endpoint, worker),
+        (OWN_REPORT_PATH | CONTACT_PATH | FALLBACK_PATH, _) => reply::not_allowed("GET, OPTIONS"),
         (STATUS_PATH, &Method::PUT) => push(reporter, request).await,
         (STATUS_PATH, _) => reply::not_allowed("PUT, OPTIONS"),
         _ => reply::not_found(),

@@ -231,6 +231,11 @@ impl Service {
         !has_dropped_secret && self.applied().store.hosts().admits(caller)
     }
 
+    /// Returns the key and the certificate with which this member connects to the others, if it uses managed TLS.
+    pub(crate) fn export_credentials(&self) -> Option<String> {
+        self.registrar().ok()?.tls.connector.export_credentials()
+    }
+
     /// Returns the public keys of this member's CAs, with the current CA first. The list is empty
     /// without managed TLS.
     pub(crate) fn cas(&self) -> Vec<P256Key> {

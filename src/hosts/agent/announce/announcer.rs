@@ -40,6 +40,7 @@ pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), Stri
 #[derive(Clone, Copy)]
 pub(super) struct AnnouncerParts<'a> {
     pub(super) client: &'a Arc<Client>,
+    pub(super) may_leave_endpoints: bool,
     pub(super) entry: Entry<'a>,
     pub(super) drain: &'a DrainWatch,
     pub(super) leases: &'a LeaseWatch<'a>,
@@ -127,7 +128,6 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         mut inputs: watch::Receiver<AnnouncerInput>,
     ) -> Result<(), v3::Error> {
         let AnnouncerParts {
-            client,
             entry,
             drain,
             leases,
@@ -171,8 +171,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                     }
 
                     if self.is_connected {
-                        // Refresh the member list. Ignore a failure, because the known members remain usable.
-                        let _ = timeout(SECOND.min(entry.ttl / 6), client.sync_again()).await;
+                        self.refresh_members().await;
                     }
                 }
                 Err(AnnounceFailure::Refused(error)) => {
@@ -198,6 +197,22 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 () = sleep_until(next) => {}
                 () = self.wait_for_removal() => {}
             }
+        }
+    }
+
+    /// Refreshes the ways to the members. Ignores a failure, because the known ones remain usable.
+    async fn refresh_members(&self) {
+        let AnnouncerParts {
+            client,
+            entry,
+            may_leave_endpoints,
+            ..
+        } = self.parts;
+        let limit = SECOND.min(entry.ttl / 6);
+
+        let _ = timeout(limit, client.sync_again()).await;
+        if may_leave_endpoints {
+            let _ = timeout(limit, Box::pin(client.refresh_fallback())).await;
         }
     }
 

@@ -101,6 +101,8 @@ pub struct Service<'a> {
     pub is_ephemeral: bool,
     /// Whether the stop delay is that of a site's generated unit, and not an operator's.
     pub has_default_delay: bool,
+    /// Whether the announcer may fail over to members that are not among its endpoints.
+    pub may_leave_endpoints: bool,
 }
 
 impl<'a> Service<'a> {
@@ -133,6 +135,7 @@ impl<'a> Service<'a> {
         let leases = &LeaseWatch::new(withhold::find_directory(client), entry, self.unit);
         let parts = AnnouncerParts {
             client,
+            may_leave_endpoints: self.may_leave_endpoints,
             entry,
             drain,
             leases,

@@ -2,6 +2,7 @@
 
 pub(super) mod console;
 pub(super) mod contact;
+pub(super) mod fallback;
 pub(super) mod health;
 pub(super) mod host_poll;
 pub(super) mod metrics;

@@ -152,6 +152,11 @@ impl Upstream {
         state["enabled"].as_bool()
     }
 
+    /// Returns the key and the certificate with which the proxy connects, if it uses managed TLS.
+    pub(in crate::http) fn export_credentials(&self) -> Option<String> {
+        self.dialer.tls.export_credentials()
+    }
+
     /// Returns a member that the proxy would use without verifying its identity.
     pub(super) fn find_unverified_member(&self) -> Option<Address> {
         let route = self.route.borrow();

@@ -21,6 +21,7 @@ use oxetcd_base::cluster::join_token::P256Key;
 use oxetcd_base::cluster::secret::Secret;
 
 use super::MEMBER_NAME;
+use super::credentials::install;
 use super::verify::{Members, name_ca};
 use crate::net::tls::{Connector, Error, provider};
 
@@ -125,6 +126,10 @@ impl HostKey {
         self.0.serialize_pem()
     }
 
+    pub(super) fn to_der(&self) -> Vec<u8> {
+        self.0.serialize_der()
+    }
+
     /// Returns the public half.
     pub fn public(&self) -> P256Key {
         let mut point = [0; 65];
@@ -143,11 +148,11 @@ impl HostKey {
         let own = self.certify(certificate.map_err(Error::library)?.into())?;
         let refusal = "it is not a member with the CA of this worker: the join token is of another cluster, or its secret \
                        was replaced (etcdctl token new makes another)";
-        connector.use_managed(own, Members::new(cas, refusal))
+        install(connector, self, own, Members::new(cas, refusal))
     }
 
     fn certify(&self, certificate: CertificateDer<'static>) -> Result<Arc<CertifiedKey>, Error> {
-        let key = PrivateKeyDer::Pkcs8(self.0.serialize_der().into());
+        let key = PrivateKeyDer::Pkcs8(self.to_der().into());
         let certified = CertifiedKey::from_der(vec![certificate], key, &provider());
         certified.map(Arc::new).map_err(Error::library)
     }

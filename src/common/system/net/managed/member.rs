@@ -27,6 +27,7 @@ use oxetcd_base::cluster::join_token::{JoinToken, P256Key, ShortId};
 use oxetcd_base::cluster::secret::Secret;
 
 use super::ca::{Ca, HostKey};
+use super::credentials::install;
 use super::verify::{AnyKey, Members};
 use crate::net::certificate::server_name;
 use crate::net::explain::TlsError;
@@ -256,7 +257,8 @@ impl Keys {
             (issue(&cas)?, issue(&derive_cas(retired)?)?)
         };
 
-        connector.use_managed(current.certificates[0].clone(), current.members.clone())?;
+        let own = current.certificates[0].clone();
+        install(connector, &key, own, current.members.clone())?;
         Ok(Arc::new(Self {
             secrets,
             cas,

@@ -29,6 +29,7 @@ const VALID_TIME: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1 <<
 /// The verifier of members. It accepts each at any address, since members trust each other.
 #[derive(Debug)]
 pub(super) struct Members {
+    pub(super) cas: Vec<P256Key>,
     roots: RootCertStore,
     /// The names of the CAs. By them a member with several secrets chooses its certificate.
     pub(super) names: Vec<DistinguishedName>,
@@ -47,6 +48,7 @@ impl Members {
     pub(super) fn new(cas: &[P256Key], refusal: &'static str) -> Arc<Self> {
         let roots: RootCertStore = cas.iter().map(to_anchor).collect();
         Arc::new(Self {
+            cas: cas.to_vec(),
             names: roots.subjects(),
             roots,
             refusal,

@@ -53,6 +53,8 @@ struct Connecting {
     /// The expiry of its own certificate.
     expiry: Option<Arc<Expiry>>,
     accepts_any_server: bool,
+    /// The text of its managed credentials, which has a private key.
+    managed: Option<Arc<str>>,
 }
 
 /// The CA certificates for verifying servers.
@@ -80,11 +82,13 @@ impl Connector {
         }
     }
 
-    /// Has all clones show `own` and verify servers by `servers`, in place of any files.
+    /// Has all clones show `own` and verify servers by `servers`, in place of any files. `exported` is
+    /// the same as text.
     pub(in crate::net) fn use_managed(
         &self,
         own: Arc<CertifiedKey>,
         servers: Arc<dyn ServerCertVerifier>,
+        exported: &str,
     ) -> Result<(), Error> {
         // TLS 1.2 cannot name the CAs of a client.
         let config = ClientConfig::builder_with_provider(super::provider())
@@ -99,8 +103,15 @@ impl Connector {
             servers,
             expiry: None,
             accepts_any_server: false,
+            managed: Some(exported.into()),
         });
         Ok(())
+    }
+
+    /// Returns the managed credentials for [`import_credentials`](crate::net::managed::import_credentials).
+    /// They include a private key, so do not log them.
+    pub fn export_credentials(&self) -> Option<String> {
+        self.current()?.managed.as_deref().map(String::from)
     }
 
     /// Verify servers by `trust`, and send the client certificate of `identity` to servers that request one.
@@ -385,6 +396,7 @@ fn connector(
         servers,
         expiry,
         accepts_any_server: policy.is_generated,
+        managed: None,
     })
 }
 

@@ -124,13 +124,16 @@ def test_a_drain_fails_and_names_a_failing_balancer_unless_it_is_forced(machines
     assert w1.list_drains() == ["operator"]
 
 
-def test_the_last_instance_is_drained_with_a_warning_although_the_balancer_keeps_it(machines):
+def test_the_last_instance_is_drained_only_by_force_although_the_balancer_keeps_it(machines):
     n1 = machines[0]
     serve(machines)
     start_balancer(n1).flag("fail-to")
     n1.host.ctl("host", "drain", "w1")
 
-    draining = n1.start("host", "drain", "w2")
+    assert "not drained: w1 is drained" in n1.host.ctl("host", "drain", "w2", status=4)
+    assert machines[2].list_drains() == []
+
+    draining = n1.start("host", "drain", "w2", "--force")
     assert draining.wait(TIMEOUT) == 0
     assert "warning: this drain takes down the last healthy instance of /services/web" in draining.log()
     assert "warning: the failing hook app on n1" in draining.log()
@@ -141,7 +144,7 @@ def test_a_drain_with_json_output_has_its_warning_in_the_result(machines):
     serve(machines)
     n1.host.ctl("host", "drain", "w1")
 
-    draining = n1.start("-o", "json", "host", "drain", "w2")
+    draining = n1.start("-o", "json", "host", "drain", "w2", "--force")
     assert draining.wait(TIMEOUT) == 0
     assert "warning: this drain takes down the last healthy instance" in json.loads(draining.log())["message"]
 

@@ -1,6 +1,7 @@
 """Services with a primary, which changes last and alone. Needs root."""
 
 import json
+import time
 
 import pytest
 from fixture.backends import QUICK_ANNOUNCER, Site
@@ -21,6 +22,7 @@ class Database:
         self.roles.mkdir()
         self.starts = folder / "starts"
         self.starts.touch()
+        self.placement = {"shop": HOSTS}
 
     def write(self, version, **settings):
         # The worker must be root, because only root can enter the directory of the test.
@@ -36,7 +38,7 @@ class Database:
         after_start = f"echo {{{{ inventory_hostname }}}} >>{self.starts}; {to_gate('started')}"
         settings = {"restart": "shop", "health": "/health", "health-timeout": 10, "after-start": after_start, "secrets": ["token"]} | settings
 
-        self.site.place(version, shop=HOSTS)
+        self.site.place(version, **self.placement)
         self.site.write_nginx("shop", server, **settings)
         self.site.replace(f"services/shop/files{CONFIG}.j2", "daemon off;", "daemon off; user root;")
 
@@ -49,7 +51,8 @@ class Database:
         wait_for(lambda: self.list_primaries() == [name], f"status marks {name}", interval=0.5)
 
     def list_primaries(self):
-        [service] = json.loads(self.site.attempt("-o", "json", "status", ".").stdout)["services"]
+        services = json.loads(self.site.attempt("-o", "json", "status", ".").stdout)["services"]
+        [service] = [service for service in services if service["name"] == "shop"]
         return [host["name"] for host in service["hosts"] if host.get("isPrimary")]
 
     def take_starts(self):
@@ -164,6 +167,97 @@ def test_an_edit_of_the_check_restarts_nothing_and_a_wrong_one_is_named(database
     for primary, message in [("leader", "`primary` is ambiguous"), ({"timeout": 3}, "`primary` needs either `path` or `command`")]:
         database.write("one", primary=primary)
         assert message in site.ctl("render", ".", status=MISTAKE)
+
+
+def test_adding_the_check_with_a_secret_header_restarts_nothing(database):
+    site = database.site
+    database.write("one", secrets=[])
+    site.apply()
+
+    database.write("one", primary=PRIMARY)
+    site.apply(secrets={"token": "sesame"})
+    database.wait_for_mark("w1")
+    assert database.take_starts() == []
+
+
+def test_a_drain_of_the_primary_needs_a_switchover_or_force(database):
+    site = database.site
+    refusal = site.ctl("host", "drain", "w1", status=REFUSED)
+    assert "w1 has the primary of /services/production.shop; switch over first" in refusal
+    assert ("shop", "w1") in site.list_instances()
+
+    database.promote("w2")
+    database.wait_for_mark("w2")
+    site.ctl("host", "drain", "w1")
+    site.ctl("host", "drain", "w2", "--force")
+    assert site.list_instances() == {("shop", "w3")}
+
+
+def test_a_removal_of_the_primary_or_of_the_last_healthy_instance_needs_force(database):
+    site = database.site
+    database.placement = {"shop": ["w2", "w3"]}
+    database.write("one", primary=PRIMARY)
+    assert "w1 has the primary of shop; switch over first\nnothing was changed" in site.ctl("apply", ".", status=REFUSED)
+    assert site.list_instances() == {("shop", name) for name in HOSTS}
+
+    site.ctl("apply", ".", "--force")
+    assert site.list_instances() == {("shop", "w2"), ("shop", "w3")}
+
+    site.hosts["w3"].run("systemctl", "stop", "shop")
+    wait_for(lambda: site.list_instances() == {("shop", "w2")}, "the instance on w3 is gone")
+    database.placement = {"shop": ["w3"]}
+    database.write("one", primary=PRIMARY)
+    assert "w2 has the last healthy instance of shop; repair" in site.ctl("apply", ".", status=REFUSED)
+
+    site.attempt("apply", ".", "--force")
+    wait_for(lambda: site.list_instances() == set(), "the instance on w2 is retired")
+
+
+def test_an_undo_retires_the_primary_only_after_a_switchover(database):
+    site = database.site
+    for hosts in (["w1", "w2"], HOSTS):
+        database.placement = {"shop": hosts}
+        database.write("one", primary=PRIMARY)
+        change = site.read_json("apply", ".")["change"]["id"]
+    database.promote("w3")
+    database.wait_for_mark("w3")
+
+    assert "w3 has the primary of shop; switch over" in site.ctl("undo", str(change), "--wait", status=FAILED)
+    assert ("shop", "w3") in site.list_instances()
+    database.promote("w1")
+    wait_for(lambda: ("shop", "w3") not in site.list_instances(), "the replica is retired")
+
+
+def test_the_primary_waits_while_the_disk_of_the_balancer_is_full(programs, processes, tmp_path):
+    site = BalancedSite(programs, processes, [*HOSTS, "lb"])
+    site.timeout *= 4
+    database = Database(site, tmp_path)
+    database.placement["edge"] = ["lb"]
+    database.promote("w1")
+    database.write("one", primary=PRIMARY)
+    site.write_edge()
+    site.apply(secrets={"token": "sesame"})
+    database.wait_for_mark("w1")
+    database.take_starts()
+
+    def count_withdrawals(name):
+        return processes.read_log(f"{name}-hooks").count("shop: withdrawing")
+
+    balancer = site.hosts["lb"]
+    balancer.wait_for_backends(*HOSTS)
+    balancer.run("sh", "-c", "mount -o remount,size=256k /srv && ! cat /dev/zero >/srv/ballast")
+    database.write("two", primary=PRIMARY)
+    applying = site.start_apply("--timeout", "200s")
+    wait_for(lambda: count_withdrawals("w2") and count_withdrawals("w3"), "both replicas have tried", interval=0.5)
+
+    # Outlast the 30 s for which the primary waits for an absent replica.
+    time.sleep(45)
+    assert count_withdrawals("w1") == 0
+    assert count_withdrawals("w2") + count_withdrawals("w3") <= 8
+
+    balancer.run("rm", "/srv/ballast")
+    applying.result()
+    assert database.take_starts()[2:] == ["w1"]
 
 
 def test_hand_written_announcers_order_a_hand_written_hook(programs, processes):

@@ -93,6 +93,27 @@ def test_an_undo_does_not_wait_for_a_service_that_needs_it(site, journal, tmp_pa
     assert [host.read("/srv/app") for host in site.hosts.values()] == ["one\n", "one\n"]
 
 
+@pytest.mark.parametrize("hosts", [[APP], [DB, APP]], ids=["one host", "two hosts"])
+def test_a_service_that_its_predecessor_breaks_counts_against_the_change(site, journal, hosts):
+    site.timeout *= 2
+    site.write_service("conf", {"/srv/conf.j2": "{{ version }}\n"}, **{"after-start": to_gate("conf")})
+    health = {"command": "! grep bad /srv/conf", "interval": 1}
+    write_logged(site, journal, "app", after=["conf"], health=health, **{"health-timeout": 3})
+    site.place(conf=hosts, app=hosts)
+    site.apply()
+
+    # Hold the last turn of conf until the cluster has seen that app is down.
+    site.place("bad", conf=hosts, app=hosts)
+    site.hosts[APP].close_gate("conf")
+    applying = site.start_apply("--first", hosts[0], status=FAILED)
+    wait_for(lambda: site.list_instances() == set(), "app is down")
+    site.hosts[APP].open_gate("conf")
+
+    assert "was undone" in applying.result()
+    wait_for(lambda: site.list_instances() == {("app", name) for name in hosts}, "app is back")
+    assert [site.hosts[name].read("/srv/conf") for name in hosts] == ["one\n"] * len(hosts)
+
+
 def test_a_service_does_not_wait_for_a_host_that_the_named_one_leaves_or_lacks(site, journal):
     write_logged(site, journal, "db")
     write_logged(site, journal, "app", after=["db", "cache"])

@@ -82,13 +82,14 @@ patroni_acknowledged() { echo "$(host_disk h6)/root/acknowledged"; }
 patroni_has_writes() { [ "$(wc -l <"$(patroni_acknowledged)")" -ge "$1" ]; }
 patroni_await_writes() { within 60 patroni_has_writes $(($(wc -l <"$(patroni_acknowledged)") + 5)); }
 
+# patroni_start_writer [HOSTS PORT]: start the client, by default with the balancers of the guide.
 patroni_start_writer() {
   within 120 patroni_is_settled
   patroni_sql "$(patroni_list_primaries)" 'SET client_min_messages = error; CREATE TABLE IF NOT EXISTS writes (id bigint PRIMARY KEY)'
 
   host_run h6 'systemctl stop writer 2>/dev/null; : >~/acknowledged'
   host_run h6 systemd-run -q --unit writer -p StandardOutput=append:/root/acknowledged -p StandardError=journal \
-    -E "PGPASSWORD=$PATRONI_PASSWORD" python3 /root/writer.py 'host=h1,h2,h3 port=5000 user=postgres connect_timeout=2 tcp_user_timeout=5000'
+    -E "PGPASSWORD=$PATRONI_PASSWORD" python3 /root/writer.py "host=${1:-h1,h2,h3} port=${2:-5000} user=postgres connect_timeout=2 tcp_user_timeout=5000"
   patroni_await_writes
 }
 
@@ -375,6 +376,115 @@ scenario_patroni_hand_edit() {
   is '' patroni_list_restarts "$patroni_since"
   patroni_check_same_primary
   patroni_end
+}
+
+# The guide's balancer follows Patroni's own key. The next scenarios use one that follows the announcements and asks each
+# instance for its role, as is usual with Sentinel. That one loses the database when the primary is withdrawn.
+
+# patroni_add_edge: run that balancer on a replica's host and a small disk, and let the client write through it.
+patroni_add_edge() {
+  local service
+  service=$(host_disk h6)/root/db/services/edge
+  within 120 patroni_is_settled
+  patroni_edge=$(patroni_list_others "$(patroni_list_primaries)" | sed -n 1p)
+  host_run "$patroni_edge" 'mkdir -p /srv/edge; mountpoint -q /srv/edge || mount -t tmpfs -o size=64k,mode=755 edge /srv/edge'
+
+  mkdir -p "$service"/files/{srv/edge,etc/systemd/system}
+  printf '%s\n' 'after: [haproxy]' 'reload: edge' 'port: 5001' >"$service/service.yaml"
+  cat >"$service/files/etc/systemd/system/edge.service" <<'END'
+[Service]
+Type=notify
+ExecStart=/usr/sbin/haproxy -Ws -f /srv/edge/haproxy.cfg
+ExecReload=/bin/sh -c 'kill -USR2 $MAINPID'
+[Install]
+WantedBy=multi-user.target
+END
+  cat >"$service/files/srv/edge/haproxy.cfg.j2" <<'END'
+listen postgres
+  bind :5001
+  timeout connect 3s
+  timeout client 1h
+  timeout server 1h
+  timeout check 5s
+  option httpchk GET /primary
+{% for backend in backends('patroni') %}
+  server {{ backend.name }} {{ backend.endpoint.split(':')[0] }}:5432 check port 8008 inter 1s
+{% endfor %}
+END
+  patroni_run "sed -i '/^groups:/a\\  edge: {hosts: [$patroni_edge], services: [edge]}' site.yaml; git add -A"
+  patroni_apply
+
+  within 60 patroni_status_says "$(patroni_list_primaries) \(primary\)" >/dev/null
+  patroni_start_writer "$patroni_edge" 5001
+  patroni_begin
+}
+
+patroni_remove_edge() {
+  patroni_check_writes
+  patroni_run "sed -i '/^  edge:/d' site.yaml; git rm -qr services/edge"
+  patroni_apply
+  patroni_check_running
+}
+
+# patroni_check_no_outage: check that the client has written without a pause of 10 s, to the same primary, and still does.
+patroni_check_no_outage() {
+  patroni_await_writes
+  awk 'NR > 1 && $1 - last >= 10000 { exit 1 } { last = $1 }' "$(patroni_acknowledged)" || fail "the client could not write for 10 s"
+  grep -q "server $patroni_primary " <<<"$(host_run "$patroni_edge" cat /srv/edge/haproxy.cfg)" || fail "the balancer has dropped the primary"
+  patroni_check_same_primary
+}
+
+# The primary is drained, and taken out of its group.
+scenario_patroni_withdrawal() {
+  local others
+  patroni_add_edge
+  says "$(print_failure 4 host_run h1 etcdctl host drain "$patroni_primary")" 'switch over first'
+
+  others=$(patroni_list_others "$patroni_primary" | paste -sd ,)
+  patroni_run "sed -i 's/hosts: \[h1, h2, h3\]/hosts: [$others]/' site.yaml"
+  says "$(patroni_try_apply 4)" "$patroni_primary has the primary of patroni"
+  patroni_run 'git checkout -q site.yaml'
+
+  # Outlast the TTL of an announcement.
+  sleep 15
+  patroni_check_no_outage
+  patroni_remove_edge
+}
+
+scenario_patroni_stopped_etcd() {
+  patroni_add_edge
+  host_run "$patroni_primary" systemctl stop etcd
+  # Outlast the TTL of an announcement, and the lease of Patroni.
+  sleep 40
+  patroni_check_no_outage
+
+  host_run "$patroni_primary" systemctl start etcd
+  patroni_check_running
+  patroni_check_no_outage
+  patroni_remove_edge
+}
+
+patroni_has_postponed_turn() { host_run "$1" journalctl -q -u etcd-hooks --since "@$patroni_since" | grep 'postponed: .*edge'; }
+
+scenario_patroni_full_balancer() {
+  local apply host
+  patroni_add_edge
+  host_run "$patroni_edge" '! cat /dev/zero >/srv/edge/ballast 2>/dev/null'
+
+  patroni_edit
+  print_failure 0 patroni_run 'etcdctl apply . --timeout 900s' >/dev/null &
+  apply=$!
+  for host in $(patroni_list_others "$patroni_primary"); do within 120 patroni_has_postponed_turn "$host" >/dev/null; done
+  # Outlast the 30 s for which the primary waits for an absent replica.
+  sleep 45
+  ! patroni_has_postponed_turn "$patroni_primary" || fail "the primary has had a turn"
+  is '' patroni_list_restarts "$patroni_since"
+  patroni_check_no_outage
+
+  host_run "$patroni_edge" rm /srv/edge/ballast
+  wait "$apply"
+  patroni_check_rollout
+  patroni_remove_edge
 }
 
 patroni_is_leader() { [ "$(host_run h1 etcdctl v3 get /service/main/leader --print-value-only)" = "$1" ]; }

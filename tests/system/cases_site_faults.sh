@@ -153,8 +153,9 @@ scenario_site_no_backend() {
   within 60 site_remembers h4:healthy h5:failed
   within 60 fleet_serves h4
 
-  said=$(print_failure 0 host_run h1 etcdctl host drain h4)
+  said=$(print_failure 4 host_run h1 etcdctl host drain h4)
   says "$said" 'last healthy instance'
+  print_failure 0 host_run h1 etcdctl host drain h4 --force >/dev/null
   within 60 site_keeps_last_list
   fleet_serves h4 || fail "nginx has dropped its last backend"
   host_run h1 etcdctl host resume h4 >/dev/null

@@ -10,6 +10,9 @@ use super::report::is_control;
 /// The start of the last line of a site's history message, which has the commit.
 pub const COMMIT_LABEL: &str = "Commit: ";
 
+/// The line of a site's history message by which `apply --force` tells the cluster of its consent.
+pub const FORCED_LINE: &str = "Forced: may retire a primary or a last healthy instance";
+
 /// The suffix of a commit whose directory had uncommitted edits.
 pub const DIRTY_MARK: &str = "+dirty";
 

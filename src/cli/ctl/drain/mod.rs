@@ -45,8 +45,8 @@ pub(super) fn commands() -> [Command; 2] {
             .after_help(
                 "Example: etcdctl host drain w2 --reason 'new disk'\n\
                  The drain outlasts restarts and reboots. It acts on etcdctl announce and etcdctl with-lock; the services \
-                 themselves and etcd keep running, and rollouts skip the host. The command waits while the only other instance of a \
-                 service is in a turn or a reboot, and warns if it takes the last healthy instance. It returns when the keys are gone, \
+                 themselves and etcd keep running, and rollouts skip the host. The command refuses a host that has the primary \
+                 of a service, or the last healthy one of its instances. It waits instead if another instance is in a turn or a reboot. It returns when the keys are gone, \
                  their stop delay has passed, and the hooks that follow them have applied that. It lists the keys and locks that \
                  remain. It exits with 4 if such a hook is failing, or if a host that reports is still announced after 35 s.",
             )
@@ -54,7 +54,7 @@ pub(super) fn commands() -> [Command; 2] {
                 name(),
                 args::option("reason", "TEXT", "Reason, which host list and the status of the units show.")
                     .default_value("no reason given"),
-                args::switch("force", "Drain despite another host's turn or reboot, a failing subscriber, or min-healthy. Also accept a name that host list does not show."),
+                args::switch("force", "Drain a primary or a last healthy instance, and despite another host's turn or reboot, a failing subscriber, or min-healthy. Also accept a name that host list does not show."),
             ]),
         Command::new("resume")
             .about("End the drain of a host.")

@@ -8,6 +8,7 @@ use clap::{ArgMatches, Command};
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, KeyDiff};
+use oxetcd_fleet::site_names::FORCED_LINE;
 use oxetcd_site::plan::Plan;
 
 use super::commit::{Checkout, read_checked};
@@ -39,10 +40,11 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const FILE_HELP: &str = "Directory or file of a site, or a keys file; - for a keys file on stdin \
      (default: --site, or the site in or above the current directory).";
 
-const SITE_FLAGS: [&str; 7] = [
+const SITE_FLAGS: [&str; 8] = [
     SHOW_OUTPUT,
     "secrets",
     "first",
+    "force",
     "accept-key",
     "allow-missing",
     "allow-older",
@@ -73,6 +75,10 @@ pub(crate) fn command() -> Command {
     let flags = [
         secrets_option(),
         args::switch("yes", "Do not ask for consent on a terminal."),
+        args::switch(
+            "force",
+            "Take a service from a host although that host has its primary, or healthy instances that it needs.",
+        ),
         args::option(
             "first",
             "HOST",
@@ -238,6 +244,9 @@ impl<'a> SiteJob<'a> {
         }
 
         consent::check_keys(plan, &self.accepted_keys)?;
+        if !self.matches.get_flag("force") {
+            consent::check_outages(plan)?;
+        }
         if let Some(host) = args::text(self.matches, "first") {
             consent::check_first(comparison, host)?;
         }
@@ -271,13 +280,19 @@ impl<'a> SiteJob<'a> {
     }
 
     fn to_request(&self, comparison: &Comparison) -> ApplyRequest {
-        let message = args::text(self.matches, "message").unwrap_or_default();
+        let mut message = args::text(self.matches, "message")
+            .unwrap_or_default()
+            .to_owned();
+        if self.matches.get_flag("force") {
+            message = format!("{message}\n{FORCED_LINE}").trim_start().to_owned();
+        }
+
         ApplyRequest {
             wanted: comparison.wanted.clone(),
             expect: Some(comparison.difference.state.clone()),
             message: match &self.checkout {
-                Some(checkout) => checkout.append_to(message),
-                None => message.to_owned(),
+                Some(checkout) => checkout.append_to(&message),
+                None => message,
             },
             undo_on_failure: comparison.allows_undo(),
             first: args::text(self.matches, "first").map(str::to_owned),

@@ -60,6 +60,18 @@ pub(super) async fn wait_for_first(
     }
 }
 
+/// Fails if the plan would take down a service that stays in the site.
+pub(super) fn check_outages(plan: &Plan) -> Result<(), Exit> {
+    if plan.outages.is_empty() {
+        return Ok(());
+    }
+
+    Err(Exit::refused(format!(
+        "{}\nnothing was changed; to accept the outage, pass --force",
+        plan.outages.join("\n")
+    )))
+}
+
 /// Fails unless `name` can be the first host to try the change.
 pub(super) fn check_first(comparison: &Comparison, name: &str) -> Result<(), Exit> {
     let changes = comparison.plan.list_changes_on(name);

@@ -12,6 +12,7 @@ use oxetcd_fleet::history::{ByteString, ChangeRefusal, UndoRequest};
 use oxetcd_fleet::rollout::KeyScope;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
 use oxetcd_fleet::rollout::placement::Reassignment;
+use oxetcd_fleet::site_names::FORCED_LINE;
 
 use super::codec::decode_record;
 use super::keys::to_path;
@@ -246,6 +247,7 @@ pub(super) fn to_change(record: &AuditRecord) -> KeyChange {
         is_legacy: record.since.is_none(),
         is_write: !record.is_apply() && record.undoes.is_none(),
         undo_on_failure: record.undo_as.is_some(),
+        is_forced: record.message.lines().any(|line| line == FORCED_LINE),
         undoes: record.undoes,
         first: record.first.clone(),
         keys: keys.collect(),

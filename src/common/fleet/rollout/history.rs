@@ -49,6 +49,8 @@ pub struct KeyChange {
     /// Whether the change is an ordinary write, as opposed to an apply or an undo.
     pub is_write: bool,
     pub undo_on_failure: bool,
+    /// Whether the change may retire a service's primary or its last healthy instances.
+    pub is_forced: bool,
     /// The host that tries the change before the other healthy hosts.
     pub first: Option<String>,
     /// The ID of the earlier change that this change undoes.

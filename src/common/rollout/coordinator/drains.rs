@@ -41,7 +41,7 @@ pub(super) fn set_drain(
             Answer::blocked_by_new_leader(host)
         }
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
-            .check_drain(host, drain.is_forced),
+            .check_drain(evidence, host, drain.is_forced),
         // Release 0.2.0 does not support the reboot queue, so its hosts send a drain request when
         // they want to reboot.
         Cause::Reboot => {

@@ -110,7 +110,7 @@ impl Queue<'_> {
     fn list_host(&self, group: &Group, host: &str, participant: &Participant) -> ListedHost {
         let blocker = self.explain(host, Some(group));
         let waits_for = self.find_obstacle(host, Some(group));
-        let reason = if let ParticipantState::Unable { reason } = &participant.attempt.state {
+        let reason = if let ParticipantState::Unable { reason, .. } = &participant.attempt.state {
             Some(reason.clone())
         } else {
             participant.failure().map(|failure| failure.reason.clone())

@@ -321,7 +321,7 @@ fn record(state: &mut FleetState, step: &HostRequest<'_>, facts: &HookFacts) {
         }
         RolloutStep::Unable { view, reason } => {
             state.update_hooks(host, Some(group), |participant| {
-                participant.give_up(view, reason);
+                participant.give_up(view, reason, facts.has_own_fault);
                 let is_setback = facts.has_own_fault && facts.pace.is_some();
                 participant.attempt.setback = is_setback.then(|| Setback {
                     reason: reason.clone(),

@@ -64,6 +64,8 @@ pub(super) enum Timer {
     /// The key change with this ID is making no progress. It is waiting only for hosts that have
     /// stopped reporting, or for services that are not known to be healthy.
     Stalled(u64),
+    /// A service is down that was healthy when the key change with this ID began.
+    Victim(u64),
     /// A host has failed with the key change that has this ID, but its report predates that attempt.
     LateReport(u64),
 }

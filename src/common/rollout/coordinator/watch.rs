@@ -18,7 +18,7 @@ use super::timers::{Timer, Timers};
 ///
 /// It is also how long the service must stay up to count as recovered, so a crash loop counts as
 /// one outage.
-const LOSS_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
 /// The minimum duration of an outage on unchanged hosts that resets the [`LOSS_LIMIT`] timer.
 /// Otherwise, crash loops that coincide for a moment in each round would block the rollout forever.

@@ -5,7 +5,7 @@ use oxetcd_fleet::rollout::state::FollowerName;
 
 use super::health::backends;
 use super::site::*;
-use crate::coordinator::{Coordinator, ObservedHost, ObservedService};
+use crate::coordinator::{Coordinator, ObservedHost, ObservedService, ReportedHook};
 
 /// Sets the state of a second announcer of a host, whose service only one host has at a time.
 fn report_primary(site: &mut Site, host: &str, state: AnnouncerState) {
@@ -341,4 +341,84 @@ fn a_host_that_returns_its_turn_is_observed_during_the_undo() {
 
     site.report("a", Down);
     assert!(site.ask("b", (3, "1")).starts_with("a has lost"));
+}
+
+/// Returns two hosts with the web service, whose hook `app` comes after the hook `conf` on `c`.
+/// `app` watches the keys of the next change only if `is_changed`.
+fn with_predecessor(is_changed: bool) -> Site {
+    let mut site = Site::new(6, "c/conf");
+    let mut own_group = group("app");
+    if !is_changed {
+        "/elsewhere".clone_into(&mut own_group.key);
+    }
+
+    for host in ["a", "b"] {
+        let view = 1.to_view();
+        let mut change = site.to_change(host, site.revision(), RolloutStep::Applied { view });
+        if let Change::Step { group, .. } = &mut change {
+            group.clone_from(&own_group);
+        }
+        assert_eq!(site.apply(&change), "ok");
+        site.report(host, Announced);
+
+        let mut hook = ReportedHook {
+            is_trusted: true,
+            ..ReportedHook::default()
+        };
+        hook.progress.has_rollout = true;
+        hook.progress.order.after.push("conf".to_owned());
+        let report = site.hook_reports.hosts.entry(host.to_owned()).or_default();
+        report.hooks.insert(own_group.clone(), hook);
+    }
+    site.wait(10);
+    site
+}
+
+#[test]
+fn a_service_that_was_healthy_when_the_change_began_counts_against_it() {
+    for was_healthy in [true, false] {
+        let mut site = with_predecessor(true);
+        if !was_healthy {
+            site.report("a", Down);
+        }
+
+        let change = site.write("port", 2);
+        site.update("c/conf", 2);
+        site.report("a", Down);
+        site.fail("a", 2, Phase::RolledBack);
+        assert_eq!(site.undone.contains(&change), was_healthy);
+    }
+}
+
+#[test]
+fn a_host_that_fails_before_any_other_hook_has_acted_does_not_count_against_the_change() {
+    let mut site = with_predecessor(true);
+    site.write("port", 2);
+    site.wait(1);
+    site.report("a", Down);
+    site.fail("a", 2, Phase::RolledBack);
+    assert!(site.undone.is_empty());
+}
+
+#[test]
+fn an_unchanged_successor_counts_against_the_change_unless_it_recovers() {
+    for recovers in [true, false] {
+        let mut site = with_predecessor(false);
+        let change = site.write("port", 2);
+        assert_eq!(site.ask("c/conf", 2), "ok");
+        site.report("a", Down);
+
+        // The successor may be down for as long as the turn of its predecessor lasts.
+        site.wait(60);
+        site.pass("c/conf", 2);
+        site.wait(20);
+        assert_eq!(site.outcome(change), "in progress");
+
+        if recovers {
+            site.report("a", Announced);
+        }
+        site.wait(15);
+        assert_eq!(site.undone.contains(&change), !recovers);
+        assert_eq!(site.outcome(change) == "succeeded", recovers);
+    }
 }

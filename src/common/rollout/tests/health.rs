@@ -283,7 +283,7 @@ fn a_failing_follower_keeps_healthy_instances_in_and_lets_repairs_through() {
 }
 
 #[test]
-fn a_drain_waits_for_a_peer_in_its_turn_and_only_warns_of_a_failed_one() {
+fn a_drain_waits_for_a_peer_in_its_turn_and_needs_force_beside_a_failed_one() {
     let mut site = backends("a b");
     assert_eq!(site.ask("b", 2), "ok");
     for cause in [Cause::Operator, Cause::Reboot] {
@@ -301,8 +301,28 @@ fn a_drain_waits_for_a_peer_in_its_turn_and_only_warns_of_a_failed_one() {
     );
 
     site.report("b", Down);
-    site.drain("a", Cause::Operator, true);
+    assert_eq!(site.ask_drain("a"), B_IS_DOWN);
+    assert!(site.blocker.is_stuck);
+    site.force_drain("a");
     assert_eq!(site.blocker.reason, B_IS_DOWN);
+}
+
+#[test]
+fn the_only_instance_of_a_service_is_drained_without_force() {
+    assert_eq!(backends("a").ask_drain("a"), "ok");
+}
+
+#[test]
+fn a_drain_spares_the_only_announcement_while_the_check_of_another_host_fails() {
+    let primary = "a has the primary of /services/web; switch over first";
+    for (redundant, refusal) in [(Some(false), primary), (None, B_IS_DOWN)] {
+        let mut site = backends("a");
+        site.reports.get_mut("a").expect("a report").services[0].declared_redundant = redundant;
+        site.report("b", Down);
+
+        assert_eq!(site.ask_drain("a"), refusal);
+        assert_eq!(site.ask_drain("b"), "ok");
+    }
 }
 
 #[test]

@@ -1,12 +1,17 @@
 //! The order of a service whose announcers have the check `primary`.
 
+use std::time::Duration;
+
 use oxetcd_fleet::report::PrimaryFacts;
 use oxetcd_fleet::rollout::presence::AnnouncerState::{Announced, Down, Withdrawn};
 
 use super::health::backends;
 use super::site::*;
+use crate::coordinator::ReportedHook;
 
 const UNKNOWN: &str = "the next checks show which host is the primary";
+
+const A_IS_PRIMARY: &str = "a has the primary of /services/web; switch over first";
 
 /// The seconds after which each host has reported a new result.
 const PROOF_TIME: u64 = 3;
@@ -126,6 +131,92 @@ fn a_host_that_never_asks_is_skipped_alone() {
 }
 
 #[test]
+fn a_running_hook_that_an_open_change_awaits_is_not_skipped() {
+    let mut site = start();
+    for host in ["b", "c"] {
+        let mut hook = ReportedHook::default();
+        hook.progress.has_rollout = true;
+        let report = site.hook_reports.hosts.entry(host.to_owned()).or_default();
+        report.hooks.insert(group("app"), hook);
+    }
+    site.write("port", 2);
+    enqueue(&mut site, "a", 2);
+
+    site.is_overdue = true;
+    for _ in 0..3 {
+        assert_eq!(site.ask("a", 2), behind("b"));
+    }
+}
+
+#[test]
+fn a_postponed_replica_keeps_the_primary_waiting_even_after_the_canary() {
+    let mut site = start();
+    enqueue(&mut site, "a b c", 2);
+    update(&mut site, "b", 2);
+    assert_eq!(site.ask("c", 2), "ok");
+    site.return_turn("c", 2, "the balancer is failing");
+    site.wait(60);
+
+    site.is_overdue = true;
+    assert_eq!(
+        site.ask("a", 2),
+        "the primary goes last, and c has postponed its turn"
+    );
+}
+
+#[test]
+fn a_replica_with_a_full_disk_keeps_the_primary_from_being_the_canary() {
+    let mut site = start();
+    enqueue(&mut site, "a b c", 2);
+    site.facts.has_own_fault = true;
+    for host in ["b", "c"] {
+        assert_eq!(site.ask(host, 2), "ok");
+        site.return_turn(host, 2, "no space left on device");
+    }
+    assert!(site.ask("a", 2).contains("b cannot begin its turn"));
+    assert!(site.blocker.is_stuck);
+
+    update(&mut site, "b", 2);
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_drain_of_the_primary_needs_a_switchover() {
+    let mut site = start();
+    assert_eq!(site.ask_drain("a"), A_IS_PRIMARY);
+    assert!(site.blocker.is_stuck);
+
+    switch_to(&mut site, "b");
+    assert_eq!(site.ask_drain("a"), "ok");
+}
+
+#[test]
+fn a_primary_without_replicas_is_drained_without_force() {
+    let mut site = backends("a");
+    switch_to(&mut site, "a");
+    assert_eq!(site.ask_drain("a"), "ok");
+}
+
+#[test]
+fn a_silent_host_may_have_the_primary_while_it_is_announced_and_no_other_host_has_it() {
+    let silence = |site: &mut Site| {
+        site.reports.get_mut("a").expect("a report").age = Duration::from_secs(10);
+        site.wait(1);
+    };
+
+    let mut site = start();
+    switch_to(&mut site, "nobody");
+    silence(&mut site);
+    assert_eq!(site.ask_drain("a"), A_IS_PRIMARY);
+    switch_to(&mut site, "b");
+    assert_eq!(site.ask_drain("a"), "ok");
+
+    let mut site = start();
+    site.switch_off("a");
+    assert_eq!(site.ask_drain("a"), "ok");
+}
+
+#[test]
 fn a_primary_that_is_down_or_overridden_does_not_wait() {
     let mut site = start();
     site.report("a", Down);
@@ -161,7 +252,7 @@ fn a_host_that_has_rolled_back_loses_its_precedence_as_the_primary() {
 #[test]
 fn a_primary_that_returns_from_a_drain_blocks_no_replica() {
     let mut site = start();
-    site.drain("a", Cause::Operator, true);
+    site.force_drain("a");
     site.report("a", Withdrawn);
     switch_to(&mut site, "a");
     site.drain("a", Cause::Operator, false);

@@ -370,6 +370,21 @@ impl Site {
         self.announced.remove(host);
     }
 
+    pub(super) fn ask_drain(&mut self, host: &str) -> String {
+        self.set_drain(host, Cause::Operator, Some(""), self.revision())
+    }
+
+    #[track_caller]
+    pub(super) fn force_drain(&mut self, host: &str) {
+        let request = FleetRequest::ForcedDrain {
+            host: host.to_owned(),
+            reason: String::new(),
+            seen: self.revision(),
+        };
+        assert_eq!(self.decide(Some(&request)), "ok");
+        self.announced.remove(host);
+    }
+
     pub(super) fn come_back(&mut self, host: &str) {
         self.reboot_lock_holder = None;
         self.apply(&Change::Return {

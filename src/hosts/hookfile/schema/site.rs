@@ -105,12 +105,15 @@ pub fn find_main_unit(units: &[String]) -> Option<&str> {
 }
 
 /// Returns whether `path` configures only an announcer, so that a change of it restarts no service.
-/// A service names such a path to keep or to remove a hand-written announcer.
+/// A service names such a path to keep or to remove a hand-written announcer. A secret header of
+/// `primary` has such a path too.
 pub fn is_announcer_path(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_in = |directory: &str| path.parent() == Some(Path::new(directory));
 
-    is_in("/etc/etcd/announce.d") || is_in(UNIT_DIRECTORY) && name.starts_with("etcd-announce@")
+    is_in("/etc/etcd") && name.starts_with("primary.")
+        || is_in("/etc/etcd/announce.d")
+        || is_in(UNIT_DIRECTORY) && name.starts_with("etcd-announce@")
 }
 
 /// Removes the site's settings from `hook`, which leaves the ordinary hook of `target`.

@@ -60,7 +60,7 @@ impl Transition<'_> {
         // The announcers get the check only in their turns.
         if !self.old.services.get(name)?.hooks.iter().any(has_primary) {
             return Some(format!(
-                "{name} learns its primary only with this change, which may take the hosts in any order; apply `primary` alone first, without a secret header"
+                "{name} learns its primary only with this change, which may take the hosts in any order; apply `primary` alone first"
             ));
         }
 

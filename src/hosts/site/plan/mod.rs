@@ -39,6 +39,7 @@ mod model;
 mod modes;
 mod offline;
 mod order;
+mod outages;
 mod planner;
 mod releases;
 mod rendering;

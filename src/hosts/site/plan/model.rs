@@ -27,6 +27,8 @@ pub struct Plan {
     /// The services whose keys change without an effect on any host.
     pub stored_only: Vec<String>,
     pub waits: Vec<String>,
+    /// The removals that would take down a service that stays in the site, and so need `--force`.
+    pub outages: Vec<String>,
     pub warnings: Vec<Diagnostic>,
     /// Remarks that `--strict` accepts.
     pub notes: Vec<String>,

@@ -325,7 +325,7 @@ impl<'a> Transition<'a> {
         })
     }
 
-    fn list_hosts(&self, service: &str, action: Action) -> Vec<&'a str> {
+    pub(super) fn list_hosts(&self, service: &str, action: Action) -> Vec<&'a str> {
         let changes = self.changes.iter();
         let selected =
             changes.filter(|change| change.service == service && change.effect.action == action);

@@ -121,6 +121,10 @@ pub fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>
     plan.follows = transition.list_follows();
     plan.waits = transition.list_waits();
     plan.waits.extend(transition.list_order_waits());
+    plan.outages = transition.list_outages();
+    for outage in &plan.outages {
+        plan.notes.push(format!("{outage}, or apply with --force"));
+    }
     plan.notes.extend(transition.note_unbalanced_restarts());
     plan.notes
         .extend(releases::note_system_files(input.status, &plan.changes));

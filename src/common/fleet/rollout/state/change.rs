@@ -31,6 +31,10 @@ pub struct ChangeRecord {
     /// The ID of the later change that undid this change.
     pub undone_by: Option<u64>,
     pub covered: Vec<CoveredHooks>,
+    /// The hooks whose services were healthy when the change began, and that its other hooks could
+    /// break. The list is dropped when the outcome becomes final.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exposed: Vec<ExposedHooks>,
     /// Whether the list of affected hooks (`covered`) may be incomplete. True if the leader built
     /// the list before it had received every host's report.
     pub lacks_reports: bool,
@@ -52,6 +56,13 @@ pub struct CoveredHooks {
     /// The value of [`HookResult::changed`] for each host, once the outcome is final.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub changed: BTreeMap<String, bool>,
+}
+
+/// One hook, and the hosts on which its services were healthy when a change began.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExposedHooks {
+    pub group: Group,
+    pub hosts: BTreeSet<String>,
 }
 
 /// The progress of one hook in applying a change. It is stored so that the change's outcome can
@@ -93,10 +104,16 @@ impl ChangeRecord {
     pub fn recover(&mut self, last_lost: u64) {
         self.was_restored = true;
         self.since = self.since.max(last_lost);
+        self.exposed.clear();
     }
 
     pub fn covers(&self, group: &Group) -> bool {
         self.covered.iter().any(|hooks| hooks.group == *group)
+    }
+
+    pub fn covers_host(&self, group: &Group, host: &str) -> bool {
+        let mut covered = self.covered.iter();
+        covered.any(|hooks| hooks.group == *group && hooks.hosts.contains(host))
     }
 
     /// Lists the hooks that must apply this change, each with the name of its host. A `Group`

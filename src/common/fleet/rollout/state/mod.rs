@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use oxetcd_base::access::site_layout;
 use oxetcd_base::api::Api;
 
-pub use self::change::{ChangeRecord, CoveredHooks, Replacement, TrialState};
+pub use self::change::{ChangeRecord, CoveredHooks, ExposedHooks, Replacement, TrialState};
 pub use self::follower::{FollowerName, FollowerPresence, FollowerRecord};
 pub use self::halt::{Halt, HaltKind};
 pub use self::host::{

@@ -127,6 +127,9 @@ pub enum ParticipantState {
     /// The host cannot start applying the change, for example because its disk is full.
     Unable {
         reason: String,
+        /// Whether the cause is on this host. Otherwise the host has only postponed its turn.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_own_fault: bool,
     },
     Changing {
         turn: Option<Turn>,
@@ -544,9 +547,15 @@ impl Participant {
 
     /// Records that the host cannot start applying `view`, a version of the keys. The host gives up
     /// its turn and its place in the queue.
-    pub fn give_up(&mut self, view: &View, reason: &str) {
+    pub fn give_up(&mut self, view: &View, reason: &str, has_own_fault: bool) {
         let reason = reason.to_owned();
-        self.enter(ParticipantState::Unable { reason }, view);
+        self.enter(
+            ParticipantState::Unable {
+                reason,
+                has_own_fault,
+            },
+            view,
+        );
         self.request = None;
         self.stop_going_first();
     }

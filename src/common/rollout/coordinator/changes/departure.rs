@@ -1,6 +1,7 @@
 //! Decides whether a host may retire a service that its site has taken from it.
 //!
-//! A service that stays in the site must first pass on its new hosts, and keep enough healthy instances.
+//! A service that stays in the site must first pass on its new hosts, and keep its primary and enough
+//! healthy instances.
 //! A service that leaves the site must first leave the templates of its balancers.
 
 use std::collections::BTreeSet;
@@ -160,7 +161,18 @@ impl<'a> Departure<'a> {
         } = *self;
         let prefix = layout::instances_prefix(site, service);
         let to_key = |name: &str| format!("{}/{name}", prefix.trim_start_matches('/'));
-        let required = turns.find_unmet_minimum(host, &to_key(host), keepers)?;
+        if self.find_move().is_some_and(|(change, _)| change.is_forced) {
+            return None;
+        }
+
+        // A retirement may leave the unit running, so nothing would fail over from the primary.
+        let Some(required) = turns.find_unmet_minimum(host, &to_key(host), keepers) else {
+            let reason = format!(
+                "{host} has the primary of {service}; switch over, or stop the service there"
+            );
+            let is_primary = turns.is_serving_primary(host, &to_key(host));
+            return is_primary.then(|| to_wait(reason, true));
+        };
 
         // An open change may still bring up an instance, unless its hosts have all given up.
         let state = self.fleet.state;

@@ -560,7 +560,7 @@ impl<'a> KnownHook<'a> {
         participant: &'p Participant,
         since: u64,
     ) -> Option<&'p str> {
-        if let ParticipantState::Unable { reason } = &participant.attempt.state
+        if let ParticipantState::Unable { reason, .. } = &participant.attempt.state
             && participant.attempt.view.index > since
         {
             Some(reason)
@@ -587,6 +587,21 @@ impl<'a> KnownHook<'a> {
     pub(super) fn has_lasting_fault(&self, since: u64) -> bool {
         self.progress()
             .is_some_and(|progress| progress.needs_repair_at > Some(since))
+    }
+
+    /// Returns whether the hook runs, and either has asked for a turn or has yet to begin an open change.
+    pub(in crate::coordinator) fn is_expected_to_ask(&self) -> bool {
+        if self.reported.is_none() || self.is_silent() {
+            return false;
+        }
+
+        let has_asked = self.participant().and_then(Participant::wanted).is_some();
+        let mut changes = self.fleet.state.list_changes_in_progress();
+        has_asked
+            || changes.any(|(_, change)| {
+                change.covers_host(self.group, self.host)
+                    && self.rate(change.since).stage == HookStage::Waiting
+            })
     }
 
     /// Returns whether the hook seems to be gone. That is the case if all of these hold:

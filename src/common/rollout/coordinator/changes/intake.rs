@@ -78,6 +78,7 @@ pub(in crate::coordinator) fn take_new_changes(
             ..ChangeRecord::default()
         };
         if let Some(mut record) = cover_hooks(record, &change, fleet, observed.history) {
+            record.exposed = fleet.list_exposed(&record, observed);
             if let Some(last_lost) = find_restored_halt(&before, &record) {
                 record.recover(last_lost);
             }

@@ -13,6 +13,7 @@
 //! - `trials` remembers each hook's earlier attempts.
 //! - `baseline` tracks the last version of the keys that succeeded on all hosts.
 //! - `suspects` lists the possible causes of a failure.
+//! - `victims` finds the services that another hook of the change has broken.
 //! - `verdict` decides the outcome.
 //! - `open` lists the changes that a guarded change must wait for.
 //! - `progress` answers the queries of waiting clients.
@@ -34,6 +35,7 @@ mod suspects;
 mod trials;
 mod unreported;
 mod verdict;
+mod victims;
 
 use oxetcd_fleet::rollout::Phase;
 use oxetcd_fleet::rollout::state::FleetState;
@@ -87,6 +89,7 @@ pub(super) fn observe(
                 change.outcome = verdict.outcome;
                 change.exceptions = verdict.exceptions;
                 change.awaiting_first.clear();
+                change.exposed.clear();
                 fleet.note_effects(&mut change);
             }
             if change.outcome.is_undone_automatically() {

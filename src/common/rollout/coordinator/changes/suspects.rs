@@ -4,10 +4,11 @@
 use oxetcd_base::access::site_layout;
 use oxetcd_fleet::hook_source::Rejection;
 use oxetcd_fleet::rollout::history::{ChangeHistory, KeyChange};
-use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Halt, Rollout};
+use oxetcd_fleet::rollout::state::{ChangeRecord, FleetState, Halt, Participant, Rollout};
 use oxetcd_fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 
 use super::hooks::{FleetHooks, KnownHook};
+use super::victims::Victim;
 use crate::coordinator::history::{has_unrecorded_change, split_undone};
 
 /// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
@@ -169,6 +170,23 @@ impl<'a> Incident<'a> {
             is_edited: false,
             is_new: false,
         })
+    }
+
+    /// Returns the loss of a service that another hook of `change` has broken.
+    pub(super) fn of_victim(victim: Victim<'a>, change: &ChangeRecord) -> Self {
+        let Victim { hook, reason, .. } = victim;
+        let participant = hook.participant();
+
+        Self {
+            hook,
+            index: change.since + 1,
+            baseline: change.since,
+            reason,
+            is_trusted: participant.is_some_and(|participant| participant.hook.trust.is_trusted()),
+            scope: hook.scope(),
+            is_edited: participant.is_some_and(Participant::has_edited_file),
+            is_new: false,
+        }
     }
 
     /// Searches the history for possible causes of this failure: everything that has changed since

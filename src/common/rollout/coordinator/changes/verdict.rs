@@ -16,9 +16,11 @@ use oxetcd_fleet::rollout::{
 
 use super::hooks::FleetHooks;
 use super::suspects::Incident;
+use super::victims::Victim;
 use crate::coordinator::observations::Evidence;
 use crate::coordinator::rules::Rule;
 use crate::coordinator::timers::{Timer, Timers};
+use crate::coordinator::watch::LOSS_LIMIT;
 use crate::verdict::{RESTART_GRACE, RETRY_GRACE};
 
 /// The time after which the coordinator stops waiting for stalled hosts, and decides a key change's
@@ -61,7 +63,19 @@ impl<'a> Judge<'a> {
             return None;
         }
 
-        let findings = self.list_findings();
+        let mut findings = self.list_findings();
+        let mut victims = self.fleet.list_victims(self.change);
+        let may_recover = victims.iter().any(|victim| !victim.has_failed_turn)
+            && timers.elapsed(Timer::Victim(self.id)) < LOSS_LIMIT;
+        if may_recover {
+            victims.retain(|victim| victim.has_failed_turn);
+        }
+        findings.extend(
+            victims
+                .into_iter()
+                .filter_map(|victim| self.examine_victim(victim)),
+        );
+
         let is_blamed = findings.iter().any(|finding| finding.excuse.is_none());
         let is_reverted = self
             .change
@@ -75,7 +89,8 @@ impl<'a> Judge<'a> {
 
         let mut results = self.fleet.rate_covered(self.change);
         self.give_up_on_stalled(&mut results, timers);
-        if !is_blamed && !is_reverted && !self.has_settled(&results, timers) {
+        // Test for a recovery last, or a crash loop would restart the timers of the other tests forever.
+        if !is_blamed && !is_reverted && (!self.has_settled(&results, timers) || may_recover) {
             return None;
         }
 
@@ -355,6 +370,23 @@ impl<'a> Judge<'a> {
             );
         }
         incidents
+    }
+
+    /// Blames this change for a victim, along with any other cause that the victim's own keys suggest.
+    fn examine_victim(&self, victim: Victim<'a>) -> Option<Finding<'a>> {
+        let incident = Incident::of_victim(victim, self.change);
+        if !incident.is_trusted {
+            return None;
+        }
+
+        let inquiry = incident.inquire(self.fleet.state, self.evidence.observed.history);
+        let mut suspects = BTreeSet::from_iter(inquiry.suspects);
+        suspects.insert(Suspect::Change { id: self.id });
+        Some(Finding {
+            incident,
+            suspects: Vec::from_iter(suspects),
+            excuse: None,
+        })
     }
 
     /// Returns whether the hook's keys at `index` include a change that was later undone. A late

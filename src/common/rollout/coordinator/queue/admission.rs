@@ -1,17 +1,16 @@
-//! Decides whether a requested turn, reboot or drain may begin. Also counts how often each queued
+//! Decides whether a requested turn or reboot may begin. Also counts how often each queued
 //! request is overtaken by later requests, so that the queue can keep it from starving.
 
 use std::collections::BTreeSet;
 
-use oxetcd_fleet::rollout::advice::format_host_command;
-use oxetcd_fleet::rollout::state::{
-    FleetState, FollowerPresence, Health, Participant, Priority, Ticket,
-};
+use oxetcd_fleet::rollout::state::{FleetState, Participant, Priority, Ticket};
 use oxetcd_fleet::rollout::{Group, ListedBlocker, Obstacle, Verdict};
 
-use super::blocker::{Blocker, is_temporary};
-use super::disruption::{Disruption, DisruptionKind, WaiterId};
-use super::{OVERTAKEN_MAX, Queue, is_stalled};
+use super::blocker::Blocker;
+use super::disruption::{Disruption, WaiterId};
+use super::primary::Prospect;
+use super::{OVERTAKEN_MAX, Queue};
+use crate::coordinator::FleetHooks;
 use crate::coordinator::observations::Evidence;
 
 pub(crate) struct Answer {
@@ -77,11 +76,19 @@ pub(in crate::coordinator) fn admit(
     let list_announced = |directory: &str| evidence.list_keys(directory);
     let queue = Queue::new(&before, &list_announced);
 
+    let fleet = FleetHooks::new(&before, evidence.observed.hook_reports);
+    let is_expected = |host| {
+        id.1.is_some_and(|group| fleet.find(group, host).is_expected_to_ask())
+    };
+
     let absent = match queue.verdicts.get(&id).and_then(Option::as_ref) {
         None => None,
         Some(Blocker::Obstacle(Obstacle::Precedence { host })) if is_overdue => Some(host.as_str()),
         // Decide again without the absent host, because the primary may have to wait for others too.
-        Some(Blocker::Replica { host, is_due: true }) if is_overdue => {
+        Some(Blocker::Replica {
+            host,
+            prospect: Prospect::Due,
+        }) if is_overdue && !is_expected(host) => {
             state.update_hooks(host, id.1, Participant::suspend_request);
             skip_absent_host(state, &queue, id, host);
             return admit(state, evidence, id, false);
@@ -175,86 +182,6 @@ fn update_ticket(
 }
 
 impl<'a> Queue<'a> {
-    /// Decides whether an operator may drain `host` now. Unless it is forced, the drain must wait
-    /// in these cases:
-    ///
-    /// - A load balancer's hook is failing or away, so traffic could keep going to `host`.
-    /// - `host` has the last healthy instance of a service, and another instance will soon be back.
-    /// - A service would fall below its `min-healthy`.
-    /// - `host` is running `before-start`. The drain would end its turn, and so free the lock.
-    pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
-        let planned = Disruption::of_host(host, DisruptionKind::Drained);
-        let others: Vec<_> = self
-            .disruptions
-            .iter()
-            .filter(|other| other.is_trusted)
-            .copied()
-            .collect();
-        let mut answer = Answer {
-            substitutes: self.list_substitutes(&planned),
-            ..Answer::accepted()
-        };
-
-        let is_migrating = self.state.hooks_of(host).any(|(_, participant)| {
-            participant.hook.has_before_start()
-                && participant.has_start_lock()
-                && !is_stalled(self.state, host, participant)
-        });
-        if is_migrating && !is_forced {
-            let mut answer = Answer::locked_by(host);
-            if let Some(blocker) = &mut answer.blocker {
-                blocker.command = Some(format_host_command("drain --force", host));
-            }
-            return answer;
-        }
-
-        let blocker = self.safety.check_followers(&planned, &others).or_else(|| {
-            self.safety
-                .list_shortages(&planned, &others)
-                .max_by_key(|blocker| self.delays_drain(host, blocker))
-        });
-        let Some(blocker) = blocker else {
-            // An overdue follower no longer delays the drain, but deserves a warning.
-            let overdue = self
-                .safety
-                .find_absent_follower(&planned, FollowerPresence::Overdue);
-            answer.blocker = overdue.map(|blocker| self.explain_blocker((host, None), &blocker));
-            return answer;
-        };
-        if self.state.is_silent(host) {
-            return answer;
-        }
-
-        let mut explanation = self.explain_blocker((host, None), &blocker);
-
-        explanation.command = None;
-        if self.delays_drain(host, &blocker) && !is_forced {
-            answer.verdict = Verdict::Wait(blocker.to_obstacle(host));
-            explanation.command = Some(format_host_command("drain --force", host));
-        }
-        answer.blocker = Some(explanation);
-        answer
-    }
-
-    /// Returns whether a drain of `host` must wait for `blocker` to clear. If not, the drain
-    /// proceeds with a warning.
-    fn delays_drain(&self, host: &str, blocker: &Blocker) -> bool {
-        let Blocker::LastInstance {
-            cause,
-            health,
-            shortage: None,
-            ..
-        } = blocker
-        else {
-            return true;
-        };
-
-        // Delay the drain only if another instance of the service will soon be back. Otherwise let
-        // the drain proceed, because waiting would not help and scripts rely on drains succeeding.
-        let is_on_its_way = is_temporary(cause.as_ref()) || *health == Health::Settling;
-        is_on_its_way && !self.explain_blocker((host, None), blocker).is_stuck
-    }
-
     fn refuse(&self, id: WaiterId<'_>, blocker: &Blocker) -> Answer {
         let (host, _) = id;
         Answer {
@@ -264,7 +191,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    fn list_substitutes(&self, planned: &Disruption<'a>) -> Vec<String> {
+    pub(super) fn list_substitutes(&self, planned: &Disruption<'a>) -> Vec<String> {
         self.safety
             .list_at_risk(planned)
             .flat_map(|(key, _)| self.safety.list_required(planned, key, &self.disruptions))

@@ -10,6 +10,7 @@ use oxetcd_fleet::rollout::{Cause, Group, ListedBlocker, Obstacle};
 use super::Queue;
 use super::blocker::Blocker;
 use super::disruption::{DisruptionKind, Rank, WaiterId};
+use super::primary::Prospect;
 
 impl Queue<'_> {
     /// Returns why `host` is waiting for its turn in `group`, or for its reboot if `group` is `None`.
@@ -150,7 +151,9 @@ impl Queue<'_> {
         match blocker {
             Blocker::ImpossibleMinimum { .. }
             | Blocker::FailingFollower { .. }
+            | Blocker::HasPrimary { .. }
             | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
+            Blocker::Replica { prospect, .. } => *prospect == Prospect::Faulty,
             Blocker::LastListed { returning, .. } => returning.as_ref().is_none_or(|host| {
                 let is_settling = self
                     .state
@@ -200,7 +203,6 @@ impl Queue<'_> {
             | Blocker::AbsentFollower { .. }
             | Blocker::BeforeStart { .. }
             | Blocker::ChosenFirst { .. }
-            | Blocker::Replica { .. }
             | Blocker::Primary { .. }
             | Blocker::UnknownPrimary
             | Blocker::UnknownRedundancy { .. }
@@ -303,6 +305,9 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
             Some(format!("spreads a change that may have broken {host}"))
         }
         Blocker::Replica { host, .. } => Some(format!("restarts the primary before {host}")),
+        Blocker::HasPrimary { service, .. } => Some(format!(
+            "withdraws the primary of {service} without a failover"
+        )),
         Blocker::Obstacle(Obstacle::Out { host, .. }) => {
             Some(format!("takes another host out while {host} may be down"))
         }

@@ -6,6 +6,8 @@ use oxetcd_fleet::rollout::progress::{INCOMPLETE_REPORT_ADVICE, UNREPORTED};
 use oxetcd_fleet::rollout::state::{FollowerName, Health, SetAside};
 use oxetcd_fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 
+use super::primary::Prospect;
+
 /// The reason why a turn, a reboot or a drain must wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Blocker {
@@ -49,8 +51,12 @@ pub(super) enum Blocker {
     /// The waiting host has the primary, and `host` needs its turn first.
     Replica {
         host: String,
-        /// Whether nothing keeps `host` from its turn, so that it is skipped if it does not ask in time.
-        is_due: bool,
+        prospect: Prospect,
+    },
+    /// `host` has the primary of `service`, and would keep that role after a drain.
+    HasPrimary {
+        service: String,
+        host: String,
     },
     /// `host` is in its turn with the primary.
     Primary {
@@ -119,6 +125,7 @@ impl Blocker {
             | Self::AbsentFollower { follower, .. }
             | Self::LastListed { follower, .. } => Some(&follower.host),
             Self::ImpossibleMinimum { .. }
+            | Self::HasPrimary { .. }
             | Self::UnknownRedundancy { .. }
             | Self::UnknownPrimary
             | Self::SetAside(_)
@@ -151,6 +158,7 @@ impl Blocker {
             Self::ChosenFirst { .. } => "chosen-first",
             Self::Replica { .. } => "primary-last",
             Self::Primary { .. } => "primary-alone",
+            Self::HasPrimary { .. } => "primary",
             Self::UnknownPrimary => "unknown-primary",
             Self::LostService { .. } => "lost-service",
             Self::FailingFollower { .. } => "failing-follower",
@@ -166,7 +174,11 @@ impl Blocker {
     pub(super) fn to_obstacle(&self, waiter: &str) -> Obstacle {
         if let Self::Obstacle(obstacle) = self {
             obstacle.clone()
-        } else if let Self::Replica { host, is_due: true } = self {
+        } else if let Self::Replica {
+            host,
+            prospect: Prospect::Due,
+        } = self
+        {
             Obstacle::Precedence { host: host.clone() }
         } else if let Self::LastInstance {
             service,
@@ -241,11 +253,16 @@ impl fmt::Display for Blocker {
             ),
 
             Self::ChosenFirst { host } => write!(f, "{host} was chosen to try this change first"),
-            Self::Replica { host, .. } => {
-                write!(
-                    f,
-                    "the primary goes last, and {host} has not finished its turn"
-                )
+            Self::Replica { host, prospect } => {
+                let state = match prospect {
+                    Prospect::Underway | Prospect::Due => "has not finished its turn",
+                    Prospect::Postponed => "has postponed its turn",
+                    Prospect::Faulty => "cannot begin its turn; repair or drain that host",
+                };
+                write!(f, "the primary goes last, and {host} {state}")
+            }
+            Self::HasPrimary { service, host } => {
+                write!(f, "{host} has the primary of {service}; switch over first")
             }
             Self::Primary { host } => {
                 write!(f, "{host} has the turn of the primary, which goes alone")

@@ -11,6 +11,7 @@
 //! - `first` holds a change back until the host that its author has chosen has passed.
 //! - `primary` lets a service's primary go last, and alone.
 //! - `losses` blocks a change while a service is down on a host that has applied the change.
+//! - `drain` decides whether an operator's drain may begin.
 //! - `retirement` keeps a host from retiring an instance that the remaining hosts need.
 //! - `admission` updates the queue when a request is granted.
 //! - `blocker` and `advice` explain why a request waits.
@@ -24,6 +25,7 @@ mod admission;
 mod advice;
 mod blocker;
 mod disruption;
+mod drain;
 mod first;
 mod followers;
 mod losses;

@@ -3,24 +3,58 @@
 //! These rules only add waits. None applies to a host that is already out of service, because the
 //! others may be waiting for its return.
 
+use oxetcd_fleet::rollout::instances::ServicePattern;
 use oxetcd_fleet::rollout::state::{FleetState, Participant, ParticipantState, Priority};
 use oxetcd_fleet::rollout::{Cause, Obstacle, View};
 
 use super::blocker::Blocker;
-use super::disruption::{Disruption, Hook, Rank, Waiter, WaiterId};
+use super::disruption::{Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId};
 use super::{Queue, Verdicts, is_stalled};
 use crate::coordinator::rules::Rule;
 
 /// The way in which a host that is no primary will get its turn.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Prospect {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Prospect {
     /// It has its turn, or waits for something that will end.
     Underway,
+    /// It has given its turn back, as for a failing balancer, and asks again after a pause.
+    Postponed,
     /// Only its own request is missing, which may never come.
     Due,
+    /// A fault of its own, such as a full disk, keeps it from trying a change that no host has tried.
+    Faulty,
 }
 
 impl<'a> Queue<'a> {
+    /// Returns whether the instance `key` of `host` is announced, and is the primary of a service that
+    /// has further instances.
+    pub(crate) fn is_serving_primary(&self, host: &'a str, key: &str) -> bool {
+        let mut instances = self.state.instances_of(host);
+        let Some((key, instance)) = instances.find(|(known, _)| *known == key) else {
+            return false;
+        };
+        let (Some(was_primary), Some(service)) =
+            (instance.is_primary, ServicePattern::of(key, host))
+        else {
+            return false;
+        };
+
+        let planned = Disruption::of_host(host, DisruptionKind::Drained);
+        let peers = self.safety.list_peers(&planned, service);
+        let peers = Vec::from_iter(peers.filter(|peer| peer.instance.health.is_remembered()));
+        if peers.is_empty() || !self.safety.list_keys(service.directory).contains(key) {
+            return false;
+        }
+        if !self.state.is_silent(host) {
+            return was_primary;
+        }
+
+        // The role may have moved since the host's last report, so only the other hosts can tell.
+        !peers
+            .iter()
+            .any(|peer| peer.instance.is_primary == Some(true) && !self.state.is_silent(peer.host))
+    }
+
     /// Lists the requests of the primaries that may have to let other hosts go first.
     pub(super) fn list_waiting_primaries(&self) -> Vec<WaiterId<'a>> {
         let is_primary = |waiter: &&Waiter<'a>| {
@@ -53,22 +87,32 @@ impl<'a> Queue<'a> {
         let own = primary.planned.hook?;
         let wanted = own.participant.wanted()?;
 
+        let is_untried =
+            !own.rollout.has_tried(own.participant, wanted) && !own.rollout.is_known_good(wanted);
+
         let others = Hook::list(own.group, own.rollout)
             .filter(|(host, other)| !self.state.has_primary(host, &other.participant.hook));
         let prospects = others.filter_map(|(host, other)| {
-            let prospect = self.find_prospect(host, other, wanted)?;
+            let prospect = self.find_prospect(host, other, wanted, is_untried)?;
             Some((prospect, !other.participant.is_changing(), host))
         });
 
         let (prospect, _, host) = prospects.min()?;
         Some(Blocker::Replica {
             host: host.clone(),
-            is_due: prospect == Prospect::Due,
+            prospect,
         })
     }
 
     /// Returns `None` if `host` does not need the change to `wanted`, or gets no turn without an operator.
-    fn find_prospect(&self, host: &str, hook: Hook<'a>, wanted: &View) -> Option<Prospect> {
+    /// `is_untried` says whether the primary would be the first host with that change.
+    fn find_prospect(
+        &self,
+        host: &str,
+        hook: Hook<'a>,
+        wanted: &View,
+        is_untried: bool,
+    ) -> Option<Prospect> {
         let participant = hook.participant;
         let is_left_out = participant.priority == Priority::Released
             || self.state.has_drain(host, Cause::Operator);
@@ -85,6 +129,15 @@ impl<'a> Queue<'a> {
         // A first run has no turn, and may be retried for ever.
         if participant.is_running() || participant.is_changing() && !participant.keeps_failing() {
             return Some(Prospect::Underway);
+        }
+
+        if let ParticipantState::Unable { has_own_fault, .. } = participant.attempt.state {
+            if !has_own_fault {
+                return Some(Prospect::Postponed);
+            }
+            if is_untried {
+                return Some(Prospect::Faulty);
+            }
         }
 
         let is_outdated = is_outdated(participant, wanted);

@@ -186,6 +186,13 @@ impl<'a> Queue<'a> {
             return None;
         }
 
+        if self.is_serving_primary(host, key) {
+            return Some(format!(
+                "{host} has the primary of {}; switch over, or stop the service there",
+                service.name()
+            ));
+        }
+
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let mut expected = staying.clone();
         expected.extend(

@@ -32,6 +32,13 @@ pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 /// restore that lost the request, and from a missed status update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The ratio of the pause after a postponed turn to the duration of that turn, during which the
+/// instance may have been withdrawn in vain.
+const POSTPONEMENT_FACTOR: u32 = 3;
+
+/// The limit of that pause. The backoff of repeated attempts may exceed it.
+const POSTPONEMENT_PAUSE_MAX: Duration = Duration::from_secs(20);
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// The number of hosts that may apply a change at once. `None` if the hook has no `rollout`
@@ -163,6 +170,8 @@ pub struct Machine {
     inability: Option<String>,
     /// Whether that reason is a fault of this host, and not a wait for others.
     has_own_fault: bool,
+    /// The time at which the cluster granted the latest turn.
+    granted_at: Option<Instant>,
     /// Whether the last failure is withheld, because the change may not have caused it.
     is_failure_in_doubt: bool,
     facts: HookFacts,
@@ -572,6 +581,7 @@ impl Machine {
             self.saving.back_off(now);
             if self.queue_status.is_some() && self.has_fresh_turn() {
                 self.inability.clone_from(&self.save_error);
+                self.has_own_fault = true;
                 self.applying.back_off(now);
             }
             self.cancel();
@@ -608,6 +618,7 @@ impl Machine {
                     self.inability = Some(reason);
                 }
                 self.progress = before;
+                return self.pause_after_postponement(now);
             }
             TrialOutcome::Unable(reason)
                 if before.unfinished().is_none() && self.queue_status.is_some() =>
@@ -626,6 +637,14 @@ impl Machine {
         }
 
         self.applying.back_off(now);
+    }
+
+    fn pause_after_postponement(&mut self, now: Instant) {
+        let held = self.granted_at.map(|granted| now.duration_since(granted));
+        let pause = POSTPONEMENT_PAUSE_MAX.min(held.unwrap_or_default() * POSTPONEMENT_FACTOR);
+
+        self.applying.back_off(now);
+        self.applying.at = self.applying.at.max(Some(now + pause));
     }
 
     /// Keeps the files of the running change in place even if it fails.

@@ -314,6 +314,7 @@ impl Machine {
             }
             Verdict::Accepted if is_ask => {
                 self.reported = None;
+                self.granted_at = Some(now);
                 self.begin();
             }
             Verdict::Accepted => {

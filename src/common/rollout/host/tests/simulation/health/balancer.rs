@@ -8,6 +8,8 @@ pub(super) struct Balancer {
     pub(super) reload_time: Millis,
     /// The end of a fault that fails every reload.
     pub(super) broken_until: Millis,
+    /// Whether it cannot write another list. That shows only while the list should change.
+    pub(super) has_full_disk: bool,
     /// Whether its last reload has failed, which its host reports.
     pub(super) is_failing: bool,
     /// The instances that get traffic.
@@ -44,9 +46,10 @@ impl World {
             return;
         };
 
+        let cannot_write = self.balancer.has_full_disk && reload.backends != self.balancer.backends;
         // Keep the last backends if the list would become empty, as the nginx example does.
         self.balancer.is_failing =
-            reload.backends.is_empty() || self.balancer.broken_until > self.now;
+            reload.backends.is_empty() || self.balancer.broken_until > self.now || cannot_write;
         if !self.balancer.is_failing {
             self.trace(format_args!("the balancer uses {:?}", reload.backends));
             self.balancer.backends = reload.backends;

@@ -15,7 +15,7 @@ const SITUATIONS: &[&str] = &[
     "judged: change beside a down host",
     "judged: concurrent turns",
     "judged: death in a turn",
-    "judged: drain of the last instance",
+    "judged: drain of a healthy instance",
     "judged: failure of a down host",
     "judged: failure that must halt",
     "judged: good change during an outage",

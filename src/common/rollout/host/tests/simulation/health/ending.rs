@@ -33,7 +33,7 @@ impl World {
         Ok(())
     }
 
-    fn repair_faults(&mut self) {
+    pub(super) fn repair_faults(&mut self) {
         self.dependency_fails_until = 0;
         self.balancer.broken_until = 0;
         self.cluster.loses_substitute = false;
@@ -232,7 +232,7 @@ impl World {
         Ok(())
     }
 
-    fn await_completion(&mut self, faulty: Option<usize>) -> Result<(), Violation> {
+    pub(super) fn await_completion(&mut self, faulty: Option<usize>) -> Result<(), Violation> {
         let deadline = self.now + FINISH_LIMIT;
         while self.now < deadline {
             self.run_for(4 * SECOND)?;

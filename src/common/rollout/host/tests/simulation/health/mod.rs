@@ -13,6 +13,7 @@ mod config;
 mod edits;
 mod ending;
 mod events;
+mod full_disk;
 mod hooks;
 mod hosts;
 mod keys;

@@ -69,6 +69,8 @@ pub(super) struct WebPrimary {
     /// The instance that is the primary, even if it has just failed.
     pub(super) holder: usize,
     pub(super) since: Millis,
+    /// Whether the primary moves only if it fails.
+    pub(super) is_steady: bool,
     /// The last time at which a turn of the web service has passed with new files.
     pub(super) last_pass_at: Millis,
     check_interval: Millis,
@@ -88,7 +90,7 @@ struct HostCheck {
 
 impl World {
     /// Returns the fleet of `seed` with a primary, unless it is too old for one. Every second fleet has a pace.
-    fn with_primary(seed: u64) -> Option<Self> {
+    pub(super) fn with_primary(seed: u64) -> Option<Self> {
         let mut world = if seed.is_multiple_of(2) {
             Self::with_pace(seed)?
         } else {
@@ -114,6 +116,7 @@ impl World {
         world.web_primary = Some(WebPrimary {
             holder: world.hosts[random.index(2)].instances.start,
             since: 0,
+            is_steady: false,
             last_pass_at: 0,
             check_interval: *random.pick(&[1, 3]) * SECOND,
             hosts: hosts.collect(),
@@ -140,6 +143,8 @@ impl World {
         let has_turn = hooks.any(|hook| hook.deployment == 0 && hook.turn.is_some());
         let (permille, kind) = if !self.instances[primary.holder].is_working {
             (300, "failover of the web service")
+        } else if primary.is_steady {
+            return;
         } else if has_turn {
             (30, "switchover during a turn")
         } else {

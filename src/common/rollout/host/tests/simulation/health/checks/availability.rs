@@ -44,19 +44,18 @@ impl World {
         }
     }
 
-    /// Judges an accepted `host drain`.
-    pub(super) fn check_drain(&mut self, host: usize, has_warning: bool) {
+    /// Judges a `host drain` that was accepted without `--force`.
+    pub(super) fn check_drain(&mut self, host: usize) {
         for id in self.list_visibly_healthy(host) {
-            if self.instances[id].deadline.is_none() || !self.is_last_instance(id, self.now) {
+            if self.instances[id].deadline.is_none() {
                 continue;
             }
 
-            self.count("judged: drain of the last instance");
-            let has_peer_in_turn = self.peers(id).any(|peer| self.is_in_visible_turn(peer));
-            if !has_warning || has_peer_in_turn {
+            self.count("judged: drain of a healthy instance");
+            if self.is_last_instance(id, self.now) {
                 self.fail(
                     Promise::KeepsLastInstance,
-                    format!("the drain of h{host} does not wait or warn"),
+                    format!("the drain of h{host} withdraws the last instance"),
                 );
             }
         }
@@ -169,21 +168,5 @@ impl World {
 
     fn serves(&self, id: usize) -> bool {
         self.instances[id].is_working && self.gets_traffic(id)
-    }
-
-    fn is_in_visible_turn(&self, id: usize) -> bool {
-        self.hooks
-            .iter()
-            .zip(&self.judge.grants)
-            .any(|(hook, grant)| {
-                let is_changing = hook.instance == Some(id)
-                    && hook.turn.is_some()
-                    && grant.was_healthy
-                    && grant.rollbacks == 0;
-                is_changing
-                    && self.judge.instances[id].known_since.is_some()
-                    && !self.is_void(hook.host, grant)
-                    && self.judge.hosts[hook.host].disconnected_at < grant.time
-            })
     }
 }

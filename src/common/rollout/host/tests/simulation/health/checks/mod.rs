@@ -29,7 +29,7 @@ use super::{Millis, Rules, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promise {
-    /// No turn and no reboot stops the last working instance of a redundant service. A drain waits or warns.
+    /// No turn and no reboot stops the last working instance of a redundant service. Nor does a drain, unless it is forced.
     KeepsLastInstance,
     /// No turn and no reboot takes a service below its `min-healthy`.
     KeepsMinimum,
@@ -53,6 +53,8 @@ pub(super) enum Promise {
     ChangesPrimaryLast,
     /// No healthy host has its turn beside that of the primary.
     ChangesPrimaryAlone,
+    /// After a postponed turn, a host stays in service for at least as long as that turn has lasted.
+    PausesAfterPostponement,
     /// With a pace, the turn of a host that was down makes no other host wait.
     WaitsForNoRepair,
     /// With a pace, a host that stays down restarts its service once for a change.
@@ -165,7 +167,7 @@ impl World {
         }
 
         match &message.request {
-            FleetRequest::Change(change) => self.check_change(change, message.sender, response),
+            FleetRequest::Change(change) => self.check_change(change, message.sender),
             FleetRequest::Pause {
                 group, is_paused, ..
             } => self.note_pause(group, *is_paused),
@@ -177,7 +179,7 @@ impl World {
         }
     }
 
-    fn check_change(&mut self, change: &Change, sender: Sender, response: &Response) {
+    fn check_change(&mut self, change: &Change, sender: Sender) {
         match (change, sender) {
             (Change::Step { request, .. }, Sender::Hook { hook, wanted, .. }) => {
                 match &request.step {
@@ -214,7 +216,7 @@ impl World {
                 },
                 _,
             ) => {
-                self.check_drain(self.find_host(host), response.blocker.is_some());
+                self.check_drain(self.find_host(host));
                 self.note_drain(self.find_host(host));
             }
 

@@ -442,8 +442,10 @@ scenario_patroni_withdrawal() {
 
   others=$(patroni_list_others "$patroni_primary" | paste -sd ,)
   patroni_run "sed -i 's/hosts: \[h1, h2, h3\]/hosts: [$others]/' site.yaml"
+  # Two hosts could never spare one for a majority, so the site would be refused for that.
+  patroni_run 'sed -i /^min-healthy/d services/patroni/service.yaml'
   says "$(patroni_try_apply 4)" "$patroni_primary has the primary of patroni"
-  patroni_run 'git checkout -q site.yaml'
+  patroni_run 'git checkout -q .'
 
   # Outlast the TTL of an announcement.
   sleep 15

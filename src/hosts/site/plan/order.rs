@@ -278,7 +278,8 @@ impl<'a> Transition<'a> {
             let restarts = changes
                 .iter()
                 .any(|change| change.hosts.contains(host) && change.effect.has_restart());
-            if losing.contains(&host.as_str()) || (restarts && service.hosts.len() > 1) {
+            let leaves = losing.contains(&host.as_str()) && self.find_outage(service).is_none();
+            if leaves || (restarts && service.hosts.len() > 1) {
                 waits.push(format!(
                     "{host} has the last healthy instance of {name}, and waits for another one"
                 ));

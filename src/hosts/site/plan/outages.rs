@@ -13,7 +13,7 @@ impl Transition<'_> {
             .collect()
     }
 
-    fn find_outage(&self, service: &ServiceVersion) -> Option<String> {
+    pub(super) fn find_outage(&self, service: &ServiceVersion) -> Option<String> {
         let name = &service.name;
         let losing = self.list_hosts(name, Action::Remove);
         let instances = service.list_instances(self.input.stored);

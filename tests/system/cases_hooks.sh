@@ -308,6 +308,29 @@ scenario_hooks_environment() {
   hooks_run 'systemctl stop login-check'
 }
 
+# A recent GNU tar cannot extract without openat2, which is the system call 437 on all architectures.
+scenario_hooks_openat2() {
+  printf '%s\n' 'import ctypes' 'how = bytes(24)' \
+    'print(ctypes.CDLL(None).syscall(437, -100, b"/", how, ctypes.c_size_t(len(how))) >= 0)' >"$(host_disk h1)/root/openat2.py"
+  is False hooks_run 'systemd-run -q --wait --pipe -p RestrictSUIDSGID=yes python3 /root/openat2.py'
+
+  hooks_add_copy opener 'command: python3 /root/openat2.py >/run/opener.result'
+  within 60 hooks_run 'grep -x True /run/opener.result'
+  hooks_remove opener
+}
+
+# The age of a file cannot be set, so this runs the package's rule with a shorter one.
+scenario_hooks_removed_files() {
+  local copy='/var/lib/etcd-hooks/removed/etc/pruned.conf~'
+  hooks_add_copy pruned 'prune: true' 'command: "true"'
+  within 60 hooks_run 'test -e /etc/pruned.conf'
+  hooks_remove pruned
+  within 60 hooks_run "test -e $copy"
+
+  hooks_run "systemd-tmpfiles --clean oxetcd.conf && test -e $copy"
+  within 30 hooks_run "sed s/14d/1s/ /usr/lib/tmpfiles.d/oxetcd.conf | systemd-tmpfiles --clean - && ! test -e $copy"
+}
+
 scenario_hooks_new() {
   local mistake
   hooks_start_unit fresh 'grep port /etc/fresh.conf'

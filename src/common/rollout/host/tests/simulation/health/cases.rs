@@ -88,7 +88,7 @@ const PINNED: &[PinnedSeed] = &[
         situations: &["turn of an older agent", "edited hook"],
     },
     PinnedSeed {
-        seed: 42_753,
+        seed: 5,
         case: "a rejected change follows the loss of a service",
         situations: &["trial: rejection", "trial: late failure"],
     },

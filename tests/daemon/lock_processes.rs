@@ -8,6 +8,7 @@ use oxetcd_testing::process::isolated;
 
 use crate::cluster::Cluster;
 use crate::copies::succeed;
+use crate::etcdctl::at;
 use crate::exec_watch::{Watcher, lines, wait};
 
 /// Starts a grandchild, and writes the ids of etcdctl and of the grandchild to files.
@@ -177,4 +178,56 @@ fn the_terminal_is_lent_to_the_command_and_returned() {
             assert_eq!(take(&cluster, name), name, "{script}");
         }
     }
+}
+
+/// Starts `etcdctl v3` with the words of `line`, followed by `last`.
+fn start_v3(cluster: &Cluster, line: &str, last: &str) -> Watcher {
+    let arguments = Vec::from_iter(line.split(' ').chain([last]));
+    Watcher::start(
+        cluster.directory(),
+        &[cluster.members[0].client],
+        &arguments,
+    )
+}
+
+#[test]
+fn a_v3_job_ends_when_its_lock_is_lost() {
+    let cluster = Cluster::start(1);
+    let member = &cluster.members[0];
+    let stubborn = format!("trap '' TERM; {WORK}");
+
+    // The lease is long, so only the deletion can end the job.
+    let mut etcdctl = start_v3(&cluster, "v3 lock /lock --ttl=600 -- sh -c", WORK);
+    let work = take(&cluster, "work");
+    at(member.client, "v3 del --prefix /lock/", 0, "1");
+    assert_eq!(etcdctl.end().code(), Some(4));
+    assert!(!is_running(&work));
+
+    let etcdctl = start_v3(&cluster, "v3 lock /killed -- sh -c", &stubborn);
+    let work = take(&cluster, "work");
+    etcdctl.signal("-KILL");
+    wait(|| !is_running(&work), String::new);
+
+    let mut etcdctl = start_v3(&cluster, "v3 lock /lock --ttl=6 -- sh -c", &stubborn);
+    let work = take(&cluster, "work");
+    member.signal("-STOP");
+    assert_eq!(etcdctl.end().code(), Some(4));
+    assert!(!is_running(&work));
+    member.signal("-CONT");
+}
+
+#[test]
+fn a_leader_exits_when_its_key_is_deleted() {
+    let cluster = Cluster::start(1);
+    let mut leader = start_v3(&cluster, "v3 elect /election", "n1");
+    let has_won = || lines(&cluster.directory().join("out")).contains(&"n1".to_owned());
+    wait(has_won, String::new);
+
+    at(
+        cluster.members[0].client,
+        "v3 del --prefix /election/",
+        0,
+        "1",
+    );
+    assert_eq!(leader.end().code(), Some(4));
 }

@@ -5,16 +5,19 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::pin::pin;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgMatches, Command};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
 use oxetcd_agent::drain::{CHECK_TIMEOUT, DrainWatch};
-use oxetcd_agent::lock::{Contender, Rivals, Signals, TieBreak, end_of, publish, report};
+use oxetcd_agent::lock::{
+    Contender, Holder, JobScope, LockError, Loss, Rivals, Signals, TieBreak, clock, end_of,
+    publish, report, stop_margin,
+};
 use oxetcd_base::api::Api;
 use oxetcd_base::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
@@ -24,7 +27,6 @@ use oxetcd_client::Client;
 use oxetcd_client::report::Publisher;
 use oxetcd_client::v3::{self, Watch, WatchEvent};
 use oxetcd_fleet::report::{HOLDING, Level};
-use oxetcd_system::host::program::explain_error;
 use oxetcd_system::host::stderr;
 
 use super::failure::Failure;
@@ -41,9 +43,10 @@ pub(super) fn lock_command() -> Command {
         .after_help(
             "Example: etcdctl v3 lock /locks/backup -- sh -c 'backup --fence $ETCD_LOCK_REV'\n\
              \n\
-             COMMAND has the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and its exit status is passed on. As in etcd, it is \
-             not stopped if the lock is lost, and a drain of this host only causes a warning; see with-lock. It also waits for a \
-             holder of the same name in the v2 keyspace.",
+             COMMAND has the variables ETCD_LOCK_KEY and ETCD_LOCK_REV, and its exit status is passed on. If the lock can no \
+             longer be renewed, or its key is deleted, the command's process group gets SIGTERM, and SIGKILL at the latest when \
+             the lock may expire. A drain of this host only causes a warning; see with-lock. The command also waits for a holder \
+             of the same name in the v2 keyspace.",
         )
         .args([
             bytes_arg("name", "NAME", "Name of the lock.").required(true),
@@ -126,7 +129,9 @@ fn contend(
             lease: lease.id,
             ..PutRequest::default()
         };
-        let mut expiry = pin!(renew(client, lease.id, lease.ttl));
+        let ttl = Duration::from_secs(lease.ttl.unsigned_abs());
+        let mut expiry = pin!(renew(client, lease.id, ttl));
+        let mut is_lost = false;
         let http = session.over_http1();
         let publisher = Publisher::start(&http.client);
         let drain = watch_drains(&http).without_warning();
@@ -144,23 +149,32 @@ fn contend(
         let holding = async {
             let own = tokio::select! {
                 _ = signals.next() => return Err(canceled()),
-                () = &mut expiry => return Err(expired()),
+                _ = &mut expiry => return Err(expired()),
                 own = Box::pin(acquiring) => own?,
             };
             publish(&publisher, &name, HOLDING, Level::Ok);
+
+            let keeping = async {
+                let loss = tokio::select! {
+                    time_left = &mut expiry => Loss { error: LockError::NotRenewed(name.to_string(), None), time_left },
+                    () = Box::pin(wait_for_removal(client, &put.key)) => {
+                        Loss { error: LockError::Removed(name.to_string()), time_left: stop_margin(ttl) }
+                    }
+                };
+                is_lost = true;
+                loss
+            };
             if let Some((program, arguments)) = words.split_first() {
-                let mut running = pin!(run_command(context, program, arguments, &own));
-                tokio::select! {
-                    ended = &mut running => return ended,
-                    () = &mut expiry => stderr::line("warning: the lock is lost, and the command still runs"),
-                }
-                publish(&publisher, &name, "lost", Level::Problem);
-                return running.await;
+                let command = to_command(context, program, arguments, &own);
+                let ignored_drain = DrainWatch::disabled();
+                let running = Holder::run(command, JobScope::Command, keeping, &mut signals, &ignored_drain);
+                return to_outcome(Box::pin(running).await.map_err(Exit::from)?);
             }
+
             context.printer.print(&own)?;
             tokio::select! {
                 _ = signals.next() => Ok(()),
-                () = &mut expiry => Err(expired()),
+                _ = keeping => Err(expired()),
             }
         };
         let outcome = tokio::select! {
@@ -168,6 +182,11 @@ fn contend(
             never = Box::pin(warn_of_drain(&drain, &name)) => never,
             outcome = holding => outcome,
         };
+        if is_lost {
+            // Send no further request, because the exit tells the caller of the loss, and the cluster may not respond.
+            return outcome;
+        }
+
         let released = client.call(&LeaseRevokeRequest { id: lease.id }).await;
         publisher.finish().await;
         outcome.and(released.map(drop).map_err(|error| Failure::from(error).during("release the lock")))
@@ -203,29 +222,67 @@ fn expired() -> Failure {
     Exit::refused("session expired").into()
 }
 
-/// Renews a lease, and returns when it may have expired.
-async fn renew(client: &Client, id: i64, ttl: i64) {
-    let ttl = Duration::from_secs(ttl.unsigned_abs());
-    let (mut deadline, mut pause) = (Instant::now() + ttl, ttl / 3);
-    let mut is_refused = false;
+/// Renews a lease until it has ended, or may soon expire. Returns the time that is left until it may expire.
+async fn renew(client: &Client, id: i64, ttl: Duration) -> Duration {
+    let mut renewed_at = clock::now();
     loop {
-        sleep(pause).await;
-        let sent = Instant::now();
-        let renewal = client.keep_alive(id, (ttl / 3).min(RENEWAL_TIMEOUT_MAX));
-        match timeout_at(deadline, renewal).await {
-            Ok(Ok(renewed)) if renewed.ttl > 0 => {
-                (deadline, pause, is_refused) = (sent + ttl, ttl / 3, false)
-            }
-            Ok(Err(error)) if sent < deadline => {
-                if !error.is_transient() && !std::mem::replace(&mut is_refused, true) {
-                    stderr::line(format_args!(
-                        "warning: the cluster refused to renew the lease: {error}"
-                    ));
-                }
-                pause = RETRY_AFTER;
-            }
-            Ok(_) | Err(_) => return,
+        clock::sleep_until(renewed_at + ttl / 3).await;
+
+        let deadline = renewed_at + ttl;
+        let limit = (deadline - stop_margin(ttl)).saturating_sub(clock::now());
+        match clock::timeout(limit, renew_once(client, id, ttl)).await {
+            Some(Some(sent_at)) => renewed_at = sent_at,
+            Some(None) | None => return deadline.saturating_sub(clock::now()),
         }
+    }
+}
+
+/// Repeats a renewal until it is confirmed, and returns when that one was sent. Returns `None` if the lease has ended.
+async fn renew_once(client: &Client, id: i64, ttl: Duration) -> Option<Duration> {
+    let mut has_warned = false;
+    loop {
+        let sent_at = clock::now();
+        match client
+            .keep_alive(id, (ttl / 6).min(RENEWAL_TIMEOUT_MAX))
+            .await
+        {
+            Ok(renewed) if renewed.ttl > 0 => return Some(sent_at),
+            Ok(_) => return None,
+            Err(error) if !error.is_transient() && !has_warned => {
+                has_warned = true;
+                stderr::line(format_args!(
+                    "warning: the cluster refused to renew the lease: {error}"
+                ));
+            }
+            Err(_) => {}
+        }
+        sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Returns when `key` no longer exists. While the key cannot be read, the renewals of its lease decide.
+async fn wait_for_removal(client: &Arc<Client>, key: &Bytes) {
+    let read = RangeRequest {
+        key: key.clone(),
+        ..RangeRequest::default()
+    };
+    loop {
+        if let Ok(found) = client.call(&read).await {
+            if found.kvs.is_empty() {
+                return;
+            }
+
+            let request = WatchCreateRequest {
+                key: key.clone(),
+                start_revision: revision_of(&found) + 1,
+                ..WatchCreateRequest::default()
+            };
+            let changes = next_changes(&mut Watch::resume(client.clone(), request)).await;
+            if changes.is_ok_and(|revisions| !revisions.is_empty()) {
+                continue;
+            }
+        }
+        sleep(RETRY_AFTER).await;
     }
 }
 
@@ -379,25 +436,25 @@ async fn observe(context: &Context, client: &Arc<Client>, prefix: &Bytes) -> Out
     }
 }
 
-async fn run_command(
+/// Returns the command to run under the lock whose key is `own`.
+fn to_command(
     context: &Context,
     program: &OsStr,
     arguments: &[OsString],
     own: &RangeResponse,
-) -> Outcome {
+) -> std::process::Command {
     let key = own.kvs.first().map_or(&[][..], |kv| &kv.key);
-    let status = context
-        .command(program)
+    let mut command = context.command(program).into_std();
+    command
         .args(arguments)
         .env("ETCD_LOCK_KEY", OsStr::from_bytes(key))
         .env("ETCD_LOCK_REV", revision_of(own).to_string())
-        .stdin(Stdio::null())
-        .status()
-        .await
-        .map_err(|error| {
-            let cause = explain_error(program, None, &error);
-            Exit::usage(format!("cannot start {}: {cause}", program.display()))
-        })?;
+        .stdin(Stdio::null());
+    command
+}
+
+/// Converts the exit status of the command as etcd's program does.
+fn to_outcome(status: ExitStatus) -> Outcome {
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     match code.unwrap_or(u8::MAX) {
         0 => Ok(()),

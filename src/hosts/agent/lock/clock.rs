@@ -10,11 +10,11 @@ use rustix::time::{ClockId, clock_gettime};
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the time since boot, including any time for which the host was suspended.
-pub(super) fn now() -> Duration {
+pub fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
-pub(super) async fn sleep_until(deadline: Duration) {
+pub async fn sleep_until(deadline: Duration) {
     while let Some(left) = deadline.checked_sub(now()) {
         tokio::time::sleep(left.min(POLL_INTERVAL)).await;
     }
@@ -22,7 +22,7 @@ pub(super) async fn sleep_until(deadline: Duration) {
 
 /// Returns the output of `future`, or `None` if it takes longer than `limit`. Unlike with tokio's
 /// timeout, time for which the host is suspended counts too.
-pub(super) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = sleep_until(now() + limit) => None,

@@ -1,10 +1,9 @@
 //! Runs the lock holder's command in its own process group, and terminates the group if the lock is
 //! lost or the host is drained.
 
-use std::ffi::OsString;
 use std::io::Write;
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -17,9 +16,9 @@ use rustix::process::{WaitOptions, wait};
 use oxetcd_system::host::program::explain_error;
 use oxetcd_system::host::stderr;
 
-use super::queue::{KILL_AFTER, QueueNode};
+use super::queue::KILL_AFTER;
 use super::terminal::Terminal;
-use super::{CODE_SIGNALLED, LockError, Signals, clock};
+use super::{LockError, Signals, clock};
 use crate::drain::DrainWatch;
 
 /// The polling interval for two events that send this process no signal:
@@ -41,14 +40,31 @@ pub const DRAIN_GRACE: Duration = Duration::from_secs(30);
 /// exits without killing anything.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
+/// The processes whose exit ends a job.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum JobScope {
+    /// The command alone, as with etcd's `lock`.
+    Command,
+    /// Every process in the command's process group.
+    Group,
+}
+
+/// The loss of a lock.
+pub struct Loss {
+    pub error: LockError,
+    /// The time until the lock may expire, by which its job must have ended.
+    pub time_left: Duration,
+}
+
 /// The process group of the command that runs while the lock is held.
-pub(super) struct Holder {
+pub struct Holder {
     group: Pid,
+    scope: JobScope,
     terminal: Option<Terminal>,
     guard: Option<Child>,
-    /// The command's exit code, once it has ended. Other processes in its group may still be
+    /// The command's exit status, once it has ended. Other processes in its group may still be
     /// running.
-    code: Option<i32>,
+    status: Option<ExitStatus>,
     /// Whether the process group was stopped for using the terminal, and is waiting to become the foreground group.
     wants_terminal: bool,
     /// Whether this process has forwarded a signal to the command's process group.
@@ -60,46 +76,42 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    /// Runs a command, waits until every process in its process group has exited, and returns the
-    /// command's exit code.
+    /// Runs a command, waits until the processes of `scope` have exited, and returns the command's
+    /// exit status. `keeping` must renew the lock, and return when that is lost.
     ///
     /// # Errors
     ///
     /// The command cannot be started, or was terminated because the lock was lost or the host was
     /// drained.
-    pub(super) async fn run(
-        words: &[OsString],
-        node: &mut QueueNode<'_>,
+    pub async fn run(
+        command: Command,
+        scope: JobScope,
+        keeping: impl Future<Output = Loss>,
         signals: &mut Signals,
         drain: &DrainWatch,
-    ) -> Result<i32, LockError> {
+    ) -> Result<ExitStatus, LockError> {
         signals.add_job_control()?;
-        let mut holder = Self::start(words, node.index)?;
+        let mut holder = Self::start(command, scope)?;
 
-        let (result, is_lost) = tokio::select! {
-            result = holder.supervise_until_drained(signals, drain) => (result, false),
-            lost = node.keep() => (Err(lost), true),
+        let result = tokio::select! {
+            result = holder.supervise_until_drained(signals, drain) => result,
+            loss = keeping => {
+                holder.terminate(loss.time_left.min(KILL_AFTER), signals).await;
+                Err(loss.error)
+            }
         };
-
-        if is_lost {
-            let grace = node.deadline.saturating_sub(clock::now()).min(KILL_AFTER);
-            holder.terminate(grace, signals).await;
-        }
         holder.finish();
         result
     }
 
-    fn start(words: &[OsString], index: u64) -> Result<Self, LockError> {
+    fn start(mut command: Command, scope: JobScope) -> Result<Self, LockError> {
         // Become the parent of the command's orphaned descendants, so that this process can reap
         // them. In a container without an init process, they would stay zombies and keep the
         // process group alive.
         let _ = set_child_subreaper(true);
 
-        let mut words = words.iter();
-        let name = words.next().cloned().unwrap_or_default();
-        let child = Command::new(&name)
-            .args(words)
-            .env("ETCD_LOCK_INDEX", index.to_string())
+        let name = command.get_program().to_owned();
+        let child = command
             .process_group(0)
             .spawn()
             .map_err(|error| LockError::Start(name.clone(), explain_error(&name, None, &error)))?;
@@ -107,9 +119,10 @@ impl Holder {
         let group = Pid::from_raw(child.id().cast_signed());
         Ok(Self {
             group,
+            scope,
             terminal: Terminal::open(group),
             guard: start_guard(group),
-            code: None,
+            status: None,
             wants_terminal: false,
             is_signalled: false,
             is_interrupted: false,
@@ -122,10 +135,10 @@ impl Holder {
         &mut self,
         signals: &mut Signals,
         drain: &DrainWatch,
-    ) -> Result<i32, LockError> {
+    ) -> Result<ExitStatus, LockError> {
         let reason = tokio::select! {
             biased;
-            code = self.supervise(signals) => return Ok(code),
+            status = self.supervise(signals) => return Ok(status),
             reason = drain.drained() => reason,
         };
 
@@ -136,6 +149,7 @@ impl Holder {
     /// Sends SIGTERM to the command's process group. Sends SIGKILL if any process remains after
     /// `grace`.
     async fn terminate(&mut self, grace: Duration, signals: &mut Signals) {
+        self.scope = JobScope::Group;
         for (signal, limit) in [(SIGTERM, grace), (SIGKILL, KILL_AFTER)] {
             self.send(signal);
             if clock::timeout(limit, self.supervise(signals))
@@ -147,18 +161,19 @@ impl Holder {
         }
     }
 
-    /// Forwards signals to the process group until all of its processes have exited. Returns the command's exit code.
-    async fn supervise(&mut self, signals: &mut Signals) -> i32 {
+    /// Forwards signals to the process group until the job has ended. Returns the command's exit status.
+    async fn supervise(&mut self, signals: &mut Signals) -> ExitStatus {
         loop {
             if let Ok(signal) = tokio::time::timeout(POLL_INTERVAL, signals.next()).await {
                 self.handle(signal);
             }
 
             self.reap();
-            if let Some(code) = self.code
-                && killpg(self.group, None) == Err(Errno::ESRCH)
+            let is_group_empty = || killpg(self.group, None) == Err(Errno::ESRCH);
+            if let Some(status) = self.status
+                && (self.scope == JobScope::Command || is_group_empty())
             {
-                return code;
+                return status;
             }
 
             if self.wants_terminal && self.terminal.as_ref().is_some_and(Terminal::lend) {
@@ -197,9 +212,7 @@ impl Holder {
                 }
             } else if child.as_raw_nonzero().get() == self.group.as_raw() {
                 let signal = status.terminating_signal();
-                self.code = status
-                    .exit_status()
-                    .or(signal.map(|number| CODE_SIGNALLED + number));
+                self.status = Some(ExitStatus::from_raw(status.as_raw()));
                 self.is_interrupted = signal == Some(SIGINT as i32) && !self.is_signalled;
                 if matches!(signal.and_then(to_signal), Some(SIGINT | SIGQUIT)) {
                     self.terminate_at = Some(clock::now() + INTERRUPT_GRACE);

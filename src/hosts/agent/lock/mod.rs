@@ -8,7 +8,7 @@
 //! - `rival` and `tie` make v2 and v3 locks of the same name mutually exclusive, including locks
 //!   taken by etcd's `lock` command.
 
-mod clock;
+pub mod clock;
 mod error;
 mod holder;
 mod queue;
@@ -19,7 +19,9 @@ mod tie;
 
 use std::env;
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,9 +33,9 @@ use oxetcd_system::host::{stderr, systemd};
 
 use super::drain::{CHECK_TIMEOUT, DrainWatch, HostState};
 pub use error::LockError;
-pub use holder::DRAIN_GRACE;
-use holder::Holder;
+pub use holder::{DRAIN_GRACE, Holder, JobScope, Loss};
 use queue::QueueNode;
+pub use queue::stop_margin;
 pub use rival::{Rivals, end_of};
 pub use signals::Signals;
 pub use tie::{Contender, TieBreak};
@@ -114,9 +116,7 @@ impl Job<'_> {
             Ok(true) => {
                 report(&format!("holding {key}"));
                 publish(self.publisher, key, HOLDING, Level::Ok);
-                Holder::run(self.words, &mut node, signals, self.drain)
-                    .await
-                    .map(Some)
+                self.run_command(&mut node, signals).await.map(Some)
             }
             Ok(false) => Ok(None),
             Err(ended) => ended,
@@ -124,6 +124,29 @@ impl Job<'_> {
 
         node.release().await;
         result
+    }
+
+    /// Runs the command while `node` holds the lock, and returns its exit code.
+    async fn run_command(
+        &self,
+        node: &mut QueueNode<'_>,
+        signals: &mut Signals,
+    ) -> Result<i32, LockError> {
+        let mut words = self.words.iter();
+        let mut command = Command::new(words.next().cloned().unwrap_or_default());
+        command
+            .args(words)
+            .env("ETCD_LOCK_INDEX", node.index.to_string());
+
+        let keeping = async {
+            let error = node.keep().await;
+            let time_left = node.deadline.saturating_sub(clock::now());
+            Loss { error, time_left }
+        };
+        let status = Holder::run(command, JobScope::Group, keeping, signals, self.drain).await?;
+
+        let signal = status.signal().unwrap_or_default();
+        Ok(status.code().unwrap_or(CODE_SIGNALLED + signal))
     }
 
     /// Waits until the lock is granted. Returns false if the host is drained by then.

@@ -37,6 +37,11 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// missing, or has a different value.
 const GONE: [u64; 2] = [NOT_FOUND, COMPARE_FAILED];
 
+/// Returns how long before its lock may expire a holder gives up renewing it, to leave time for terminating the command.
+pub fn stop_margin(ttl: Duration) -> Duration {
+    (ttl / 4).min(KILL_AFTER)
+}
+
 /// This process's key in the queue of a lock. The key's TTL is renewed until the key is released.
 pub(super) struct QueueNode<'c> {
     client: &'c Client,
@@ -254,8 +259,7 @@ impl<'c> QueueNode<'c> {
     /// Renews this process's key in the lock queue. Also writes the key's new value, if one is
     /// pending. Retries until shortly before the key may expire.
     async fn renew(&mut self) -> Result<(), LockError> {
-        // Give up before the lock's key expires, to leave time for terminating the command.
-        let give_up_at = self.deadline - (self.ttl / 4).min(KILL_AFTER);
+        let give_up_at = self.deadline - stop_margin(self.ttl);
         let mut failure = None;
 
         while now() < give_up_at {

@@ -77,7 +77,7 @@ def test_temporary_and_hidden_keys_stay_unless_the_file_names_them(site):
         else:
             lease = gateway.call("lease/grant", {"TTL": 3600})["ID"]
             gateway.call("kv/put", {"key": encode(key), "value": encode("1"), "lease": lease})
-    assert site.apply({"named": 1})
+    assert site.apply({"named": 1}, "--take-over")
     exported = site.attempt(*EXPORT)
     assert "named: 1" in exported.stdout and "other" not in exported.stdout and "left out 1 key" in exported.stderr
     site.apply({})
@@ -88,14 +88,14 @@ def test_keys_of_another_file_are_named(site, programs, folder):
     site.ctl("apply", site.write({"a": 1}, "team.yaml"))
     site.write({"b": 1})
     warning = "removes 1 key that another file, checkout/team.yaml, applied last (/config/app/a)"
-    assert warning in site.diff() and warning in site.ctl("apply", site.file)
+    assert warning in site.diff() and warning in site.ctl("apply", site.file, "--take-over")
     clone = Checkout(programs, folder / "clone", site.api, site.members)
     clone.write({})
     config = clone.file.with_name(".git") / "config"
     config.write_text('[remote "origin"]\n\turl = git@git.example:ops/checkout.git\n')
     assert clone.diff() == "- /config/app/b\n"
     config.write_text('[remote "origin"]\n\turl = https://ci:hunter2@git.example/ops/other/\n')
-    assert "another file, checkout/site.yaml," in clone.ctl("apply", clone.file)
+    assert "another file, checkout/site.yaml," in clone.ctl("apply", clone.file, "--take-over")
     assert site.list_changes()[0]["file"] == "other/site.yaml"
 
 

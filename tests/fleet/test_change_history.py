@@ -285,7 +285,7 @@ def test_after_a_switch_from_etcd_v3_works_and_v2_stays_off(programs, folder, st
     cluster.switch(member)
     options = ["--endpoints", member.url, "--user", ":".join(ROOT)]
     site = Checkout(programs, folder, "v3", options=options)
-    change = site.apply({"a": 1})
+    change = site.apply({"a": 1}, "--take-over")
     run(theirs / "etcdctl", *options, "put", f"{PREFIX}/b", "2")
     site.ctl("undo", change)
     assert [(one["by"], one["action"]) for one in list_changes(site, PREFIX)] == [

@@ -108,6 +108,10 @@ pub struct PlannedChange {
     /// that an earlier version of the file wrote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dropped_prefixes: Vec<String>,
+    /// The keys that the change removes from a prefix which this file does not own yet, because
+    /// another file or none was last applied there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_removals: Vec<ByteString>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,11 +1,13 @@
 //! `etcdctl apply`: makes the cluster's keys match a keys file, in one change.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args, Command, CommandFactory, Parser};
 use tokio::time::timeout;
 
 use oxetcd_base::access::site_layout::{FILE_LABEL, parse_assignments_key};
+use oxetcd_base::util::plural::counted;
 use oxetcd_fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
 use super::ChangeFlags;
@@ -40,7 +42,8 @@ A keys file lists all keys below its prefixes:
       app.conf: !file app.conf.j2  # relative to this file
       www: !dir www                # one key for each file
 
-Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
+Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. The first apply of a file refuses \
+to remove any. A scalar is stored as it is typed, \
 and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
 A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
 
@@ -57,6 +60,11 @@ struct ApplyFlags {
     input: KeysFileFlags,
     #[command(flatten)]
     job: JobFlags,
+    #[arg(
+        long,
+        help = "Let a keys file remove keys from a prefix that it has not owned so far."
+    )]
+    take_over: bool,
 }
 
 // The flags that say how to write and await a change. This is not a doc comment, because clap would show that as help text.
@@ -89,8 +97,14 @@ pub(crate) fn command() -> Command {
 
 /// Applies a keys file and, with `--wait`, waits for the hooks that watch its keys.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let ApplyFlags { input, job } = args::parse(matches)?;
-    run_job(global, job, input.load(global)?)
+    let ApplyFlags {
+        input,
+        job,
+        take_over,
+    } = args::parse(matches)?;
+    let mut keys = input.load(global)?;
+    keys.takes_over = take_over;
+    run_job(global, job, keys)
 }
 
 /// Applies a keys file or a single key.
@@ -192,6 +206,9 @@ async fn try_write(
     let session = &session.with_secrecy(checked.plan.is_secret);
 
     refuse_removal_from_site(&checked.plan)?;
+    if !keys.takes_over {
+        refuse_foreign_removals(&checked.plan)?;
+    }
 
     let replaces_temporary = checked.plan.keys.iter().any(|diff| diff.was_temporary);
     if flags.undo_on_failure && wanted.single_key().is_some() && replaces_temporary {
@@ -255,6 +272,28 @@ fn refuse_removal_from_site(plan: &PlannedChange) -> Result<(), Exit> {
             "nothing was changed, because this file would remove keys of the site {}, whose hosts would retire its \
              services; give the file another prefix. To remove a service, take it out of the site, and apply that",
             to_safe_line(site.as_bytes())
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Fails if a keys file would remove keys that were there before it owned their prefix.
+fn refuse_foreign_removals(plan: &PlannedChange) -> Result<(), Exit> {
+    // A member of 0.8.0 lists no foreign removals, but it names the other file of a key.
+    let of_other_files = plan
+        .keys
+        .iter()
+        .filter(|diff| diff.after.is_none() && diff.other_file.is_some())
+        .map(|diff| &diff.key);
+    let keys = BTreeSet::from_iter(of_other_files.chain(&plan.foreign_removals));
+
+    match keys.first() {
+        Some(first) => Err(Exit::refused(format!(
+            "nothing was changed, because this file would remove {} from a prefix that it does not own yet ({}{}); \
+             add the keys to the file, as etcdctl export --format keys prints them, or pass --take-over to remove them",
+            counted(keys.len(), "key", "keys"),
+            to_safe_line(first),
+            if keys.len() > 1 { ", ..." } else { "" },
         ))),
         None => Ok(()),
     }

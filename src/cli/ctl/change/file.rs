@@ -46,6 +46,8 @@ pub(super) struct LoadedKeys<'a> {
     /// The origin of the keys, unless the command line has given a single key.
     source: Option<SourceFile<'a>>,
     pub(super) wanted: WantedKeys,
+    /// Whether the user lets the file remove keys from prefixes that it does not own yet.
+    pub(super) takes_over: bool,
 }
 
 struct SourceFile<'a> {
@@ -80,6 +82,7 @@ impl KeysFileFlags {
         Ok(LoadedKeys {
             wanted: file.to_wanted(),
             source: Some(SourceFile { flags: self, file }),
+            takes_over: false,
         })
     }
 }
@@ -89,6 +92,7 @@ impl LoadedKeys<'_> {
         Self {
             source: None,
             wanted,
+            takes_over: false,
         }
     }
 
@@ -268,7 +272,7 @@ fn format_dropped_warning(wanted: &WantedKeys, label: &str) -> String {
         .any(|kept| kept.starts_with(&directory));
     let remedy = if api != wanted.api {
         format!(
-            "apply a file with `api: {}`, and `{name}: {{}}` below `keys:`",
+            "apply a file with `api: {}`, and `{name}: {{}}` below `keys:`, with --take-over",
             api.name()
         )
     } else if has_kept_part {

@@ -116,7 +116,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         return keys_apply::run(global, matches);
     }
     let site_file = choose_site(path, matches)?;
-    refuse_flags(matches, &["no_values"], "a keys file")?;
+    refuse_flags(matches, &["no_values", "take_over"], "a keys file")?;
 
     // `--timeout` limits the whole wait, and not each request.
     let mut job = SiteJob::new(&site_file, global, matches)?;

@@ -32,6 +32,7 @@ impl Store {
             .any(|(key, _)| self.audit.is_secret(wanted.api, key.as_bytes()));
         planned.is_secret = sends_secret || self.audit.has_secret(wanted.api, &planned.keys);
         planned.dropped_prefixes = self.list_dropped_prefixes(caller, wanted);
+        planned.foreign_removals = self.list_foreign_removals(wanted, &planned.keys);
 
         let owners = self.find_owners_of_restored_keys(wanted.api, &planned.keys);
         for diff in &mut planned.keys {
@@ -46,6 +47,18 @@ impl Store {
             diff.other_file = self.find_owner_of_single_key(wanted.api, key);
         }
         Ok(planned)
+    }
+
+    /// Lists the keys that `diffs` remove, although the file of `wanted` does not own their prefix yet.
+    fn list_foreign_removals(&self, wanted: &WantedKeys, diffs: &[KeyDiff]) -> Vec<ByteString> {
+        let known = &self.audit.head.prefixes[wanted.api as usize];
+        let is_own = |key: &ByteString| known.find_file(&key.to_text(), 0) == Some(&wanted.file);
+
+        let removed = diffs.iter().filter(|diff| diff.after.is_none());
+        removed
+            .map(|diff| diff.key.clone())
+            .filter(|key| !is_own(key))
+            .collect()
     }
 
     /// Returns the keys file whose next apply would reset or remove `key`, whoever has written it last.

@@ -25,7 +25,7 @@ issue() {
 const VERSION_1: &str = include_str!("../data/certificates/version-1.crt");
 
 /// Runs a script in the directory of a cluster.
-fn shell(cluster: &Cluster, script: &str) -> (i32, String) {
+pub fn shell(cluster: &Cluster, script: &str) -> (i32, String) {
     run(isolated("sh")
         .args(["-ec", &format!("{FUNCTIONS}{script}")])
         .envs([("daemon", ETCD), ("ctl", ETCDCTL)])
@@ -46,7 +46,7 @@ fn expect(cluster: &Cluster, script: &str, status: i32, message: &str) {
 }
 
 /// Starts all members with a certificate, a key and a CA file on both ports.
-fn start(cluster: &mut Cluster, files: [&str; 3]) {
+pub fn start(cluster: &mut Cluster, files: [&str; 3]) {
     let directory = cluster.directory().to_owned();
     for member in &mut cluster.members {
         for (option, file) in ["cert", "key", "ca"].into_iter().zip(files) {

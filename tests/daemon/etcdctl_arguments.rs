@@ -1,4 +1,4 @@
-//! `-` as a path, ignored arguments, and the tips for users of the v3 API.
+//! `-` as a path, input that would have no effect, endless input, and the tips for users of the v3 API.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::etcdctl::expect;
 
 /// Runs a script in the folder of `cluster`, and checks its exit status. Returns stdout and stderr.
 #[track_caller]
-fn run(cluster: &Cluster, script: &str, code: i32) -> (String, String) {
+pub fn run(cluster: &Cluster, script: &str, code: i32) -> (String, String) {
     let programs = Path::new(env!("CARGO_BIN_EXE_etcdctl")).with_file_name("");
     let output = isolated("bash")
         .args(["-eo", "pipefail", "-c", script])
@@ -108,57 +108,123 @@ fn a_dash_is_a_stream_or_an_error() {
 }
 
 #[test]
-fn ignored_arguments_are_named_on_stderr() {
+fn input_that_would_have_no_effect_is_refused() {
     let cluster = Cluster::start(1);
-    for (script, stdout, warning) in [
+    run(&cluster, "etcdctl set /m old; etcdctl v3 put m old", 0);
+
+    let as_etcd = "ETCDCTL_DEFAULT_API=3 etcdctl --endpoints $ETCDCTL_PEERS";
+    let two_conditions = r#"printf 'value("m") = "old" && value("n") = "1"\n\nput m new\n\n\n'"#;
+    for (script, code, part) in [
+        ("etcdctl set /m Maintenance at noon", 1, "put quotes around"),
+        ("etcdctl update /m new er", 1, "'er'"),
+        ("etcdctl rm /m /formed", 1, "'/formed'"),
+        ("etcdctl ls / /b", 1, "'/b'"),
+        ("etcdctl config set syncInterval 1 2", 1, "'2'"),
+        (&format!("{as_etcd} put m new er"), 128, "'er'"),
         (
-            "etcdctl set /m hello big world",
-            "hello\n",
-            r#"surplus arguments ignored: "big" "world""#,
+            "etcdctl set /m new --swap-with-value ''",
+            1,
+            "must not be empty",
         ),
         (
-            "etcdctl rm /m /formed",
-            "\n",
-            r#"surplus arguments ignored: "/formed""#,
+            "etcdctl set /m new --swap-with-index 0x0",
+            1,
+            "must not be 0",
+        ),
+        ("etcdctl rm /m --with-value=", 1, "must not be empty"),
+        ("etcdctl rm /m --with-index 0", 1, "must not be 0"),
+        (
+            "etcdctl rm /m --with-value other --with-value old",
+            1,
+            "multiple times",
         ),
         (
-            "etcdctl -o json ls / /b >/dev/null",
-            "",
-            r#"surplus arguments ignored: "/b""#,
-        ),
-        (
-            "ETCDCTL_DEFAULT_API=3 etcdctl --endpoints $ETCDCTL_PEERS put a b c",
-            "OK\n",
-            r#"surplus arguments ignored: "c""#,
-        ),
-        (
-            "etcdctl set /m 1 --swap-with-value ''",
-            "1\n",
-            "the condition --swap-with-value is ignored, because it is empty",
-        ),
-        (
-            "etcdctl rm /m --with-index 0",
-            "\n",
-            "the condition --with-index is ignored, because it is 0",
-        ),
-        (
-            "etcdctl set /m 2 --ttl 50 -ttl=60",
-            "2\n",
-            "--ttl takes one value, so all but the last are ignored",
+            &format!("{two_conditions} | etcdctl v3 txn"),
+            1,
+            "invalid comparison",
         ),
     ] {
-        let expected = (stdout.to_owned(), format!("warning: {warning}\n"));
-        assert_eq!(run(&cluster, script, 0), expected, "{script}");
+        let (stdout, error) = run(&cluster, script, code);
+        assert!(
+            stdout.is_empty() && error.contains(part),
+            "{script}: {error}"
+        );
     }
+    let (values, _) = run(&cluster, "etcdctl get /m; etcdctl v3 get m", 0);
+    assert_eq!(values, "old\nm\nold\n");
 
-    let (_, quiet) = run(
-        &cluster,
-        "etcdctl -o json -o simple set --ttl 5 --ttl 5 -- /m --ttl=6",
-        0,
+    let repeated = "etcdctl -o json -o simple set --ttl 50 --ttl 50 -- /m --ttl=6";
+    assert_eq!(
+        run(&cluster, repeated, 0),
+        ("--ttl=6\n".into(), String::new())
     );
-    assert_eq!(quiet, "");
-    let (_, error) = run(&cluster, "etcdctl -o json get /missing surplus", 4);
+    let (_, error) = run(&cluster, "etcdctl -o json get /m surplus", 1);
     serde_json::from_str::<serde_json::Value>(&error).expect("only JSON");
+}
+
+#[test]
+fn a_value_with_a_dash_is_refused_with_a_tip_that_works() {
+    let cluster = Cluster::start(1);
+    for (write, read) in [("set", "get"), ("v3 put", "v3 get --print-value-only")] {
+        for value in ["-1", "-march=native", "-O2", "-update", "-h00000000"] {
+            let (_, error) = run(
+                &cluster,
+                &format!("etcdctl {write} /k {value} -m why <<<input"),
+                1,
+            );
+            assert!(
+                error.contains("and move all options before the '--'"),
+                "{error}"
+            );
+
+            let (_, error) = run(
+                &cluster,
+                &format!("etcdctl {write} /k -- {value} -m why"),
+                1,
+            );
+            assert!(
+                error.contains("tip: move all options before the '--'"),
+                "{error}"
+            );
+
+            run(
+                &cluster,
+                &format!("etcdctl {write} /k -m why -- {value}"),
+                0,
+            );
+            let (stored, _) = run(&cluster, &format!("etcdctl {read} /k"), 0);
+            assert_eq!(stored, format!("{value}\n"));
+        }
+        run(&cluster, &format!("etcdctl {write} /k value -mwhy"), 1);
+    }
+}
+
+#[test]
+fn endless_input_is_refused_with_its_limit() {
+    let cluster = Cluster::start(1);
+    for (script, limit) in [
+        ("etcdctl set /k </dev/zero", "64 MiB"),
+        ("etcdctl mk --secret /k </dev/zero", "64 MiB"),
+        ("etcdctl v3 put k </dev/zero", "64 MiB"),
+        ("etcdctl v3 txn </dev/zero", "64 MiB"),
+        (
+            r#"etcdctl v3 txn < <(yes 'mod("k") = "1"')"#,
+            "100000 lines",
+        ),
+        (
+            "etcdctl v3 user add u --interactive=false </dev/zero",
+            "16384 bytes",
+        ),
+        ("etcdctl snapshot status - </dev/zero", "500 MiB"),
+        ("etcdutl snapshot restore /dev/zero", "500 MiB"),
+        ("etcdctl import </dev/zero", "500 MiB"),
+    ] {
+        let (_, error) = run(&cluster, &format!("ulimit -v 1000000; {script}"), 1);
+        assert!(
+            error.contains(&format!("the limit of {limit}")),
+            "{script}: {error}"
+        );
+    }
 }
 
 #[test]

@@ -24,7 +24,7 @@ FIELDS_OF_36 = r',"(storageVersion|dbSizeQuota|downgradeInfo|hash_revision)":("[
 
 READS = """
 get c/a
-get c/a surplus ignored
+get c/a surplus
 --hex get c/ --prefix
 get --prefix c/ --limit=-1 --rev -1 --keys-only
 get c/ --prefix=true --print-value-only -wsimple
@@ -548,8 +548,8 @@ def test_the_setting_decides_on_the_keyspace(pair, processes):
     pair.start(processes, "hook", pair.ours, f"exec-watch c/a --initial -- {pair.ours} get c/a")
     wait_for(lambda: "tree\n" in processes.read_log("hook"), "the command of a hook reads the tree")
     pair.variables.update(ETCDCTL_USER="u", ETCDCTL_PASSWORD="secret")
-    pair.start(processes, "user", pair.ours, "exec-watch c/a --initial -- printenv ETCDCTL_USERNAME")
-    wait_for(lambda: "u:secret\n" in processes.read_log("user"), "the command of a hook has the user")
+    pair.start(processes, "user", pair.ours, "exec-watch c/a --initial -- printenv ETCDCTL_USER ETCDCTL_PASSWORD")
+    wait_for(lambda: "u\nsecret\n" in processes.read_log("user"), "the command of a hook has the user")
 
 
 def run_without_setting(pair, line, **variables):
@@ -589,8 +589,8 @@ def test_an_ignored_variable_of_etcd_is_named(start_cluster, programs, upstream3
         assert actual == status, f"{line}: {error}"
         return error
 
-    both = "ETCDCTL_USER, ETCDCTL_WRITE_OUT are ignored; to use them, set ETCDCTL_DEFAULT_API=3"
-    assert both in expect("endpoint status", 0, ETCDCTL_API="3", ETCDCTL_USER="a:b")
+    both = "ETCDCTL_WRITE_OUT, ETCDCTL_HEX are ignored; to use them, set ETCDCTL_DEFAULT_API=3"
+    assert both in expect("endpoint status", 0, ETCDCTL_API="3", ETCDCTL_HEX="true")
     one = "ETCDCTL_WRITE_OUT is ignored"
     assert one in expect("endpoint status", 0)
     assert one in expect("member list", 0, ETCDCTL_API="3")

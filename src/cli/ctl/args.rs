@@ -1,19 +1,20 @@
 //! Arguments that several commands share.
 
 use std::ffi::OsString;
-use std::io::{Read, stdin};
+use std::io::{ErrorKind, stdin};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use clap::builder::{BoolishValueParser, ValueParser};
+use clap::builder::{BoolishValueParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, ValueHint};
 
+use oxetcd_base::util::user_file;
 use oxetcd_client::Put;
 
 use super::{Exit, number};
 
-/// The id of [`rest`].
-pub(crate) const REST: &str = "rest";
+/// The size limit of a value or a transaction on stdin, in bytes. No member accepts a larger request.
+pub(crate) const INPUT_BYTES_MAX: u64 = 64 * user_file::MIB;
 
 /// A flag without a value. If it is given twice, the last one wins.
 pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
@@ -24,17 +25,8 @@ pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
         .help(help)
 }
 
-/// A flag with a value. If it is given twice, the last one wins.
+/// Returns a flag with a value. Giving it two different values is an error, unless the caller sets another action.
 pub(crate) fn option(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
-    plain_option(name, placeholder, help).overrides_with(name)
-}
-
-/// Returns a flag with a value. Giving it twice is an error, unless the caller sets another action.
-pub(crate) fn plain_option(
-    name: &'static str,
-    placeholder: &'static str,
-    help: &'static str,
-) -> Arg {
     positional(name, placeholder, help).long(name)
 }
 
@@ -61,6 +53,23 @@ pub(crate) fn boolean(name: &'static str, help: &'static str) -> Arg {
 /// A flag with an unsigned number, whose base may be given by a prefix.
 pub(crate) fn number(name: &'static str, placeholder: &'static str, help: &'static str) -> Arg {
     option(name, placeholder, help).value_parser(number::parse)
+}
+
+/// Returns a flag with the value that a key must have. An empty one, as from an unset shell variable, is refused.
+pub(crate) fn value_condition(name: &'static str, help: &'static str) -> Arg {
+    option(name, "VALUE", help).value_parser(|text: &str| match text {
+        "" => Err("a condition must not be empty; leave the option out to set none"),
+        _ => Ok(text.to_owned()),
+    })
+}
+
+/// Returns a flag with the index that a key must have. No key has the index 0, so that is refused.
+pub(crate) fn index_condition(name: &'static str, help: &'static str) -> Arg {
+    let parser = number::parse.try_map(|index| match index {
+        0 => Err("a condition must not be 0; leave the option out to set none"),
+        _ => Ok(index),
+    });
+    option(name, "INDEX", help).value_parser(parser)
 }
 
 /// A flag with whole seconds, as a number or with units.
@@ -115,17 +124,9 @@ pub(crate) fn command() -> Arg {
         .value_parser(ValueParser::os_string())
 }
 
-/// Surplus arguments, which are ignored as in 0.4, but with a warning.
-pub(crate) fn rest() -> Arg {
-    Arg::new(REST)
-        .num_args(0..)
-        .value_parser(ValueParser::os_string())
-        .hide(true)
-}
-
 /// The arguments of a command that writes a file.
-pub(crate) fn writing(key: &'static str) -> [Arg; 5] {
-    [self::key(key), value(), rest(), ttl(), secret()]
+pub(crate) fn writing(key: &'static str) -> [Arg; 4] {
+    [self::key(key), value(), ttl(), secret()]
 }
 
 /// The key.
@@ -168,12 +169,14 @@ pub(crate) fn read_put(matches: &ArgMatches, secret: Option<Vec<u8>>) -> Result<
 ///
 /// # Errors
 ///
-/// Stdin is empty or cannot be read.
+/// Stdin is empty, is too long, or cannot be read.
 pub(crate) fn read_stdin() -> Result<Vec<u8>, Exit> {
-    let mut value = Vec::new();
-    match stdin().read_to_end(&mut value) {
-        Ok(read) if read > 0 => Ok(value),
-        Ok(_) => Err(Exit::refused("Value required")),
+    match user_file::read_bytes_from(stdin(), INPUT_BYTES_MAX) {
+        Ok(value) if value.is_empty() => Err(Exit::refused("Value required")),
+        Ok(value) => Ok(value),
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+            Err(Exit::usage(format!("the value on stdin is {error}")))
+        }
         Err(error) => Err(Exit::refused(format!(
             "Value required; cannot read stdin: {error}"
         ))),
@@ -217,7 +220,7 @@ pub(crate) fn read_number(matches: &ArgMatches, name: &str) -> Option<u64> {
         .filter(|number| *number > 0)
 }
 
-/// The condition of an argument; none for an empty one, as in 0.4.
+/// Returns the text of an argument, unless it is empty.
 pub(crate) fn read_condition(matches: &ArgMatches, name: &str) -> Option<String> {
     text(matches, name)
         .filter(|value| !value.is_empty())

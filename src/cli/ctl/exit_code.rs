@@ -5,7 +5,7 @@ use std::io;
 
 use serde_json::json;
 
-use oxetcd_client::error_code::UNAUTHORIZED;
+use oxetcd_client::error_code::{LEADER_ELECTION, RAFT_INTERNAL, UNAUTHORIZED};
 use oxetcd_client::{Answer, ApiError, Cause, Error, v3};
 use oxetcd_system::host::client_name;
 use oxetcd_system::net::ConnectError;
@@ -53,6 +53,12 @@ impl Exit {
     pub fn usage(message: impl Into<String>) -> Self {
         // It may quote an argument, such as a secret in place of its file.
         Self::error(USAGE, oxetcd_base::util::redact::message(&message.into()))
+    }
+
+    /// Returns whether a member has refused a v2 request because it has no leader, or got no response from the quorum.
+    pub(super) fn lacks_quorum(&self) -> bool {
+        let code = self.api.as_ref().map(|error| error.error_code);
+        matches!(code, Some(RAFT_INTERNAL | LEADER_ELECTION))
     }
 
     /// Converts a local error whose text is the whole message.

@@ -15,8 +15,8 @@ use oxetcd_client::v3::MessageLimits;
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::net::tls::Connector;
 
-use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint};
-use super::mode::{ETCD_VARIABLES, Mode};
+use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint, split};
+use super::mode::{ETCD_VARIABLES, Mode, is_always_read};
 use super::policy::{Policy, SocketUse};
 use super::terminal::password;
 use super::{Exit, Output, args, flag_name};
@@ -65,6 +65,10 @@ pub(crate) struct GlobalOptions {
     pub(crate) message_limits: MessageLimits,
     /// The TLS connector for members with an `https` URL.
     pub(crate) tls: Connector,
+    /// Whether the settings ask for TLS, as a CA or a client certificate does.
+    pub(crate) asks_for_tls: bool,
+    /// The parameters that each request for v2 keys has besides its own.
+    pub(crate) implied_parameters: &'static [&'static str],
     /// The user name and password to authenticate with.
     pub(crate) credentials: Option<(String, String)>,
     /// The files that `tls` and `credentials` were read from. Set only for commands that reload them while running.
@@ -160,7 +164,7 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     let output = output_flags().map(|flag| flag.hide(mode != Mode::Etcd));
     let flags = flags.into_iter().chain(output).map(|flag| {
         let is_global = flag.get_id() != "version";
-        let flag = flag_name::add_alias(flag, mode == Mode::Etcd)
+        let flag = flag_name::add_alias(let_last_win(flag), mode == Mode::Etcd)
             .global(is_global)
             .help_heading(HEADING);
         match mode.find_variable(flag.get_id().as_str()) {
@@ -172,46 +176,20 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     flags.collect()
 }
 
-/// Translates upstream etcdctl's environment variables for endpoints, TLS and the user into this program's variables.
-/// The result is for child processes, which run with `ETCDCTL_DEFAULT_API=2`.
-pub(super) fn translate_variables() -> Vec<(&'static str, String)> {
-    let read = args::variable;
-    let user = read("ETCDCTL_USER").and_then(|name| match read("ETCDCTL_PASSWORD") {
-        // Skip a user name that contains a colon, because the `USER:PASSWORD` format cannot represent it.
-        Some(_) if name.contains(':') => None,
-        Some(password) => Some(format!("{name}:{password}")),
-        None => Some(name),
-    });
-
-    let ca = read("ETCDCTL_CACERT");
-    let cert = read("ETCDCTL_CERT");
-
-    // Add `https://` to bare endpoints if certificates are set, because the child process does not infer TLS from them.
-    let is_tls = ca.is_some() || cert.is_some();
-    let translate = |url: &str| match normalize_endpoint(url.trim()) {
-        url if !is_tls || url.is_empty() || url.contains("://") => url,
-        url => format!("https://{url}"),
-    };
-    let urls = read("ETCDCTL_ENDPOINTS")
-        .map(|urls| Vec::from_iter(urls.split(',').map(translate)).join(","));
-
-    let translated = [
-        ("ETCDCTL_CA_FILE", ca),
-        ("ETCDCTL_CERT_FILE", cert),
-        ("ETCDCTL_KEY_FILE", read("ETCDCTL_KEY")),
-        ("ETCDCTL_USERNAME", user),
-    ];
-    let unset = translated
-        .into_iter()
-        .filter(|(name, _)| read(name).is_none());
-    let variables = unset.chain([("ETCDCTL_ENDPOINTS", urls)]);
-    variables
-        .filter_map(|(name, value)| Some((name, value?)))
-        .collect()
+/// Returns `ETCDCTL_ENDPOINTS` as etcd's client reads it. The result is for child processes, which run with
+/// `ETCDCTL_DEFAULT_API=2`, and would refuse a URL with a path.
+pub(super) fn translate_endpoints() -> Vec<(&'static str, String)> {
+    const NAME: &str = "ETCDCTL_ENDPOINTS";
+    let translate = |urls: String| Vec::from_iter(split(&urls).map(normalize_endpoint)).join(",");
+    Vec::from_iter(args::variable(NAME).map(|urls| (NAME, translate(urls))))
 }
 
 /// Returns the name of an upstream etcdctl environment variable that is set although its flag is also given.
 pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static str> {
+    if mode != Mode::Etcd {
+        return None;
+    }
+
     let mut flags = ETCD_VARIABLES
         .iter()
         .filter(|(id, _)| is_given(matches, id));
@@ -227,9 +205,8 @@ pub(super) fn list_unread_variables(matches: &ArgMatches) -> Vec<&'static str> {
             Some(ValueSource::CommandLine | ValueSource::EnvVariable)
         )
     };
-    // `ETCDCTL_ENDPOINTS` counts without the setting too.
     let is_unread =
-        |id, name| id != "peers" && args::variable(name).is_some() && !has_own_value(id);
+        |id, name| !is_always_read(id) && args::variable(name).is_some() && !has_own_value(id);
 
     let unread = ETCD_VARIABLES
         .into_iter()
@@ -245,7 +222,7 @@ pub(super) fn is_given(matches: &ArgMatches, id: &str) -> bool {
 /// Returns `--key-file` without its alias, for a command that has a `--key` of its own.
 pub(super) fn key_file() -> Arg {
     let help = "Private key of the client certificate (PEM, not encrypted).";
-    file("key-file", "ETCDCTL_KEY_FILE", help).help_heading(HEADING)
+    let_last_win(file("key-file", "ETCDCTL_KEY_FILE", help)).help_heading(HEADING)
 }
 
 /// Returns `--write-out` and `--hex`, the output flags of the etcd 3 commands.
@@ -262,7 +239,20 @@ pub(super) fn output_flags() -> [Arg; 2] {
             "Print keys and values as \\xNN in the simple format.",
         ),
     ]
-    .map(|flag| flag.global(true).help_heading("Output options"))
+    .map(|flag| {
+        let_last_win(flag)
+            .global(true)
+            .help_heading("Output options")
+    })
+}
+
+/// Lets a global flag be repeated, because a wrapper script sets it for its caller to override.
+fn let_last_win(flag: Arg) -> Arg {
+    let id = flag.get_id().clone();
+    if matches!(flag.get_action(), ArgAction::Set) {
+        return flag.overrides_with(id);
+    }
+    flag
 }
 
 fn peers() -> Arg {
@@ -276,7 +266,8 @@ fn peers() -> Arg {
         .value_name("URL,...")
         .env("ETCDCTL_PEERS")
         .hide_env_values(true)
-        .help("Client URLs of members, comma-separated; http:// and port 4001 may be omitted (default: 127.0.0.1). \
+        .help("Client URLs of members, comma-separated; the port 4001 and the scheme may be omitted, and a CA or a \
+             certificate then means https (default: 127.0.0.1). \
              unix:///run/etcd/client.sock is the member on this host, and the default for root.")
 }
 
@@ -308,6 +299,8 @@ impl GlobalOptions {
             timeout: None,
             total_timeout: None,
             tls,
+            asks_for_tls: false,
+            implied_parameters: &[],
             credentials: None,
             credential_files: None,
             has_given_peers: false,
@@ -403,7 +396,7 @@ impl GlobalOptions {
         };
         let has_dial_timeout = matches.get_one::<f64>("dial-timeout") != Some(&0.0);
 
-        Ok(Self {
+        let options = Self {
             members,
             endpoints,
             mode,
@@ -430,12 +423,48 @@ impl GlobalOptions {
                 if policy.is_endless { None } else { limit }
             },
             tls: config.connector()?,
+            asks_for_tls: config.asks_for_tls(),
+            implied_parameters: &[],
             credentials: config.credentials(ask)?.filter(is_used),
             credential_files,
             has_given_peers: !given.has_default_endpoints(),
             has_given_identity: given.has_identity(),
             site: None,
-        })
+        };
+
+        if options.members.iter().all(Address::is_plain_tcp) {
+            options.refuse_plain_password()?;
+        }
+        Ok(options)
+    }
+
+    /// Returns these options, with which each request for v2 keys also has `parameters`.
+    pub(crate) fn with_parameters(&self, parameters: &'static [&'static str]) -> Self {
+        Self {
+            implied_parameters: parameters,
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether the password must be kept from every server without TLS, also from one that the cluster names.
+    pub(crate) fn protects_password(&self) -> bool {
+        let has_only_tls = self.members.iter().any(|member| member.tls)
+            && !self.members.iter().any(Address::is_plain_tcp);
+        self.asks_for_tls || has_only_tls
+    }
+
+    /// Fails if there is a password that must be protected, and an endpoint without TLS.
+    pub(crate) fn refuse_plain_password(&self) -> Result<(), Exit> {
+        match self.members.iter().find(|member| member.is_plain_tcp()) {
+            Some(plain) if self.credentials.is_some() && self.protects_password() => {
+                Err(Exit::usage(format!(
+                    "the password would reach {} without encryption, although TLS is configured; use https://, or leave \
+                     out the CA and the certificate for a server without TLS",
+                    plain.url()
+                )))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 }
 

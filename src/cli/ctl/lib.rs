@@ -29,7 +29,6 @@ mod health;
 mod history;
 mod hook;
 mod host;
-mod ignored;
 mod keys;
 mod lock;
 mod manual;
@@ -270,29 +269,25 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         matches,
         is_etcd,
         refusal,
-        mut warnings,
     } = Parser::new(mode).parse(arguments)?;
     if let Some(refusal) = refusal {
         return Err(refusal);
     }
 
-    // A command that fails is repeated in etcd's form, which reads the variables. So name them only after a success.
-    let name = matches.subcommand_name().unwrap_or_default();
-    let mut unread = Vec::from_iter(v3::hints::explain_variables(mode, &matches));
-    if !mode.expects_v3() || !api_fallback::VERBS.contains(&name) {
-        warnings.append(&mut unread);
-    }
+    let Some(unread) = v3::hints::explain_variables(mode, &matches) else {
+        return dispatch(mode, &matches, is_etcd);
+    };
+    let warn = || stderr::line(format_args!("warning: {unread}"));
 
-    // With `--output json`, the stderr of a failed command is one JSON object, so warn only after a success.
-    if args::text(&matches, "output") == Some("json") {
-        dispatch(mode, &matches, is_etcd)?;
-        ignored::print(&warnings);
-    } else {
-        ignored::print(&warnings);
-        dispatch(mode, &matches, is_etcd)?;
+    // Warn only after a success in two cases. A command that fails may be repeated in etcd's form, which reads the
+    // variables. And with `--output json`, the stderr of a failed command is one JSON object.
+    let name = matches.subcommand_name().unwrap_or_default();
+    let has_fallback = mode.expects_v3() && api_fallback::VERBS.contains(&name);
+    if has_fallback || args::text(&matches, "output") == Some("json") {
+        return dispatch(mode, &matches, is_etcd).inspect(|()| warn());
     }
-    ignored::print(&unread);
-    Ok(())
+    warn();
+    dispatch(mode, &matches, is_etcd)
 }
 
 fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit> {
@@ -334,7 +329,7 @@ fn dispatch(mode: Mode, matches: &ArgMatches, is_etcd: bool) -> Result<(), Exit>
         v3::hints::explain_api_variable(name, subcommand, &global);
     }
     if mode == Mode::Etcd {
-        oxetcd_agent::hook::export_variables(global::translate_variables());
+        oxetcd_agent::hook::export_variables(global::translate_endpoints());
     }
 
     (verb.run)(&global, inner)
@@ -352,8 +347,6 @@ struct Parsed {
     is_etcd: bool,
     /// The error about a `-` where the command needs a real path.
     refusal: Option<Exit>,
-    /// The warnings about ignored arguments.
-    warnings: Vec<String>,
 }
 
 impl Parsed {
@@ -362,7 +355,6 @@ impl Parsed {
         let matches = command.try_get_matches_from_mut(words)?;
         Ok(Self {
             refusal: dash::check(command, &matches).err(),
-            warnings: ignored::list(command, &matches, words),
             matches,
             is_etcd,
         })

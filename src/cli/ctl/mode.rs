@@ -34,6 +34,16 @@ pub(super) const ETCD_VARIABLES: [(&str, &str); 15] = [
     ),
 ];
 
+/// The flags whose variable of etcd counts in every mode, unless our own variables, which are listed here, are set.
+const SHARED_FLAGS: [(&str, &[&str]); 6] = [
+    ("ca-file", &["ETCDCTL_CA_FILE"]),
+    ("cert-file", &["ETCDCTL_CERT_FILE", "ETCDCTL_KEY_FILE"]),
+    ("key-file", &["ETCDCTL_CERT_FILE", "ETCDCTL_KEY_FILE"]),
+    ("username", &["ETCDCTL_USERNAME"]),
+    ("password", &["ETCDCTL_PASSWORD_FILE"]),
+    ("insecure-transport", &[]),
+];
+
 /// The meaning of a command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -68,7 +78,13 @@ impl Mode {
     /// Returns etcd's variable for a flag, if it is set and counts. It replaces ours.
     pub(super) fn find_variable(self, id: &str) -> Option<&'static str> {
         let (_, name) = ETCD_VARIABLES.iter().find(|(flag, _)| *flag == id)?;
-        (self == Self::Etcd && variable(name).is_some()).then_some(name)
+        let is_unset = |own: &&str| variable(own).is_none();
+        let is_shared = SHARED_FLAGS
+            .iter()
+            .any(|(flag, own)| *flag == id && own.iter().all(is_unset));
+
+        let counts = self == Self::Etcd || is_shared;
+        (counts && variable(name).is_some()).then_some(name)
     }
 
     /// Returns whether the user has asked for the v3 API, by the setting or only by `ETCDCTL_API=3`.
@@ -97,6 +113,11 @@ impl Mode {
             None => format!("{first}set {DEFAULT_API}=3 (for the whole host: echo 3 >{FILE})"),
         }
     }
+}
+
+/// Returns whether every mode reads etcd's variable for the flag `id`.
+pub(super) fn is_always_read(id: &str) -> bool {
+    id == "peers" || SHARED_FLAGS.iter().any(|(flag, _)| *flag == id)
 }
 
 /// Returns whether the host's file has the setting, which our units override for themselves.

@@ -1,39 +1,39 @@
-//! Keeps a value that is written with `--secret` out of the output of `etcdctl history`.
+//! Keeps a value that is written with `--secret` out of listings, and out of the output of `etcdctl history`.
 
 use oxetcd_base::api::Api;
 use oxetcd_fleet::history::HistoryQuery;
-use oxetcd_system::host::stderr;
 
+use super::Exit;
 use super::session::Session;
 use super::terminal::diff::to_safe_line;
 
-/// Marks `key` as secret, and then runs `write`. A cluster that cannot mark the key still gets the
-/// value, with a warning if its history shows that value.
-pub(super) async fn write_secret<T, E>(
-    session: &Session,
-    api: Api,
-    key: &str,
-    write: impl Future<Output = Result<T, E>>,
-) -> Result<T, E> {
-    let marked = Box::pin(session.client.mark_secret(api, key)).await;
-    let written = write.await?;
-
-    if let Err(error) = marked
+/// Marks `key` as secret. Call this before the write.
+///
+/// # Errors
+///
+/// The key cannot be marked, and the history would show its value. A server without a history, such as etcd, needs no mark.
+pub(super) async fn mark_secret(session: &Session, api: Api, key: &str) -> Result<(), Exit> {
+    if let Err(error) = Box::pin(session.client.mark_secret(api, key)).await
         && Box::pin(is_shown(session, api, key)).await
     {
-        let warning = format!(
-            "warning: etcdctl history --show prints the value of {key}, because the key cannot be marked as secret ({error}); \
-             keep secrets outside the tracked prefixes, or in a keys file with `secret: true`"
+        let message = format!(
+            "nothing was changed, because {key} cannot be marked as secret ({error}), and etcdctl history --show would \
+             print its value; keep the secret outside the tracked prefixes, or in a keys file with `secret: true`"
         );
-        stderr::line(format_args!("{}", to_safe_line(warning.as_bytes())));
+        return Err(Exit::refused(to_safe_line(message.as_bytes())));
     }
-    Ok(written)
+    Ok(())
 }
 
+/// Returns whether the history records the writes of `key` without a mark.
 async fn is_shown(session: &Session, api: Api, key: &str) -> bool {
-    let page = session
-        .client
-        .fetch_history(&HistoryQuery::last_change_of(api, key))
-        .await;
-    page.is_ok_and(|page| page.changes.iter().any(|change| !change.is_secret))
+    let query = HistoryQuery::last_change_of(api, key);
+    let Ok(page) = session.client.fetch_history(&query).await else {
+        return false;
+    };
+
+    let is_above = |prefix: &str| key.starts_with(&format!("{}/", prefix.trim_end_matches('/')));
+    let is_tracked = page.tracked.iter().any(|tracked| is_above(&tracked.prefix))
+        || page.tracked_keys.iter().any(|tracked| tracked.key == key);
+    is_tracked && page.is_secret != Some(true)
 }

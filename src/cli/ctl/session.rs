@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 use oxetcd_base::cluster::Address;
 use oxetcd_client::v3::is_etcd_3;
 use oxetcd_client::{
-    Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, Step,
+    Answer, Body, Cause, Client, Credentials, Error, Event, Refusal, Request, SecretMarks, Step,
 };
 use oxetcd_fleet::masking::Secrets;
 use oxetcd_system::host::stderr;
@@ -317,6 +317,14 @@ impl Session {
         client(&global, self.client.members())
     }
 
+    /// Fetches the marks of secret v2 keys. `--debug` does not show this request.
+    pub(crate) async fn fetch_secret_marks(&self) -> Result<SecretMarks, Error> {
+        if self.global.debug {
+            return self.silent_client().fetch_secret_marks().await;
+        }
+        self.client.fetch_secret_marks().await
+    }
+
     /// Sends a GET request for an endpoint, and returns the response whatever its status.
     pub(crate) async fn fetch(&self, path: &str) -> Result<Answer, Error> {
         self.client.send(&Request::page(path)).await
@@ -348,16 +356,6 @@ impl Session {
         Ok((answer, event))
     }
 
-    /// Send a request about a file, and print the response.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`Session::send`]; stdout cannot be written.
-    pub(crate) async fn print_file(&self, request: &Request) -> Result<(), Exit> {
-        let (answer, event) = self.send(request).await?;
-        Ok(self.output.print_file(&answer, &event)?)
-    }
-
     /// Send a request about a directory, and print the response.
     ///
     /// # Errors
@@ -377,6 +375,8 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     }
     let mut client = Client::new(members)
         .with_tls(global.tls.clone())
+        .with_protected_password(global.protects_password())
+        .with_implied_parameters(global.implied_parameters)
         .with_idempotency_keys();
     if let Some((name, password)) = &global.credentials {
         client = client.with_credentials(name, password);

@@ -21,6 +21,7 @@ use oxetcd_system::net::{ConnectOptions, ProxyRule};
 
 use super::error::{Cause, Failure};
 use super::fallback::FallbackRoute;
+use super::request::is_for_keys;
 use super::response::{BODY_BYTES_MAX, Response};
 use super::{Client, Request, v3};
 
@@ -72,6 +73,18 @@ impl Client {
         self
     }
 
+    /// Refuses to use a server without TLS while there is a user, if `is_protected`. A unix socket needs no TLS.
+    pub fn with_protected_password(mut self, is_protected: bool) -> Self {
+        self.transport.protects_password = is_protected;
+        self
+    }
+
+    /// Adds `parameters` to the query of each request for v2 keys. An observer sees the requests without them.
+    pub fn with_implied_parameters(mut self, parameters: &'static [&'static str]) -> Self {
+        self.transport.implied_parameters = parameters;
+        self
+    }
+
     /// Sets the timeout for opening a connection.
     pub fn with_connect_timeout(mut self, limit: Duration) -> Self {
         self.transport.options.timeout = limit;
@@ -101,6 +114,10 @@ pub(super) struct Transport {
     /// Whether requests have the header [`AS_HOST`].
     acts_as_host: bool,
     pub(super) fallback: Mutex<FallbackRoute>,
+    /// Whether the credentials are kept from servers without TLS.
+    protects_password: bool,
+    /// The parameters that are added to each request for v2 keys.
+    implied_parameters: &'static [&'static str],
     /// The servers that are sent the credentials.
     trusted: Mutex<Vec<Address>>,
 }
@@ -120,6 +137,8 @@ impl Transport {
             asks_for_output: false,
             acts_as_host: false,
             fallback: Mutex::default(),
+            protects_password: false,
+            implied_parameters: &[],
             body_bytes_max: BODY_BYTES_MAX,
             authorization: Mutex::default(),
             login: v3::Login::default(),
@@ -141,6 +160,15 @@ impl Transport {
         if !self.trusts(member) {
             lock(&self.trusted).push(member.clone());
         }
+    }
+
+    /// Fails if a request to `server` would expose a password that must be protected, or a token that stands for it.
+    pub(super) fn check_encryption(&self, server: &Address) -> Result<(), Failure> {
+        let is_exposed = server.is_plain_tcp() && lock(&self.authorization).is_some();
+        if self.protects_password && is_exposed {
+            return Err(Failure::unsent(Cause::Unencrypted(server.url())));
+        }
+        Ok(())
     }
 
     /// Reads a small endpoint of a server, without following redirects.
@@ -257,15 +285,34 @@ impl Transport {
         }
     }
 
+    /// Returns `target` with the implied parameters that it lacks. The target of a redirect has them already.
+    fn add_parameters(&self, target: &str) -> String {
+        let mut complete = target.to_owned();
+        if !is_for_keys(target) {
+            return complete;
+        }
+
+        let query = target.split_once('?').map_or("", |(_, query)| query);
+        for parameter in self.implied_parameters {
+            if !query.split('&').any(|given| given == *parameter) {
+                complete.push(if complete.contains('?') { '&' } else { '?' });
+                complete.push_str(parameter);
+            }
+        }
+        complete
+    }
+
     fn message(
         &self,
         member: &Address,
         target: &str,
         request: &Request,
     ) -> Result<hyper::Request<Full<Bytes>>, Failure> {
+        self.check_encryption(member)?;
+
         let mut message = hyper::Request::builder()
             .method(request.method.clone())
-            .uri(target)
+            .uri(self.add_parameters(target))
             .header(USER_AGENT, OWN_AGENT);
         let authorization = match request.target.as_str() {
             v3::AUTHENTICATE if !self.trusts(member) => {

@@ -63,6 +63,9 @@ pub enum Cause {
     /// A redirect from https to this location, which is not encrypted.
     #[error("redirected from https to {0:?}, which is not encrypted")]
     InsecureRedirect(String),
+    /// The server at this URL has no TLS, so it must not get the password.
+    #[error("the password is not sent to {0}, which is not encrypted")]
+    Unencrypted(String),
     /// The body of the response has more than this many bytes.
     #[error("response longer than {0} bytes")]
     TooLong(usize),

@@ -18,6 +18,12 @@ pub const NODE_EXISTS: u64 = 105;
 /// The caller lacks a permission, or gave a wrong password.
 pub const UNAUTHORIZED: u64 = 110;
 
+/// The member got no response from the quorum in time.
+pub const RAFT_INTERNAL: u64 = 300;
+
+/// The member has no leader.
+pub const LEADER_ELECTION: u64 = 301;
+
 /// The requested events are no longer in the event history.
 pub(crate) const HISTORY_CLEARED: u64 = 401;
 

@@ -26,6 +26,37 @@ struct ExactNode {
     nodes: Vec<ExactNode>,
 }
 
+/// The values of an event, with all their bytes.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EventValues {
+    pub node: NodeValue,
+    pub prev_node: Option<NodeValue>,
+}
+
+/// The value of a node, which is empty if the node has none.
+#[derive(Deserialize)]
+#[serde(try_from = "EncodedValue")]
+pub struct NodeValue(pub Vec<u8>);
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct EncodedValue {
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+impl TryFrom<EncodedValue> for NodeValue {
+    type Error = base64::DecodeError;
+
+    fn try_from(node: EncodedValue) -> Result<Self, Self::Error> {
+        match node.value_base64 {
+            Some(encoded) => STANDARD.decode(encoded).map(Self),
+            None => Ok(Self(node.value.unwrap_or_default().into_bytes())),
+        }
+    }
+}
+
 #[doc(hidden)]
 impl Get {
     /// Returns a request for `key` whose response has Base64 for each value that would contain

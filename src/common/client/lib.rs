@@ -7,6 +7,7 @@
 //! - `watch`: watches that resume. `liveness` checks their members.
 //! - `v3`: the calls and watches of the v3 API.
 //! - `fleet`, `records`, `report`, `renewal`, `history`, `hook_keys`, `site`: the fleet's routes.
+//! - `exact`, `secret_marks`: values that are not UTF-8, and values that must not be shown.
 //! - `daemon`, `fallback`: the daemon of this host, and the way to the members without it.
 //! - `relay`: passes on the requests of a browser.
 //! - `compat`: released trait implementations.
@@ -39,6 +40,7 @@ pub mod renewal;
 pub mod report;
 mod request;
 mod response;
+mod secret_marks;
 mod site;
 mod sync;
 pub mod v3;
@@ -61,7 +63,7 @@ pub use credentials::Credentials;
 pub(crate) use credentials::ReadCredentials;
 pub use daemon::LocalDaemon;
 pub use error::{Cause, Error};
-pub use exact::ExactValues;
+pub use exact::{EventValues, ExactValues, NodeValue};
 pub use fault::Fault;
 pub use fleet::FleetError;
 pub use history::HistoryError;
@@ -71,6 +73,7 @@ pub use records::RecordError;
 pub use redirect::resolve_location;
 pub use refusal::Refusal;
 pub use request::{Body, Delete, Get, Put, Request, clean_key, clean_key_with_slash};
+pub use secret_marks::SecretMarks;
 
 // What the client's signatures need from other crates.
 use oxetcd_base::cluster::Address;
@@ -357,9 +360,7 @@ impl Client {
     /// Whether the members apply a request once, however often it is sent.
     fn is_applied_once(&self, request: &Request) -> bool {
         // Changes of members, settings, users and roles ignore the key.
-        let is_for_keys = ["/v2/keys", "/v2/txn"]
-            .iter()
-            .any(|path| request.target.starts_with(path));
+        let is_for_keys = request::is_for_keys(&request.target);
         is_for_keys && request.idempotency_key.is_some() && self.repeats_writes()
     }
 

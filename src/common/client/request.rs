@@ -249,6 +249,13 @@ impl Delete {
     }
 }
 
+/// Returns whether a request target reads or writes v2 keys.
+pub(super) fn is_for_keys(target: &str) -> bool {
+    ["/v2/keys", "/v2/txn"]
+        .iter()
+        .any(|path| target.starts_with(path))
+}
+
 /// A flag in a query.
 fn flag_text(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }

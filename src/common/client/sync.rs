@@ -43,9 +43,13 @@ impl Client {
         for member in known {
             match self.fetch_members(&member).await {
                 Ok(list) => {
+                    // Do not fail over from TLS to a listed member without it, as no redirect may lead there either.
+                    let is_tls = member.tls;
+                    let usable = list.iter().filter(|listed| listed.tls || !is_tls);
+
                     let mut members = vec![member];
                     let fallback = lock(&self.transport.fallback).members.clone();
-                    for next in list.iter().chain(&self.configured).chain(&fallback) {
+                    for next in usable.chain(&self.configured).chain(&fallback) {
                         if !members.contains(next) {
                             members.push(next.clone());
                         }

@@ -201,7 +201,7 @@ fn read(file: Option<&str>) -> Result<Source, Exit> {
         return Ok(Source::from(backup));
     }
     let bytes = match named {
-        None => user_file::read_bytes_from(stdin(), FILE_BYTES_MAX),
+        None => user_file::read_stream(stdin()),
         Some(file) => user_file::read_bytes(Path::new(file), find_size_limit()),
     };
     let bytes = bytes.map_err(|error| invalid(error.to_string()))?;

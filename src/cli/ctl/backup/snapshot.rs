@@ -1,12 +1,13 @@
 //! `etcdctl snapshot`: backups.
 
-use std::io::{self, Cursor, IsTerminal, Read, SeekFrom};
+use std::io::{self, Cursor, IsTerminal, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Command, ValueHint, value_parser};
 use serde_json::{Value, json};
 
 use oxetcd_base::util::plural::counted;
+use oxetcd_base::util::user_file;
 use oxetcd_client::{Answer, Request};
 use oxetcd_lifecycle::backup::{self, Backup, Description, Summary, V3Summary};
 use oxetcd_lifecycle::bootstrap::RestoreInputs;
@@ -121,9 +122,7 @@ pub(crate) fn open(file: &Path) -> Result<Box<dyn backup::Input>, Exit> {
         ));
     }
 
-    let mut bytes = Vec::new();
-    let read = io::stdin().read_to_end(&mut bytes);
-    read.map_err(Exit::cannot("read", "stdin"))?;
+    let bytes = user_file::read_stream(io::stdin()).map_err(Exit::cannot("read", "stdin"))?;
     Ok(Box::new(Cursor::new(bytes)))
 }
 

@@ -39,10 +39,13 @@ use super::{Exit, GlobalOptions};
 pub(crate) fn measure(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     oxetcd_system::limits::raise_open_files();
     let plan = Plan::read(global, matches)?;
+    global.refuse_plain_password()?;
     let runtime = load::runtime()?;
     let mut client = Client::new(plan.members.clone()).with_tls(global.tls.clone());
     if let Some((name, password)) = &global.credentials {
-        client = client.with_credentials(name, password);
+        client = client
+            .with_credentials(name, password)
+            .with_protected_password(global.protects_password());
     }
     let server = runtime
         .block_on(client.send(&Request::page("/version")))

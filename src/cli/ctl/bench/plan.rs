@@ -105,14 +105,14 @@ pub fn command() -> Command {
             "Example: etcdctl bench --workload put --clients 64 --duration 10",
         )
         .args([
-            args::plain_option("workload", "KIND", "Requests to send; mixed is nine reads for each write.")
+            args::option("workload", "KIND", "Requests to send; mixed is nine reads for each write.")
                 .value_parser(Workload::ALL.map(Workload::name))
                 .default_value("put"),
             number("clients", CLIENTS_MAX)
                 .value_name("N")
                 .default_value("1")
                 .help("Number of concurrent clients, each with its own connection."),
-            args::plain_option(
+            args::option(
                 "rate",
                 "R",
                 "Requests per second of all clients, sent independently of the responses; latency \
@@ -120,7 +120,7 @@ pub fn command() -> Command {
                  request after the response).",
             )
             .value_parser(value_parser!(f64)),
-            args::plain_option("duration", "SECONDS", "Duration of the run, in seconds or with a unit (default: 10).")
+            args::option("duration", "SECONDS", "Duration of the run, in seconds or with a unit (default: 10).")
                 .value_parser(crate::global::parse_seconds)
                 .conflicts_with("total"),
             number("total", u64::MAX)

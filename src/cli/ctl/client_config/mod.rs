@@ -34,7 +34,7 @@ pub const PORT: u16 = 4001;
 const FILE: &str = "/etc/etcd/client.conf";
 
 /// The default of `--peers`.
-const LOOPBACK: &str = "http://127.0.0.1:4001";
+const LOOPBACK: &str = "127.0.0.1:4001";
 
 /// The port of etcd 3, and the default of `--endpoints` in its program.
 const ETCD_PORT: u16 = 2379;
@@ -54,7 +54,7 @@ pub(super) struct ClientConfig {
     username: Option<String>,
     password: Option<String>,
     password_file: Option<PathBuf>,
-    /// Whether `--insecure-transport=false` is given.
+    /// Whether something other than `ca` and `identity` asks for TLS, such as `--insecure-transport=false`.
     requires_tls: bool,
     /// Whether any certificate of a server is accepted.
     skips_verification: bool,
@@ -94,12 +94,16 @@ impl ClientConfig {
         mode: Mode,
         is_etcd: bool,
     ) -> Result<Self, Exit> {
-        // etcd 2 had the names of our variables, and etcd 3 ignores what is left of them.
         let is_ignored = |id: &str| {
-            is_etcd
-                && mode == Mode::Etcd
-                && matches.value_source(id) == Some(ValueSource::EnvVariable)
-                && mode.find_variable(id).is_none()
+            if matches.value_source(id) != Some(ValueSource::EnvVariable) {
+                return false;
+            }
+            if mode.find_variable(id).is_some() {
+                // etcd's variables describe a cluster, so a file that they name must not stop a command that needs none.
+                return !uses_cluster && mode != Mode::Etcd;
+            }
+            // etcd 2 had the names of our variables, and etcd 3 ignores what is left of them.
+            is_etcd && mode == Mode::Etcd
         };
         let tls_file = |id| Ok::<_, Exit>(path(matches, id)?.filter(|_| !is_ignored(id)));
         let given = matches.get_many::<String>("peers").into_iter().flatten();
@@ -123,6 +127,10 @@ impl ClientConfig {
         // The password in the variable is not that of a user on the command line.
         let has_password =
             is_flag("password-file") || uses_cluster && !is_flag("username") && !has_ignored_user;
+        // Without the setting, `ETCDCTL_PASSWORD` only replaces the prompt.
+        let lacks_password =
+            username.is_some_and(|name| !name.contains(':')) && !is_flag("password-file");
+        let takes_password = is_flag("password") || mode == Mode::Etcd || lacks_password;
         let peers = peers.unwrap_or_default();
         let urls = if is_etcd || mode == Mode::Etcd {
             Vec::from_iter(split(&peers).map(normalize_endpoint)).join(",")
@@ -145,7 +153,7 @@ impl ClientConfig {
             username: username.map(String::from),
             password_file: path(matches, "password-file")?.filter(|_| has_password),
             password: args::text(matches, "password")
-                .filter(|text| !text.is_empty())
+                .filter(|text| !text.is_empty() && takes_password)
                 .map(String::from),
             requires_tls: matches.get_one("insecure-transport") == Some(&false),
             skips_verification: matches.get_flag("insecure-skip-tls-verify"),
@@ -167,10 +175,20 @@ impl ClientConfig {
             self.peers.clone_from(&file.peers);
             self.names = file.names;
         }
-        let is_listed = |peer| file.peers.contains(peer);
-        if !file.peers.is_empty() && !self.peers.iter().any(is_listed) {
+
+        // Compare without the schemes, because an endpoint that is given without one takes it from the file.
+        let is_given = |listed: &&Address| {
+            let is_same = |peer: &Address| peer.host == listed.host && peer.port == listed.port;
+            self.peers.iter().any(is_same)
+        };
+        let matching = Vec::from_iter(file.peers.iter().filter(is_given));
+        if !file.peers.is_empty() && matching.is_empty() {
             return Ok(self);
         }
+
+        // A certificate means TLS even for a user who may not read its key.
+        let lists_only_tls = !matching.is_empty() && matching.iter().all(|peer| peer.tls);
+        self.requires_tls |= lists_only_tls || file.identity.is_some();
         self.no_sync |= file.no_sync;
         self.ca = self.ca.or(file.ca);
         if self.identity.is_none() {
@@ -234,12 +252,10 @@ impl ClientConfig {
         mode: Mode,
         is_etcd: bool,
     ) -> Result<Vec<(String, Address)>, Exit> {
-        let has_certificates = self.ca.is_some() || self.identity.is_some();
         let has_setting = mode == Mode::Etcd;
-        // As in etcd's program, certificates decide on TLS where a URL does not.
-        let is_tls = self.requires_tls || has_certificates && (is_etcd || has_setting);
+        let is_tls = self.asks_for_tls();
         let names = match &self.names[..] {
-            [] => default_endpoints(socket, mode, is_etcd),
+            [] => default_endpoints(socket, mode, is_etcd, is_tls),
             names => names.to_vec(),
         };
         let parse = |name: String| {
@@ -254,6 +270,11 @@ impl ClientConfig {
             Ok((name, address))
         };
         names.into_iter().map(parse).collect()
+    }
+
+    /// Returns whether an endpoint without a scheme has TLS.
+    pub(super) fn asks_for_tls(&self) -> bool {
+        self.requires_tls || self.ca.is_some() || self.identity.is_some()
     }
 
     /// Returns whether no source names an endpoint.
@@ -306,7 +327,7 @@ impl ClientConfig {
     }
 }
 
-fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool) -> Vec<String> {
+fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool, is_tls: bool) -> Vec<String> {
     if is_etcd && mode == Mode::Etcd {
         return vec![String::from(ETCD_LOOPBACK)];
     }
@@ -316,7 +337,8 @@ fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool) -> Vec<String
         SocketUse::Expected => LocalDaemon::default_socket(true),
     };
     let mut names = Vec::from_iter(socket.map(|socket| format!("unix://{}", socket.host)));
-    names.push(String::from(LOOPBACK));
+    let scheme = if is_tls { "https" } else { "http" };
+    names.push(format!("{scheme}://{LOOPBACK}"));
     if mode != Mode::Own || client_name::is_unique() {
         // etcd has no other port, and neither has a member with etcd's options.
         names.push(String::from(ETCD_LOOPBACK));

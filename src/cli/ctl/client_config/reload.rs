@@ -47,6 +47,11 @@ impl CredentialFiles {
                     "the configuration has other endpoints, which need a restart",
                 ));
             }
+            if new.asks_for_tls() && !self.config.asks_for_tls() {
+                return Err(Exit::usage(
+                    "the configuration now asks for TLS, which needs a restart",
+                ));
+            }
             // The password must not go to the endpoints in use after several edits either.
             self.config = ClientConfig {
                 peers: peers.clone(),

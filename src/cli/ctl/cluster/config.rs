@@ -44,7 +44,7 @@ pub(crate) fn command() -> Command {
             Command::new("get")
                 .about("Print all settings, or the value of one.")
                 .after_help("Examples:\n  etcdctl config get\n  etcdctl config get activeSize")
-                .args([setting(), args::rest()]),
+                .args([setting()]),
             Command::new("set")
                 .about("Change a setting.")
                 .override_usage("etcdctl config set SETTING VALUE")
@@ -57,7 +57,6 @@ pub(crate) fn command() -> Command {
                         "New value: a number, or for a time also a duration such as 30m; a value below the minimum is raised to it.",
                     )
                     .value_parser(parse_number),
-                    args::rest(),
                 ]),
         ])
 }

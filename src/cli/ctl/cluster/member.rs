@@ -30,14 +30,11 @@ pub(crate) fn command() -> Command {
                 .about("Remove a member from the cluster; it need not be running.")
                 .override_usage("etcdctl member remove NAME")
                 .after_help("Example: etcdctl member remove n3")
-                .args([
-                    args::required(
-                        "name",
-                        "NAME",
-                        "Name or ID of the member, as printed by member list.",
-                    ),
-                    args::rest(),
-                ]),
+                .args([args::required(
+                    "name",
+                    "NAME",
+                    "Name or ID of the member, as printed by member list.",
+                )]),
         ])
 }
 

@@ -173,7 +173,7 @@ pub(super) fn command() -> Command {
 }
 
 fn directory_option() -> Arg {
-    args::plain_option("dir", "DIRECTORY", "Directory of the hooks.")
+    args::option("dir", "DIRECTORY", "Directory of the hooks.")
         .default_value(DIRECTORY)
         .value_parser(value_parser!(PathBuf))
 }

@@ -1,11 +1,13 @@
 //! `etcdctl ls`.
 
-use std::fmt::Write as _;
+use std::collections::HashMap;
 
+use bytes::Bytes;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use oxetcd_client::{Get, Node};
+use oxetcd_client::{Get, Node, SecretMarks};
 
+use super::echo::MASK;
 use crate::terminal::output;
 use crate::v3::hints;
 use crate::{Exit, GlobalOptions, Output, args, session};
@@ -22,7 +24,6 @@ pub(crate) fn command() -> Command {
         )
         .args([
             args::key("Directory to list (default: /)."),
-            args::rest(),
             args::switch("recursive", "Also list the content of all subdirectories."),
             args::switch("sort", "Sort by key."),
             args::switch(
@@ -34,7 +35,10 @@ pub(crate) fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .overrides_with("p")
                 .help("Append / to directories."),
-            args::switch("values", "Print values too, after a tab."),
+            args::switch(
+                "values",
+                "Print values too, after a tab; *** stands for a secret one.",
+            ),
             args::switch(
                 "hidden",
                 "Also list hidden keys (those that begin with _); only oxetcd supports this.",
@@ -42,16 +46,19 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// The format of a line.
-#[derive(Clone, Copy)]
-struct Style {
-    slashes: bool,
-    values: bool,
+/// The text of a listing, and what it needs besides the nodes.
+struct Listing {
+    has_slashes: bool,
+    has_values: bool,
+    marks: SecretMarks,
+    /// The values that are not UTF-8, by their keys.
+    exact: HashMap<String, Bytes>,
+    text: Vec<u8>,
 }
 
 /// List a directory.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    session::run(global, async |session| {
+    session::run(&global.with_parameters(super::EXACT), async |session| {
         let key = args::text(matches, "key").unwrap_or("/");
         let get = Get {
             recursive: matches.get_flag("recursive"),
@@ -60,44 +67,57 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             quorum: matches.get_flag("quorum"),
             consistent: true,
         };
-        let (answer, event) = hints::read_tree(session, key, &get).await?;
-        let style = Style {
-            slashes: matches.get_flag("p"),
-            values: matches.get_flag("values"),
-        };
-        match session.output {
-            Output::Json => session.output.print_directory(&answer)?,
-            Output::Simple | Output::Extended => {
-                output::print(&format_listing(&event.node, style))?
-            }
+        let (mut answer, event) = hints::read_tree(session, key, &get).await?;
+
+        let has_values = matches.get_flag("values") || session.output == Output::Json;
+        let mut marks = SecretMarks::default();
+        if has_values && answer.is_oxetcd {
+            marks = session.fetch_secret_marks().await?;
         }
-        Ok(())
+        if session.output == Output::Json {
+            marks.mask(&mut answer)?;
+            return Ok(session.output.print_directory(&answer)?);
+        }
+
+        let mut listing = Listing {
+            has_slashes: matches.get_flag("p"),
+            has_values,
+            marks,
+            exact: HashMap::from_iter(answer.read_exact_values()?),
+            text: Vec::new(),
+        };
+        if !event.node.dir {
+            listing.push_line(&event.node);
+        }
+        listing.push_children(&event.node);
+        Ok(output::print_bytes(&listing.text)?)
     })
 }
 
-/// One line for each node in a directory, or one for a file.
-fn format_listing(node: &Node, style: Style) -> String {
-    let mut text = String::new();
-    if !node.dir {
-        push_line(&mut text, node, style);
+impl Listing {
+    fn push_children(&mut self, node: &Node) {
+        for child in &node.nodes {
+            self.push_line(child);
+            self.push_children(child);
+        }
     }
-    push_children(&mut text, node, style);
-    text
-}
 
-fn push_children(text: &mut String, node: &Node, style: Style) {
-    for child in &node.nodes {
-        push_line(text, child, style);
-        push_children(text, child, style);
-    }
-}
+    fn push_line(&mut self, node: &Node) {
+        self.text.extend(node.key.as_bytes());
+        if node.dir && self.has_slashes {
+            self.text.push(b'/');
+        }
 
-fn push_line(text: &mut String, node: &Node, style: Style) {
-    let slash = if style.slashes && node.dir { "/" } else { "" };
-    // Writing to a string cannot fail.
-    let _ = write!(text, "{}{slash}", node.key);
-    if let Some(value) = node.value.as_deref().filter(|_| style.values && !node.dir) {
-        let _ = write!(text, "\t{value}");
+        let exact = self.exact.get(&node.key).map(Bytes::as_ref);
+        if self.has_values
+            && !node.dir
+            && let Some(value) = exact.or(node.value.as_deref().map(str::as_bytes))
+        {
+            let is_secret = self.marks.covers(&node.key);
+            self.text.push(b'\t');
+            self.text
+                .extend(if is_secret { MASK.as_bytes() } else { value });
+        }
+        self.text.push(b'\n');
     }
-    text.push('\n');
 }

@@ -14,7 +14,6 @@ pub(crate) fn command() -> Command {
         .after_help("Example: etcdctl mkdir /services --ttl 120")
         .args([
             args::key("Directory to create; missing parents are created."),
-            args::rest(),
             args::ttl(),
         ])
 }

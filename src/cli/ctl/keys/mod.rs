@@ -1,6 +1,7 @@
 //! Commands that read and write keys.
 
 pub(super) mod directory;
+mod echo;
 pub(super) mod get;
 pub(super) mod ls;
 pub(super) mod mk;
@@ -14,3 +15,8 @@ pub(super) mod update;
 pub(super) mod updatedir;
 pub(super) mod watch;
 mod write;
+
+use oxetcd_system::net::watch::EXACT_PARAMETER;
+
+/// The parameters of a command that prints values, with which a member keeps the bytes that are not UTF-8.
+const EXACT: &[&str] = &[EXACT_PARAMETER];

@@ -19,17 +19,11 @@ pub(crate) fn command() -> Command {
         )
         .args([
             args::key("Key to remove."),
-            args::rest(),
             args::switch("dir", "Also remove an empty directory."),
             args::switch("recursive", "Also remove a directory with all its content."),
-            args::option(
-                "with-value",
-                "VALUE",
-                "Remove only if the key has this value.",
-            ),
-            args::number(
+            args::value_condition("with-value", "Remove only if the key has this value."),
+            args::index_condition(
                 "with-index",
-                "INDEX",
                 "Remove only if the key has this modifiedIndex.",
             ),
         ])
@@ -37,7 +31,7 @@ pub(crate) fn command() -> Command {
 
 /// Remove a key.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    session::run(global, async |session| {
+    session::run(&global.with_parameters(super::EXACT), async |session| {
         let key = args::read_key(matches)?;
         let delete = Delete {
             directory: matches.get_flag("dir"),
@@ -45,6 +39,6 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             prev_value: args::read_condition(matches, "with-value"),
             prev_index: args::read_number(matches, "with-index"),
         };
-        session.print_file(&delete.request(key)).await
+        super::echo::print_write(session, key, &delete.request(key)).await
     })
 }

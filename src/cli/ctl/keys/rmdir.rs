@@ -12,7 +12,7 @@ pub(crate) fn command() -> Command {
         .about("Remove an empty directory, or a key.")
         .override_usage("etcdctl rmdir KEY")
         .after_help("Example: etcdctl rmdir /services")
-        .args([args::key("Directory to remove."), args::rest()])
+        .args([args::key("Directory to remove.")])
 }
 
 /// Remove a directory.

@@ -28,15 +28,10 @@ pub(crate) fn command() -> Command {
             "Key to write; missing directories are created.",
         ))
         .args([
-            args::option(
-                "swap-with-value",
-                "VALUE",
-                "Write only if the key has this value.",
-            )
-            .conflicts_with("secret"),
-            args::number(
+            args::value_condition("swap-with-value", "Write only if the key has this value.")
+                .conflicts_with("secret"),
+            args::index_condition(
                 "swap-with-index",
-                "INDEX",
                 "Write only if the key has this modifiedIndex.",
             ),
         ]);

@@ -16,7 +16,6 @@ pub(crate) fn command() -> Command {
         .after_help("Example: etcdctl setdir /services/web --ttl 60")
         .args([
             args::key("Directory to create; missing parents are created."),
-            args::rest(),
             args::seconds("ttl",
                 "Time to live, in seconds or with a unit (default: none for a new directory, unchanged for an existing one).",
             ),

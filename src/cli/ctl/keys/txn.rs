@@ -5,15 +5,13 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 use hyper::Method;
 use serde::Deserialize;
+use serde_json::Value;
 
 use oxetcd_base::util::user_file;
-use oxetcd_client::{Answer, Body, Event, Request};
+use oxetcd_client::{Answer, Body, EventValues, Request, clean_key};
 
 use crate::terminal::output;
 use crate::{Exit, GlobalOptions, Output, args, session};
-
-/// The size limit of a transaction, in bytes; no member accepts a larger request.
-const SIZE_MAX: u64 = 64 * user_file::MIB;
 
 /// The exit status if a comparison did not hold.
 const NOT_SUCCEEDED: u8 = 4;
@@ -22,7 +20,7 @@ const NOT_SUCCEEDED: u8 = 4;
 #[derive(Deserialize)]
 struct Transacted {
     succeeded: bool,
-    results: Vec<Event>,
+    results: Vec<EventValues>,
 }
 
 /// The command line.
@@ -53,19 +51,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let file = matches.get_one::<PathBuf>("file");
     let file = file.filter(|file| file.as_path() != Path::new("-"));
     let json = match file {
-        Some(file) => {
-            user_file::read(file, SIZE_MAX).map_err(Exit::cannot("read", file.display()))?
-        }
-        None => user_file::read_from(std::io::stdin(), SIZE_MAX)
+        Some(file) => user_file::read(file, args::INPUT_BYTES_MAX)
+            .map_err(Exit::cannot("read", file.display()))?,
+        None => user_file::read_from(std::io::stdin(), args::INPUT_BYTES_MAX)
             .map_err(Exit::cannot("read", "stdin"))?,
     };
-    session::run(global, async |session| {
+    session::run(&global.with_parameters(super::EXACT), async |session| {
+        let keys = list_keys(&json);
         let request = Request {
             method: Method::POST,
             body: Some(Body::Json(json.into())),
             ..Request::page("/v2/txn")
         };
-        let answer = session.client.send(&request).await?;
+        let (answer, _) = super::echo::send_write(session, &keys, &request).await?;
         if answer.status == 404 && !answer.is_oxetcd {
             return Err(Exit::refused(format!(
                 "{} has no transactions; only oxetcd has",
@@ -74,8 +72,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         Exit::unless_success(&answer)?;
         let transacted = parse(&answer)?;
-        output::print(&match session.output {
-            Output::Json => format!("{}\n", String::from_utf8_lossy(&answer.body).trim_end()),
+        output::print_bytes(&match session.output {
+            Output::Json => [answer.body.trim_ascii_end(), b"\n"].concat(),
             Output::Simple | Output::Extended => format_values(&transacted.results),
         })?;
         if transacted.succeeded {
@@ -91,7 +89,18 @@ fn parse(answer: &Answer) -> Result<Transacted, Exit> {
         .map_err(|error| Exit::refused(format!("{}: invalid response: {error}", answer.member)))
 }
 
-fn format_values(results: &[Event]) -> String {
-    let value = |event: &Event| event.node.value.clone().unwrap_or_default() + "\n";
-    results.iter().map(value).collect()
+/// Lists the clean keys that a transaction names.
+fn list_keys(json: &str) -> Vec<String> {
+    let transaction: Value = serde_json::from_str(json).unwrap_or_default();
+    let lists = ["compare", "then", "else"].map(|name| transaction[name].as_array());
+    let items = lists.into_iter().flatten().flatten();
+    items
+        .filter_map(|item| item["key"].as_str())
+        .map(clean_key)
+        .collect()
+}
+
+fn format_values(results: &[EventValues]) -> Vec<u8> {
+    let to_line = |event: &EventValues| [&event.node.0[..], b"\n"].concat();
+    results.iter().flat_map(to_line).collect()
 }

@@ -13,7 +13,6 @@ pub(crate) fn command() -> Command {
         .after_help("Example: etcdctl updatedir /services/web --ttl 60")
         .args([
             args::key("Existing directory."),
-            args::rest(),
             args::seconds(
                 "ttl",
                 "Time to live from now on, in seconds or with a unit.",

@@ -34,7 +34,6 @@ pub(crate) fn command() -> Command {
         )
         .args([
             args::key("Key to watch; it need not exist."),
-            args::rest(),
             args::switch("recursive", "Also watch all keys below the key."),
             args::switch("forever", "Print changes until interrupted; reconnects and fails over to other members."),
             args::number("exit-after", "N", "Exit after this number of changes."),
@@ -44,7 +43,7 @@ pub(crate) fn command() -> Command {
 
 /// Watch a key.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    session::run(global, async |session| {
+    session::run(&global.with_parameters(super::EXACT), async |session| {
         let key = args::read_key(matches)?;
         let recursive = matches.get_flag("recursive");
         let after = args::read_number(matches, "after-index");

@@ -3,9 +3,9 @@
 use clap::ArgMatches;
 
 use oxetcd_base::api::Api;
-use oxetcd_client::Put;
+use oxetcd_client::{Put, clean_key};
 
-use crate::secret_write::write_secret;
+use crate::secret_write::mark_secret;
 use crate::terminal::password::read_secret;
 use crate::{Exit, GlobalOptions, args, session};
 
@@ -17,19 +17,23 @@ pub(super) fn run(
 ) -> Result<(), Exit> {
     // The prompt must come before the threads of the session.
     let secret = read_secret(global.debug, matches)?;
-    session::run(global, async move |session| {
-        let (key, is_secret) = (args::read_key(matches)?, secret.is_some());
-        let Put { value, ttl, .. } = args::read_put(matches, secret)?;
-        let request = Put {
-            value,
-            ttl,
-            ..conditions
-        }
-        .request(key);
-        if is_secret {
-            write_secret(session, Api::V2, key, session.send(&request)).await?;
-            return Ok(());
-        }
-        session.print_file(&request).await
-    })
+    session::run(
+        &global.with_parameters(super::EXACT),
+        async move |session| {
+            let (key, is_secret) = (args::read_key(matches)?, secret.is_some());
+            let Put { value, ttl, .. } = args::read_put(matches, secret)?;
+            let request = Put {
+                value,
+                ttl,
+                ..conditions
+            }
+            .request(key);
+            if is_secret {
+                mark_secret(session, Api::V2, &clean_key(key)).await?;
+                session.send(&request).await?;
+                return Ok(());
+            }
+            super::echo::print_write(session, key, &request).await
+        },
+    )
 }

@@ -54,7 +54,7 @@ pub(crate) fn command() -> Command {
                 .after_help(EXAMPLE)
                 .args([
                     directory("Directory for the files; it is created if it does not exist."),
-                    args::plain_option(
+                    args::option(
                         "hosts",
                         "[NAME=]HOST,...",
                         "Hosts of the members, by address or DNS name, each optionally with a name.",
@@ -62,7 +62,7 @@ pub(crate) fn command() -> Command {
                     .value_delimiter(',')
                     .value_parser(ValueParser::new(names))
                     .required_unless_present_all(["renew", "clients"]),
-                    args::plain_option("clients", "NAME,...", "Common names of the client certificates.")
+                    args::option("clients", "NAME,...", "Common names of the client certificates.")
                         .value_delimiter(',')
                         .value_parser(ValueParser::new(|text: &str| Subject::parse_client(text)))
                         .default_value("client"),
@@ -97,7 +97,7 @@ fn directory(help: &'static str) -> Arg {
 }
 
 fn days() -> Arg {
-    args::plain_option(
+    args::option(
         "days",
         "DAYS",
         "Validity of new certificates, in days or with a unit. The CA is valid for ten years.",

@@ -32,7 +32,7 @@ struct Users {
 pub(crate) fn command() -> Command {
     let user = || name("USER", "Name of the user.");
     let roles = || {
-        args::plain_option("roles", "ROLE,...", "Names of roles, comma-separated.")
+        args::option("roles", "ROLE,...", "Names of roles, comma-separated.")
             .action(ArgAction::Append)
             .value_delimiter(',')
             .required(true)

@@ -64,7 +64,7 @@ impl LoadedSite {
 
 pub(super) fn secrets_option() -> Arg {
     // Do not let a second file replace the first, which would skip its secrets in silence.
-    args::plain_option(
+    args::option(
         "secrets",
         "FILE",
         "Secrets of a site, as a YAML or JSON mapping; - for stdin. Omitted secrets keep their values.",
@@ -87,7 +87,7 @@ pub(super) fn allow_older_option() -> Arg {
 }
 
 pub(super) fn hosts_option(name: &'static str, help: &'static str) -> Arg {
-    args::plain_option(name, "HOST", help)
+    args::option(name, "HOST", help)
         .action(ArgAction::Append)
         .value_delimiter(',')
 }

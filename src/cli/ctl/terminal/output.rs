@@ -1,12 +1,11 @@
 //! The output formats.
 
-use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 
 use oxetcd_base::util::escape::escape_controls;
-use oxetcd_client::{Answer, Event};
+use oxetcd_client::{Answer, Event, EventValues};
 use oxetcd_system::host::client_name::{adapt_help, adapt_message};
 
 use crate::exit_code::Exit;
@@ -44,12 +43,16 @@ impl Output {
         match self {
             Self::Json => self.print_directory(answer),
             Self::Simple | Self::Extended if event.node.dir => Ok(()),
-            Self::Simple => {
-                let mut line = event.node.value.clone().unwrap_or_default();
-                line.push('\n');
-                print(&line)
+            Self::Simple | Self::Extended => {
+                let values: EventValues = serde_json::from_slice(&answer.body)?;
+                let mut text = Vec::new();
+                if self == Self::Extended {
+                    write_details(&mut text, answer, event, &values)?;
+                }
+                text.extend(values.node.0);
+                text.push(b'\n');
+                print_bytes(&text)
             }
-            Self::Extended => print(&format_extended(answer, event)),
         }
     }
 
@@ -126,27 +129,32 @@ pub(crate) fn escape_bytes(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect()
 }
 
-fn format_extended(answer: &Answer, event: &Event) -> String {
+/// Writes the lines that the extended format has before the value.
+fn write_details(
+    text: &mut Vec<u8>,
+    answer: &Answer,
+    event: &Event,
+    values: &EventValues,
+) -> io::Result<()> {
     let node = &event.node;
-    // Writing to a string cannot fail.
-    let mut text = String::new();
-    let _ = writeln!(text, "Key: {}", node.key);
-    let _ = writeln!(text, "Created-Index: {}", node.created_index);
-    let _ = writeln!(text, "Modified-Index: {}", node.modified_index);
-    if let Some(previous) = &event.prev_node {
-        let value = previous.value.as_deref().unwrap_or_default();
-        let _ = writeln!(text, "PrevNode.Value: {value}");
+    writeln!(text, "Key: {}", node.key)?;
+    writeln!(text, "Created-Index: {}", node.created_index)?;
+    writeln!(text, "Modified-Index: {}", node.modified_index)?;
+    if let Some(previous) = &values.prev_node {
+        text.extend([b"PrevNode.Value: ", &previous.0[..], b"\n"].concat());
     }
-    let _ = writeln!(text, "TTL: {}", node.ttl.unwrap_or_default());
-    let _ = writeln!(text, "Etcd-Index: {}", answer.index.unwrap_or_default());
-    let _ = writeln!(
+    writeln!(text, "TTL: {}", node.ttl.unwrap_or_default())?;
+    writeln!(text, "Etcd-Index: {}", answer.index.unwrap_or_default())?;
+    writeln!(
         text,
         "Raft-Index: {}",
         answer.raft_index.unwrap_or_default()
-    );
-    let _ = writeln!(text, "Raft-Term: {}", answer.raft_term.unwrap_or_default());
-    let _ = writeln!(text, "\n{}", node.value.as_deref().unwrap_or_default());
-    text
+    )?;
+    writeln!(
+        text,
+        "Raft-Term: {}\n",
+        answer.raft_term.unwrap_or_default()
+    )
 }
 
 /// The server's JSON, with the indices of the response's headers at the end.

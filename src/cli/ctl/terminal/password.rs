@@ -108,7 +108,7 @@ pub(crate) fn read_secret(is_debug: bool, matches: &ArgMatches) -> Result<Option
 }
 
 /// Reads one line and no more: a value may follow it.
-fn read_line() -> io::Result<String> {
+pub(crate) fn read_line() -> io::Result<String> {
     let mut line = Vec::new();
     stdin()
         .lock()
@@ -126,8 +126,7 @@ fn read_only_line() -> io::Result<String> {
     settings.control_chars[SpecialCharacterIndices::VMIN as usize] = 0;
     settings.control_chars[SpecialCharacterIndices::VTIME as usize] = 1;
     tcsetattr(stdin(), SetArg::TCSANOW, &settings)?;
-    let mut rest = Vec::new();
-    stdin().read_to_end(&mut rest)?;
+    let rest = user_file::read_bytes_from(stdin(), args::INPUT_BYTES_MAX)?;
     if line.len() >= TERMINAL_LINE_BYTES || !rest.trim_ascii().is_empty() {
         return Err(io::Error::other(
             "the prompt takes one line of less than 4 KiB; use a pipe or `< FILE`",

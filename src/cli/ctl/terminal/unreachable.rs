@@ -143,7 +143,7 @@ async fn find_reason(member: &Address, cause: &Cause, tls: &Connector, is_in_sit
             "access is refused (status 403); with managed TLS, the certificate is missing, expired or revoked: get one with etcdctl host add"
                 .to_owned(),
         ),
-        Cause::Timeout(_) | Cause::Api(_) | Cause::Status(_) => plain(cause.to_string()),
+        Cause::Timeout(_) | Cause::Api(_) | Cause::Status(_) | Cause::Unencrypted(_) => plain(cause.to_string()),
         Cause::Connection(_)
         | Cause::Interrupted(_)
         | Cause::Target(_)

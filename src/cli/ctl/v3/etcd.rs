@@ -98,11 +98,7 @@ fn adapt(command: Command, mode: Mode) -> Command {
 fn relax(command: Command) -> Command {
     let signed = |flag: Arg| flag.value_parser(value_parser!(i64));
     match command.get_name() {
-        "put" => command.arg(args::rest()),
-        "get" => command
-            .arg(args::rest())
-            .mut_arg("limit", signed)
-            .mut_arg("rev", signed),
+        "get" => command.mut_arg("limit", signed).mut_arg("rev", signed),
         "del" => command.mut_arg("range", |flag| {
             let flag = flag.help("Confirm that a range is meant; has no effect.");
             flag.requires(Resettable::Reset)

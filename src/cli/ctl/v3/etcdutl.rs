@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::{Context, Outcome, Printer, etcd, print_version_of, snapshot, subcommand};
 use crate::mode::Mode;
 use crate::terminal::output;
-use crate::{Exit, GlobalOptions, Output, args, context, dash, global, ignored};
+use crate::{Exit, GlobalOptions, Output, args, context, dash, global};
 
 /// The name under which `etcdctl` is this program.
 pub(crate) const NAME: &str = "etcdutl";
@@ -67,7 +67,6 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<(), Exit> {
     let error = match command.try_get_matches_from_mut(&words) {
         Ok(matches) => {
             dash::check(&command, &matches)?;
-            ignored::print(&ignored::list(&command, &matches, &words));
             return dispatch(&matches).map_err(Failure::into_etcd);
         }
         Err(error) => argv::correct_tip(error, arguments),

@@ -15,7 +15,7 @@ use super::{
     read_number, read_range,
 };
 use crate::change::single_key;
-use crate::secret_write::write_secret;
+use crate::secret_write::mark_secret;
 use crate::terminal::password::read_secret;
 use crate::{GlobalOptions, Output, args};
 
@@ -99,14 +99,10 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
     }
 
     context.run(async |session| {
-        let writing = session.client.call(&request);
-        let response = if matches.get_flag("secret") {
-            let key = String::from_utf8_lossy(&request.key);
-            write_secret(session, Api::V3, &key, writing).await?
-        } else {
-            writing.await?
-        };
-        context.printer.print(&response)
+        if matches.get_flag("secret") {
+            mark_secret(session, Api::V3, &String::from_utf8_lossy(&request.key)).await?;
+        }
+        context.printer.print(&session.client.call(&request).await?)
     })
 }
 

@@ -1,7 +1,7 @@
 //! `etcdctl v3 txn`, and the syntax of its input.
 
 use std::ffi::OsString;
-use std::io::{BufRead, stdin};
+use std::io::{BufRead, Read, StdinLock, Take, stdin};
 use std::os::unix::ffi::OsStringExt;
 
 use clap::{ArgMatches, Command};
@@ -9,12 +9,22 @@ use clap::{ArgMatches, Command};
 use oxetcd_base::proto::{
     Compare, CompareResult, CompareTarget, OpRequest, RequestOp, TargetUnion, TxnRequest,
 };
+use oxetcd_base::util::user_file;
 use oxetcd_system::config::argv;
 
 use super::failure::Status;
 use super::{Context, Outcome, describe, kv, parse_lease};
 use crate::args;
 use crate::terminal::output;
+
+/// The maximum number of comparisons, or of requests in one branch. Servers accept 128 by default.
+const PART_LINES_MAX: usize = 100_000;
+
+/// The text of a transaction on stdin.
+struct Input {
+    lines: Take<StdinLock<'static>>,
+    is_interactive: bool,
+}
 
 pub(super) fn command() -> Command {
     describe("txn", "Apply a transaction from stdin.", 0)
@@ -29,39 +39,67 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
-    let prompt = |text| Some(text).filter(|_| matches.get_flag("interactive"));
+    let mut input = Input {
+        lines: stdin().lock().take(args::INPUT_BYTES_MAX),
+        is_interactive: matches.get_flag("interactive"),
+    };
     let request = TxnRequest {
-        compare: read_part(prompt("compares:\n"), parse_comparison)?,
-        success: read_part(prompt("success requests (get, put, del):\n"), parse_request)?,
-        failure: read_part(prompt("failure requests (get, put, del):\n"), parse_request)?,
+        compare: input.read_part("compares:\n", parse_comparison)?,
+        success: input.read_part("success requests (get, put, del):\n", parse_request)?,
+        failure: input.read_part("failure requests (get, put, del):\n", parse_request)?,
     };
     context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }
 
-/// Reads lines up to an empty one.
-fn read_part<T>(prompt: Option<&str>, parse: fn(&[u8]) -> Option<T>) -> Outcome<Vec<T>> {
-    output::print(prompt.unwrap_or_default())?;
-    let invalid = |message: String| Status::InvalidInput.usage(message);
-    let mut items = Vec::new();
-    loop {
-        let mut line = Vec::new();
-        let read = stdin().lock().read_until(b'\n', &mut line);
-        read.map_err(|error| invalid(format!("cannot read stdin: {error}")))?;
-        if !line.ends_with(b"\n") {
-            let message =
-                "EOF: each of the three parts of a transaction must end with an empty line";
-            return Err(invalid(message.to_owned()));
+impl Input {
+    /// Reads and parses the lines up to an empty one.
+    fn read_part<T>(&mut self, prompt: &str, parse: fn(&[u8]) -> Option<T>) -> Outcome<Vec<T>> {
+        if self.is_interactive {
+            output::print(prompt)?;
         }
-        let line = line.trim_ascii();
-        if line.is_empty() {
-            return Ok(items);
+
+        // Parse only a complete part, because parsing is slow, and an endless input must be refused quickly.
+        let lines = self
+            .read_lines()
+            .map_err(|message| Status::InvalidInput.usage(message))?;
+        let items = lines.iter().map(|line| {
+            parse(line).ok_or_else(|| {
+                let line = user_file::excerpt(&String::from_utf8_lossy(line));
+                Status::InvalidInput.usage(format!(
+                    "invalid comparison or request: {line}; see 'etcdctl v3 txn --help'"
+                ))
+            })
+        });
+        items.collect()
+    }
+
+    fn read_lines(&mut self) -> Result<Vec<Vec<u8>>, String> {
+        let mut lines = Vec::new();
+        while lines.len() <= PART_LINES_MAX {
+            let mut line = Vec::new();
+            let read = self.lines.read_until(b'\n', &mut line);
+            read.map_err(|error| format!("cannot read stdin: {error}"))?;
+
+            if !line.ends_with(b"\n") {
+                return Err(self.explain_end());
+            }
+            match line.trim_ascii() {
+                [] => return Ok(lines),
+                line => lines.push(line.to_vec()),
+            }
         }
-        items.push(parse(line).ok_or_else(|| {
-            let line = String::from_utf8_lossy(line);
-            invalid(format!(
-                "invalid comparison or request: {line}; see 'etcdctl v3 txn --help'"
-            ))
-        })?);
+        Err(format!(
+            "a part of the transaction is longer than the limit of {PART_LINES_MAX} lines"
+        ))
+    }
+
+    /// Explains why the input has ended within a part.
+    fn explain_end(&self) -> String {
+        if self.lines.limit() == 0 {
+            let limit = args::INPUT_BYTES_MAX / user_file::MIB;
+            return format!("the transaction is larger than the limit of {limit} MiB");
+        }
+        String::from("EOF: each of the three parts of a transaction must end with an empty line")
     }
 }
 
@@ -71,7 +109,10 @@ fn parse_comparison(line: &[u8]) -> Option<Compare> {
     let (key, rest) = unquote(rest[1..].trim_ascii_start())?;
     let rest = rest.strip_prefix(b")")?.trim_ascii_start();
     let (operator, rest) = split_word(rest);
-    let (value, _) = unquote(rest.trim_ascii_start())?;
+    // Refuse further text, which may be a second condition that would not be checked.
+    let (value, []) = unquote(rest.trim_ascii_start())? else {
+        return None;
+    };
     let text = str::from_utf8(&value).unwrap_or_default();
     let (target, union) = match target {
         b"ver" | b"version" => (

@@ -1,7 +1,5 @@
 //! `etcdctl v3 auth` and `user`.
 
-use std::io::stdin;
-
 use clap::{ArgMatches, Command};
 
 use oxetcd_base::proto::{
@@ -15,8 +13,8 @@ use super::failure::Status;
 use super::json::{self, Object};
 use super::report::Report;
 use super::{Context, Outcome, describe, role, subcommand};
-use crate::args;
 use crate::terminal::{output, password};
+use crate::{Exit, args};
 
 /// etcd's text for enabling access control before the user `root` has its role.
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
@@ -215,11 +213,7 @@ async fn show(context: &Context, client: &Client, name: String, has_detail: bool
 
 fn read_password(name: &str, matches: &ArgMatches) -> Outcome<String> {
     if matches.get_one("interactive") == Some(&false) {
-        let line = stdin()
-            .lines()
-            .next()
-            .and_then(Result::ok)
-            .unwrap_or_default();
+        let line = password::read_line().map_err(Exit::cannot("read", "the password"))?;
         return Ok(line
             .split_whitespace()
             .next()

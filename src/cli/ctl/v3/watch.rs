@@ -11,7 +11,7 @@ use oxetcd_system::host::stderr;
 
 use super::failure::{Failure, Status};
 use super::print::event_type;
-use super::{Context, Outcome, number_arg, range_args, read_number, read_range};
+use super::{Context, Outcome, bytes_arg, number_arg, range_args, read_number, read_range};
 use crate::notation::quote;
 use crate::terminal::output;
 use crate::{Exit, args};
@@ -30,8 +30,8 @@ pub(super) fn command() -> Command {
         )
         .args(range_args())
         .args([
-            // These are refused instead of ignored.
-            args::rest().id("surplus"),
+            // Collect surplus arguments to refuse them, because they would otherwise start the command.
+            bytes_arg("surplus", "SURPLUS", "").num_args(0..).hide(true),
             args::command(),
             number_arg("rev", "REVISION", "First revision to print (default: the next one)."),
             args::switch("prev-kv", "Print the previous key and value before the new ones."),

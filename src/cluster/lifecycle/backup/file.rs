@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use oxetcd_base::util::user_file;
 use oxetcd_replication::wal::{ReadError, SnapshotMeta, peek_snapshot, read_snapshot};
 use oxetcd_store::HistoryLimits;
 use oxetcd_store::image::{Decoder, ImageError, Inspector};
@@ -22,13 +23,11 @@ impl<T: Read + Seek> Input for T {}
 /// [`BackupError::Unreadable`].
 pub fn open(path: &Path) -> Result<Box<dyn Input>, BackupError> {
     let open = || -> io::Result<Box<dyn Input>> {
-        let mut file = File::open(path)?;
+        let file = File::open(path)?;
         if file.metadata()?.is_file() {
             return Ok(Box::new(file));
         }
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes)?;
-        Ok(Box::new(Cursor::new(bytes)))
+        Ok(Box::new(Cursor::new(user_file::read_stream(file)?)))
     };
     open().map_err(|error| BackupError::Unreadable(path.into(), error))
 }

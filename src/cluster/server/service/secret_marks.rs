@@ -23,6 +23,9 @@ impl Service {
                 .any(|(own, prefix)| *own == api && prefix.starts_with(&below));
             has_grant_below
                 || may_use_key(&store, caller, Permission::Read, api, mark)
+                // A caller who may only write must not echo the value either.
+                || may_use_key(&store, caller, Permission::Write, api, mark)
+                || may_use_key(&store, caller, Permission::Write, api, &below)
                 || may_follow(&store, caller, api, mark)
         });
         marks

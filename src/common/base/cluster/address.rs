@@ -88,6 +88,11 @@ impl Address {
         self.host.starts_with('/')
     }
 
+    /// Returns whether a connection to it uses TCP without TLS.
+    pub fn is_plain_tcp(&self) -> bool {
+        !self.tls && !self.is_socket()
+    }
+
     /// Its URL: `http://`, `https://`, `unix://` or `unixs://`, and the address.
     pub fn url(&self) -> String {
         if self.is_socket() {

@@ -12,6 +12,9 @@ pub const MIB: u64 = 1 << 20;
 /// The size limit of most files, in bytes.
 pub const SIZE_MAX: u64 = MIB;
 
+/// The size limit of what is read into memory from a pipe or a device, in bytes. The buffer then stays within 512 MiB.
+const STREAM_SIZE_MAX: u64 = 500 * MIB;
+
 /// The byte order mark.
 pub const BOM: char = '\u{feff}';
 
@@ -28,10 +31,25 @@ pub fn read_from(input: impl Read, size_max: u64) -> io::Result<String> {
 /// Reads a file as [`read_bytes_from`] does. A regular file that is too large is not read at all.
 pub fn read_bytes(path: &Path, size_max: u64) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
-    if file.metadata()?.len() > size_max {
+    let metadata = file.metadata()?;
+    if metadata.len() > size_max {
         return Err(too_large(size_max));
     }
+    if !metadata.is_file() && size_max > STREAM_SIZE_MAX {
+        return read_stream(file);
+    }
     read_bytes_from(file, size_max)
+}
+
+/// Reads a pipe or a device that stands for a large file, such as a backup. It may never end, so it has a lower limit.
+pub fn read_stream(input: impl Read) -> io::Result<Vec<u8>> {
+    read_bytes_from(input, STREAM_SIZE_MAX).map_err(|error| {
+        if error.kind() != ErrorKind::FileTooLarge {
+            return error;
+        }
+        let message = format!("{error} for a stream; save it as a file, and name that file");
+        io::Error::new(ErrorKind::FileTooLarge, message)
+    })
 }
 
 /// Reads to the end. Fails with [`ErrorKind::FileTooLarge`] after `size_max` bytes.

@@ -127,6 +127,8 @@ impl Transport {
         path: &str,
         message: &[u8],
     ) -> Result<hyper::Request<Full<Bytes>>, Failure> {
+        self.check_encryption(member)?;
+
         let origin = if member.is_socket() {
             String::from("http://localhost")
         } else {

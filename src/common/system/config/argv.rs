@@ -59,7 +59,7 @@ pub fn normalize(
         if let Some((name, value)) = text.and_then(split_flag) {
             match find_flag(command, name) {
                 Some(flag) => push_flag(&mut words, flag, value, &mut arguments)?,
-                None => words.push(complete_unknown(command, &word)),
+                None => words.push(complete_unknown(command, &word, positionals)),
             }
         } else if let Some(inner) = text.and_then(|name| find_subcommand(command, name))
             && positionals == 0
@@ -79,40 +79,48 @@ pub fn normalize(
     Ok(words)
 }
 
-/// Corrects clap's tip for passing an unknown flag as a value. clap quotes the normalized word, or only a part of it,
-/// and following that tip would pass another value than the one in the `typed` arguments.
+/// Gives the error about an unexpected argument a tip that works for the `typed` arguments.
+///
+/// clap's own tip for a value with a dash quotes the normalized word, or only a part of it. It also does not say that
+/// the options after that value must move.
 pub fn correct_tip(mut error: clap::Error, typed: &[OsString]) -> clap::Error {
-    let (
-        ErrorKind::UnknownArgument,
-        Some(ContextValue::String(reported)),
-        Some(ContextValue::StyledStrs(tips)),
-    ) = (
-        error.kind(),
-        error.get(ContextKind::InvalidArg).cloned(),
-        error.get(ContextKind::Suggested).cloned(),
-    )
+    let (ErrorKind::UnknownArgument, Some(ContextValue::String(reported))) =
+        (error.kind(), error.get(ContextKind::InvalidArg).cloned())
     else {
         return error;
     };
 
+    let mut tips = match error.get(ContextKind::Suggested) {
+        Some(ContextValue::StyledStrs(tips)) => tips.clone(),
+        _ => Vec::new(),
+    };
+    let mut from_separator = typed.iter().skip_while(|word| *word != "--");
+    let is_late_option = reported.starts_with('-') && from_separator.any(|word| *word == *reported);
+    let is_about_value = |tip: &&mut StyledStr| tip.to_string().contains("as a value");
+
+    if is_late_option {
+        tips = vec!["move all options before the '--'".into()];
+    } else if let Some(tip) = tips.iter_mut().find(is_about_value) {
+        *tip = suggest_separator(&reported, typed).into();
+    } else if tips.is_empty() && !reported.starts_with('-') {
+        tips = vec!["put quotes around an argument that has spaces".into()];
+    } else {
+        return error;
+    }
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    error
+}
+
+/// Returns how to pass the word that clap has `reported` as a value.
+fn suggest_separator(reported: &str, typed: &[OsString]) -> String {
     // This finds no word with a `=`, whose value may be a password.
     let mut words = typed.iter().filter_map(|word| word.to_str());
     let word = words.find(|word| *word == reported || reported.strip_prefix('-') == Some(*word));
-    let corrected = match word {
+    let advice = match word {
         Some(word) => format!("to pass '{word}' as a value, use '-- {word}'"),
         None => String::from("to pass a value that begins with a dash, put '--' before it"),
     };
-
-    let correct = |tip: StyledStr| {
-        if tip.to_string().contains("as a value") {
-            StyledStr::from(&corrected)
-        } else {
-            tip
-        }
-    };
-    let tips = tips.into_iter().map(correct).collect();
-    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
-    error
+    format!("{advice}, and move all options before the '--'")
 }
 
 /// Returns the flag with this long name, short name or alias.
@@ -148,6 +156,10 @@ fn push_flag(
             word.push("=");
             word.push(value);
         }
+        if matches!(flag.get_action(), ArgAction::Set) {
+            // A flag that is repeated with the same value contradicts nothing.
+            words.retain(|earlier| *earlier != word);
+        }
         words.push(word);
         return Ok(());
     }
@@ -177,14 +189,23 @@ fn parse_switch(value: &str) -> Option<bool> {
     }
 }
 
-/// An unknown flag with two dashes, so that clap's error has its whole name and not only its first character. A
-/// word that starts with a known short flag is left: its value or more short flags follow.
-fn complete_unknown(command: &Command, word: &OsString) -> OsString {
+/// Returns an unknown flag with two dashes, so that clap's error has its whole name and not only its first character.
+///
+/// A word that starts with a known short flag is left, because its value or more short flags follow, as in `-wjson`.
+/// That does not hold where the word is as likely to be data, such as `-march=native`: for a flag that takes any text,
+/// and in the place of the argument `value`, which would then be read from stdin.
+fn complete_unknown(command: &Command, word: &OsString, positionals: usize) -> OsString {
     let text = word.to_string_lossy();
     let mut chars = text.chars().skip(1);
     let (first, has_more) = (chars.next(), chars.next().is_some());
-    let is_short = first.is_some_and(|char| find_flag(command, &char.to_string()).is_some());
-    if text.starts_with("--") || !has_more || is_short {
+    let short = first.and_then(|char| find_flag(command, &char.to_string()));
+
+    let next_positional = command.get_positionals().nth(positionals);
+    let expects_value = next_positional.is_some_and(|argument| argument.get_id() == "value");
+    let has_attached_text =
+        !expects_value && short.is_some_and(|flag| !flag.is_allow_hyphen_values_set());
+
+    if text.starts_with("--") || !has_more || has_attached_text {
         word.clone()
     } else {
         OsString::from(format!("-{text}"))
@@ -264,7 +285,10 @@ mod tests {
             ("etcdctl set -h", "etcdctl set --help"),
             // Unknown flags are left for clap, with their whole name.
             ("etcdctl set -tll 5", "etcdctl set --tll 5"),
-            ("etcdctl set k -5 -q --x -Cz", "etcdctl set k -5 -q --x -Cz"),
+            ("etcdctl set k -5 -q --x", "etcdctl set k -5 -q --x"),
+            ("etcdctl set -Ca k v -Cz", "etcdctl set -Ca k v -Cz"),
+            ("etcdctl set k -Cz", "etcdctl set k --Cz"),
+            ("etcdctl set -ttl 5 k --ttl=5", "etcdctl set k --ttl=5"),
         ] {
             assert_eq!(read(typed).expect(typed), wanted, "{typed}");
         }

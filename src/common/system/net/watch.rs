@@ -15,7 +15,7 @@ pub const UNFILTERED_HEADER: &str = "x-oxetcd-unfiltered";
 /// The parameter that makes a v2 watch respond with 204 instead of waiting.
 pub const PEEK_PARAMETER: &str = "peek=true";
 
-/// The parameter of a read that asks for `valueBase64` in place of each `value` with U+FFFD.
+/// The parameter of a request for keys that asks for `valueBase64` in place of each `value` with U+FFFD.
 pub const EXACT_PARAMETER: &str = "exactValues=true";
 
 /// The white space by which a stream says that the history has gained [`PROGRESS_AFTER`] events of other keys.

@@ -1,6 +1,6 @@
 //! Checks a service's port by TCP or HTTP, in the caller's process. It connects to no other address.
 
-use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use hyper::header::{HOST, HeaderName, HeaderValue};
@@ -8,6 +8,7 @@ use hyper::{HeaderMap, StatusCode};
 use tokio::time::{Instant, timeout_at};
 
 use oxetcd_base::cluster::Address;
+use oxetcd_base::util::user_file;
 use oxetcd_client::resolve_location;
 use oxetcd_fleet::report::{HealthRedirect, HealthResult, RedirectTarget};
 use oxetcd_hookfile::schema::health::DEFAULT_CHECK_TIMEOUT;
@@ -156,7 +157,7 @@ fn read_headers(probe: &Probe) -> Result<HeaderMap, HealthFault> {
     for (name, source) in &probe.headers {
         let value = match source {
             HeaderSource::Text(text) => text.clone().into_bytes(),
-            HeaderSource::File(path) => fs::read(path)
+            HeaderSource::File(path) => user_file::read_bytes(Path::new(path), user_file::SIZE_MAX)
                 .map_err(|error| HealthFault::Unknown(format!("cannot read {path}: {error}")))?,
         };
 

@@ -52,7 +52,7 @@ struct Grants {
 
 pub(in crate::site) fn accept_option() -> Arg {
     let help = "Create the role of this client of the site file, and enrol its certificate. Can be repeated.";
-    args::plain_option("accept-client", "NAME", help)
+    args::option("accept-client", "NAME", help)
         .action(ArgAction::Append)
         .value_delimiter(',')
 }

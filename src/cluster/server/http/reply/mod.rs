@@ -65,10 +65,15 @@ pub(super) fn listing(
 }
 
 /// Returns the response to a write.
-pub(super) fn written(outcome: &Outcome, position: Position, clock: &Clock) -> Reply {
+pub(super) fn written(
+    outcome: &Outcome,
+    form: nodes::ValueForm,
+    position: Position,
+    clock: &Clock,
+) -> Reply {
     let (created, document) = match outcome {
-        Outcome::Event(event) => (event.created(), nodes::event(event, clock)),
-        Outcome::Transaction(result) => (false, nodes::transaction(result, clock)),
+        Outcome::Event(event) => (event.created(), nodes::event(event, form, clock)),
+        Outcome::Transaction(result) => (false, nodes::transaction(result, form, clock)),
     };
     let status = if created {
         StatusCode::CREATED

@@ -8,7 +8,6 @@ use hyper::body::Incoming;
 
 use oxetcd_base::access::{Author, Principal};
 use oxetcd_store::{Command, Path};
-use oxetcd_system::net::watch::EXACT_PARAMETER;
 
 use super::nodes::ValueForm;
 use super::params::{Operation, Rejection};
@@ -64,13 +63,23 @@ pub(crate) async fn handle(
     } else {
         Scope::Key
     };
+    let form = ValueForm::from_request(request);
     match operation {
         Operation::Write(ref command) => match idempotency::read_key(request.headers()) {
             Ok(key) => {
                 let headers = request.headers();
                 let extensions = request.extensions();
                 let author = || author::describe(api, source, &caller, headers, extensions);
-                Box::pin(write(api, &caller, command, scope, key.as_deref(), &author)).await
+                Box::pin(write(
+                    api,
+                    &caller,
+                    command,
+                    scope,
+                    key.as_deref(),
+                    form,
+                    &author,
+                ))
+                .await
             }
             Err(rejection) => reply::rejected(rejection, api.index()),
         },
@@ -83,7 +92,7 @@ pub(crate) async fn handle(
             Ok(read) => reply::listing(
                 read.value.with_hidden(hidden),
                 recursive,
-                read_value_form(request),
+                form,
                 read.position,
                 read.clock,
             ),
@@ -107,14 +116,6 @@ pub(crate) async fn handle(
     }
 }
 
-fn read_value_form(request: &Request<Incoming>) -> ValueForm {
-    if super::params::has_pair(request.uri().query(), EXACT_PARAMETER) {
-        ValueForm::Exact
-    } else {
-        ValueForm::Lossy
-    }
-}
-
 async fn parse(
     api: &ApiState,
     key: &str,
@@ -132,6 +133,7 @@ pub(super) async fn write(
     command: &Command,
     scope: Scope,
     idempotency_key: Option<&[u8]>,
+    form: ValueForm,
     author: &(dyn Fn() -> Author + Sync),
 ) -> Reply {
     let started = Instant::now();
@@ -140,7 +142,7 @@ pub(super) async fn write(
         .write(caller, command, scope, idempotency_key, author)
         .await
     {
-        Ok(written) => reply::written(&written.value, written.position, &written.clock),
+        Ok(written) => reply::written(&written.value, form, written.position, &written.clock),
         Err(error) => reply::service_error(&error, api.index()),
     };
 

@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
+use hyper::Request;
 use jiff::Timestamp;
 
 use oxetcd_store::{
     Action, ClusterTime, Event, FoundNode, NodeView, Place, Step, TransactionResult, Value, Walk,
     WallTime,
 };
+use oxetcd_system::net::watch::EXACT_PARAMETER;
 
 use super::json;
 use crate::http::http1::body::Body;
@@ -43,6 +45,17 @@ pub(crate) enum ValueForm {
     Lossy,
     /// Base64. Text with U+FFFD is encoded too, so that a client can recognize a lossy response.
     Exact,
+}
+
+impl ValueForm {
+    /// Returns the form that a request asks for.
+    pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
+        if super::params::has_pair(request.uri().query(), EXACT_PARAMETER) {
+            Self::Exact
+        } else {
+            Self::Lossy
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -98,9 +111,10 @@ pub(crate) fn listing(found: FoundNode, recursive: bool, form: ValueForm, clock:
 }
 
 /// Encodes an event as JSON, without a trailing newline.
-pub(crate) fn event(event: &Event, clock: &Clock) -> Document {
+pub(crate) fn event(event: &Event, form: ValueForm, clock: &Clock) -> Document {
     let before = event.prev_node.as_deref().map_or(0, length);
     let mut out = Document::new(b"", length(&event.node) + before);
+    out.form = form;
     out.event(event, clock);
     out
 }
@@ -111,8 +125,12 @@ pub(crate) struct LastEvent(Mutex<Option<(Arc<Event>, WallTime, Bytes)>>);
 
 impl LastEvent {
     /// Returns an event's JSON, without a trailing newline. An event with a long value is not cached, but streamed to each
-    /// watcher separately.
-    pub(crate) fn document(&self, event: &Arc<Event>, clock: &Clock) -> Document {
+    /// watcher separately. Neither is the exact form, which few watchers ask for.
+    pub(crate) fn document(&self, event: &Arc<Event>, form: ValueForm, clock: &Clock) -> Document {
+        if form == ValueForm::Exact {
+            return self::event(event, form, clock);
+        }
+
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((known, zero, text)) = &*last
             && Arc::ptr_eq(known, event)
@@ -121,7 +139,7 @@ impl LastEvent {
             return Document::shared(text.clone());
         }
 
-        let document = self::event(event, clock);
+        let document = self::event(event, form, clock);
         if !document.parts.is_empty() {
             return document;
         }
@@ -133,7 +151,7 @@ impl LastEvent {
 }
 
 /// Encodes the results of a transaction as JSON.
-pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document {
+pub(crate) fn transaction(result: &TransactionResult, form: ValueForm, clock: &Clock) -> Document {
     let start: &[u8] = if result.succeeded {
         b"{\"succeeded\":true,\"results\":["
     } else {
@@ -141,6 +159,7 @@ pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document
     };
 
     let mut out = Document::new(start, 0);
+    out.form = form;
     for (number, event) in result.results.iter().enumerate() {
         if number > 0 {
             out.text.put_u8(b',');

@@ -77,7 +77,7 @@ async fn fields_stand_in_their_order_and_empty_ones_are_left_out() {
         \"expiration\":\"2014-01-01T15:27:24.75Z\",\"ttl\":61,\"modifiedIndex\":7,\"createdIndex\":5},\
         \"prevNode\":{\"key\":\"/a\",\"value\":\"\\u003c\",\"ttl\":-3,\"modifiedIndex\":7,\"createdIndex\":5}}";
     assert_eq!(
-        text(super::event(&event, &clock()).into_body(false)).await,
+        text(super::event(&event, ValueForm::Lossy, &clock()).into_body(false)).await,
         wanted
     );
 }
@@ -191,7 +191,7 @@ proptest! {
             prev_node: None,
             removed: Box::default(),
         };
-        let mut document = super::event(&event, &clock());
+        let mut document = super::event(&event, ValueForm::Lossy, &clock());
         let length = document.clone().into_body(true).size_hint().exact();
         let pieces: Vec<_> = std::iter::from_fn(|| document.next_piece()).collect();
         let mut whole = BytesMut::from("{\"action\":\"set\",\"node\":{\"key\":\"/a\",\"value\":");

@@ -16,6 +16,7 @@ use oxetcd_store::{Command, Content, Path, Transaction, transaction};
 
 use super::idempotency;
 use super::keys;
+use super::nodes::ValueForm;
 use super::params::{Rejection, TTL_MAX};
 use crate::http::auth::author;
 use crate::http::http1::body;
@@ -108,7 +109,17 @@ pub(crate) async fn handle(
     let command = Command::Transaction(transaction);
     let (headers, extensions) = (request.headers(), request.extensions());
     let author = || author::describe(api, source, &caller, headers, extensions);
-    keys::write(api, &caller, &command, Scope::Key, key.as_deref(), &author).await
+    let form = ValueForm::from_request(request);
+    keys::write(
+        api,
+        &caller,
+        &command,
+        Scope::Key,
+        key.as_deref(),
+        form,
+        &author,
+    )
+    .await
 }
 
 async fn read(

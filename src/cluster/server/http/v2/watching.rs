@@ -18,7 +18,7 @@ use oxetcd_system::net::watch::{
     PEEK_PARAMETER, PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER, is_own_client,
 };
 
-use super::nodes::{self, Document};
+use super::nodes::{self, Document, ValueForm};
 use crate::http::ApiState;
 use crate::http::conn::burst;
 use crate::http::http1::body::{Body, Chunks};
@@ -34,6 +34,7 @@ pub(crate) struct Options {
     is_head: bool,
     is_own_client: bool,
     is_peek: bool,
+    form: ValueForm,
 }
 
 impl Options {
@@ -44,6 +45,7 @@ impl Options {
             is_own_client,
             is_peek: is_own_client
                 && super::params::has_pair(request.uri().query(), PEEK_PARAMETER),
+            form: ValueForm::from_request(request),
         }
     }
 }
@@ -55,6 +57,7 @@ struct EventBody {
     /// The event that is being sent.
     sending: Option<Document>,
     has_hints: bool,
+    form: ValueForm,
 }
 
 /// Starts a watch. The head of the response is sent at once, its body with the first event.
@@ -75,7 +78,7 @@ pub(crate) async fn handle(
     let watch = match start {
         WatchStart::Open(watch) if !options.is_head => watch,
         WatchStart::Found(event) => {
-            let document = nodes::event(&event, &api.service.clock());
+            let document = nodes::event(&event, options.form, &api.service.clock());
             return reply::watching(position, document.into_body(true));
         }
         WatchStart::Open(_) | WatchStart::Ended => {
@@ -94,6 +97,7 @@ pub(crate) async fn handle(
             has_hints: is_unfiltered && watch.is_stream(),
             watch,
             sending: None,
+            form: options.form,
         };
         reply::watching(position, Body::stream(body.into_chunks()))
     };
@@ -143,7 +147,7 @@ impl EventBody {
             };
 
             let clock = self.api.service.clock();
-            self.sending = Some(self.api.last_event.document(&event, &clock));
+            self.sending = Some(self.api.last_event.document(&event, self.form, &clock));
         }
     }
 }

@@ -140,18 +140,28 @@ pub(crate) fn validate(
 
 fn token_store(merged: &Merged) -> Result<TokenStorage, ConfigError> {
     let members = merged
-        .get(OptionId::ServiceEtcd, values::parse_addresses)?
-        .filter(|members| !members.is_empty());
-    if let Some(members) = members {
+        .get(OptionId::ServiceEtcd, |text| {
+            Ok((values::parse_addresses(text)?, text.contains("http://")))
+        })?
+        .filter(|(members, _)| !members.is_empty());
+    if let Some((mut members, has_plain_url)) = members {
         merged.get(OptionId::ServiceDataDir, |_| {
             let what = "cannot be combined with -etcd";
             invalid::<()>(what, "either -data-dir or -etcd")
         })?;
+
+        let ca = merged.file(OptionId::ServiceEtcdCaFile)?;
+        let identity =
+            merged.identity(OptionId::ServiceEtcdCertFile, OptionId::ServiceEtcdKeyFile)?;
+        // A CA or a certificate means TLS, unless the list asks for plain HTTP.
+        let is_tls = (ca.is_some() || identity.is_some()) && !has_plain_url;
+        for member in &mut members {
+            member.tls |= is_tls;
+        }
         return Ok(TokenStorage::Cluster(Cluster {
             members,
-            ca: merged.file(OptionId::ServiceEtcdCaFile)?,
-            identity: merged
-                .identity(OptionId::ServiceEtcdCertFile, OptionId::ServiceEtcdKeyFile)?,
+            ca,
+            identity,
         }));
     }
     for key in [

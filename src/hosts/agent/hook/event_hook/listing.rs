@@ -1,6 +1,11 @@
 //! Reads the watched keys of an event hook into a [`Listing`].
 
+use std::collections::HashMap;
 use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
 
 use oxetcd_base::api::Api;
 use oxetcd_client::watch::Change;
@@ -47,9 +52,29 @@ pub async fn list_changes(
     subject: &Subject,
     at_least: u64,
 ) -> Result<(u64, Vec<Arc<Change>>), Error> {
-    let Found { index, node, .. } = read_node(client, subject, at_least, Values::Lossy).await?;
+    let Found { index, node, exact } = read_node(client, subject, at_least, Values::Exact).await?;
     let listing = Listing::new(index, node, subject.recursive);
     let items = listing.changes(&KnownKeys::default(), Selection::Changed);
-    let changes = items.into_iter().map(|item| item.change);
+
+    let exact = HashMap::<_, _>::from_iter(exact);
+    let changes = items
+        .into_iter()
+        .map(|item| match exact.get(&item.change.event.node.key) {
+            Some(value) => Arc::new(with_exact_value(&item.change, value)),
+            None => item.change,
+        });
     Ok((listing.index, changes.collect()))
+}
+
+/// Returns `change` with `valueBase64` in its JSON, as a member sends a value that is not UTF-8.
+fn with_exact_value(change: &Change, value: &[u8]) -> Change {
+    let mut json: Value = serde_json::from_slice(&change.json).unwrap_or_default();
+    if let Some(node) = json["node"].as_object_mut() {
+        node.remove("value");
+        node.insert("valueBase64".to_owned(), STANDARD.encode(value).into());
+    }
+    Change {
+        event: change.event.clone(),
+        json: json.to_string().into(),
+    }
 }

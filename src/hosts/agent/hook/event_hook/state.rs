@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::user_file;
 use oxetcd_template::watched::subject::Subject;
 
 use super::ledger::{KeyUpdate, Ledger, Version};
@@ -102,7 +103,8 @@ impl EventStateFile {
     /// - [`StateError::Damaged`]: a complete line is not valid.
     pub(crate) fn open(path: &Path, subject: &Subject) -> Result<(Self, Loaded), StateError> {
         let lock = Lock::take(path)?;
-        let loaded = match std::fs::read_to_string(path) {
+        // Only a device has a limit, because the file grows with the number of keys.
+        let loaded = match user_file::read_bytes(path, u64::MAX).and_then(user_file::decode) {
             Ok(text) => parse(path, &text, subject)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Loaded::Missing,
             Err(error) => return Err(StateError::Read(path.to_owned(), error)),

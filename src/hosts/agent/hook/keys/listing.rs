@@ -21,7 +21,7 @@ pub(crate) struct Found {
     /// The key's node, if it exists.
     pub(crate) node: Option<Node>,
     /// The values that `node` lacks, after a read with [`Values::Exact`].
-    pub(super) exact: ExactValues,
+    pub(crate) exact: ExactValues,
 }
 
 /// The form in which to read v2 values that are not UTF-8.

@@ -8,7 +8,6 @@ pub(crate) mod size;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
 
 use oxetcd_base::access::site_layout as layout;
 use oxetcd_base::yaml::report::suggestion;
@@ -35,9 +34,6 @@ use crate::settings::document::Names;
 use health::HeaderFile;
 use hook::format_hook;
 use resolve::{Resolved, Scope};
-
-/// The time after which a site with an error is not searched for more. Each service can hit the time limit of a template.
-const ERROR_SEARCH_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compiled {
@@ -160,12 +156,11 @@ fn resolve_all<'a>(
     services: &'a BTreeMap<&'a str, Service<'a>>,
     findings: &mut Findings,
 ) -> Result<BTreeMap<&'a str, Resolved<'a>>, Vec<Diagnostic>> {
-    let deadline = Instant::now() + ERROR_SEARCH_MAX;
     let mut resolved = BTreeMap::new();
 
     for (name, service) in services {
         resolved.insert(*name, scope.resolve(service, findings));
-        if findings.has_given_up() || Instant::now() >= deadline {
+        if findings.has_given_up() {
             findings.check()?;
         }
     }

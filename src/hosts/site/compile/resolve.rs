@@ -440,7 +440,11 @@ fn evaluate_templates(
         .as_deref()
         .map(|name| find_line(&field.text, |line| line.contains(name)));
     let message = format!("`{}` on {}: {}", field.name, error.target, error.message);
-    findings.reject(&service.file, service.locate(field, line), message)
+    findings.error(&service.file, service.locate(field, line), message);
+
+    // Evaluate no further service, because each of them could spend the whole time limit of a template.
+    findings.give_up();
+    None
 }
 
 /// Returns the description of an error without its `NAME:LINE:`, which a diagnostic has already.

@@ -68,6 +68,11 @@ impl Findings {
         Some(())
     }
 
+    /// Ends the search for further mistakes. The caller has reported an error.
+    pub(crate) fn give_up(&mut self) {
+        self.format_errors = FORMAT_ERRORS_MAX;
+    }
+
     /// Returns whether the site is refused, and the search for further mistakes would take too long.
     pub(crate) fn has_given_up(&self) -> bool {
         self.expansion.is_excessive() || self.format_errors >= FORMAT_ERRORS_MAX

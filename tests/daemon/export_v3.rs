@@ -68,7 +68,7 @@ fn an_export_and_a_backup_bring_back_both_keyspaces() {
 fn the_fixture_is_imported_and_a_damaged_one_changes_nothing() {
     let cluster = Cluster::start(1);
     for (edit, fault) in [
-        ("s/etcd-keys.2/etcd-keys\\/3/", "unsupported format"),
+        ("s/etcd-keys.2/etcd-keys\\/99/", "unsupported format"),
         ("/grantedTtl\":9,/d", "which the file does not list"),
         ("s/\"base64\":\"/&!/", "invalid base64"),
         ("s/\"lease\"/\"leese\"/", "unknown field"),

@@ -31,7 +31,10 @@ check_announcer_upgrade() {
   host_run h1 dpkg -i /root/oxetcd.deb >/dev/null
   within 30 has_restarted h1 etcd-announce@web "$announcer"
   within 20 has_status h1 etcd-announce@web "announcing $1"
-  is '"action":"set"' host_run h1 "curl -s 'http://127.0.0.1:4001/v2/keys$1?wait=true&waitIndex=$((index + 1))' | grep -o '.action[^,]*'"
+  # The first event since the upgrade is this write, so the key was neither removed nor written again.
+  host_run h1 etcdctl set "${1%/*}/later" 1 >/dev/null
+  says "$(host_run h1 curl -s "http://127.0.0.1:4001/v2/keys${1%/*}?wait=true&recursive=true&waitIndex=$((index + 1))")" '/later"'
+  host_run h1 etcdctl rm "${1%/*}/later" >/dev/null
   is "$job" print_property h1 first InvocationID
   is "" host_run h1 /usr/libexec/oxetcd/upgrade-announcers
 }

@@ -263,6 +263,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/hosts/hookfile/",
     "src/common/fleet/compat/participant.rs",
     "src/common/fleet/contact.rs",
+    "src/common/fleet/fallback.rs",
     "src/common/fleet/history.rs",
     "src/common/fleet/renewal.rs",
     "src/common/fleet/hook_keys.rs",

@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use oxetcd_fleet::rollout::state::{FleetState, Participant, Priority, Ticket};
 use oxetcd_fleet::rollout::{Group, ListedBlocker, Obstacle, Verdict};
 
-use super::blocker::Blocker;
+use super::blocker::{Blocker, Prospect};
 use super::disruption::{Disruption, WaiterId};
-use super::primary::Prospect;
 use super::{OVERTAKEN_MAX, Queue};
 use crate::coordinator::FleetHooks;
 use crate::coordinator::observations::Evidence;

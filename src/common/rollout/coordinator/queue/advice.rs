@@ -8,9 +8,8 @@ use oxetcd_fleet::rollout::state::{Health, Participant, Watch};
 use oxetcd_fleet::rollout::{Cause, Group, ListedBlocker, Obstacle};
 
 use super::Queue;
-use super::blocker::Blocker;
+use super::blocker::{Blocker, Prospect};
 use super::disruption::{DisruptionKind, Rank, WaiterId};
-use super::primary::Prospect;
 
 impl Queue<'_> {
     /// Returns why `host` is waiting for its turn in `group`, or for its reboot if `group` is `None`.

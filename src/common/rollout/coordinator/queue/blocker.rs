@@ -6,7 +6,18 @@ use oxetcd_fleet::rollout::progress::{INCOMPLETE_REPORT_ADVICE, UNREPORTED};
 use oxetcd_fleet::rollout::state::{FollowerName, Health, SetAside};
 use oxetcd_fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 
-use super::primary::Prospect;
+/// The way in which a host that is no primary will get its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Prospect {
+    /// It has its turn, or waits for something that will end.
+    Underway,
+    /// It has given its turn back, as for a failing balancer, and asks again after a pause.
+    Postponed,
+    /// Only its own request is missing, which may never come.
+    Due,
+    /// A fault of its own, such as a full disk, keeps it from trying a change that no host has tried.
+    Faulty,
+}
 
 /// The reason why a turn, a reboot or a drain must wait.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,23 +7,10 @@ use oxetcd_fleet::rollout::instances::ServicePattern;
 use oxetcd_fleet::rollout::state::{FleetState, Participant, ParticipantState, Priority};
 use oxetcd_fleet::rollout::{Cause, Obstacle, View};
 
-use super::blocker::Blocker;
+use super::blocker::{Blocker, Prospect};
 use super::disruption::{Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId};
 use super::{Queue, Verdicts, is_stalled};
 use crate::coordinator::rules::Rule;
-
-/// The way in which a host that is no primary will get its turn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Prospect {
-    /// It has its turn, or waits for something that will end.
-    Underway,
-    /// It has given its turn back, as for a failing balancer, and asks again after a pause.
-    Postponed,
-    /// Only its own request is missing, which may never come.
-    Due,
-    /// A fault of its own, such as a full disk, keeps it from trying a change that no host has tried.
-    Faulty,
-}
 
 impl<'a> Queue<'a> {
     /// Returns whether the instance `key` of `host` is announced, and is the primary of a service that

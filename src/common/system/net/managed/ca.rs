@@ -148,7 +148,7 @@ impl HostKey {
         let own = self.certify(certificate.map_err(Error::library)?.into())?;
         let refusal = "it is not a member with the CA of this worker: the join token is of another cluster, or its secret \
                        was replaced (etcdctl token new makes another)";
-        install(connector, self, own, Members::new(cas, refusal))
+        install(connector, &self.to_der(), own, Members::new(cas, refusal))
     }
 
     fn certify(&self, certificate: CertificateDer<'static>) -> Result<Arc<CertifiedKey>, Error> {

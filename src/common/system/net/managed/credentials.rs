@@ -10,19 +10,18 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 
 use oxetcd_base::cluster::join_token::P256Key;
 
-use super::HostKey;
 use super::verify::Members;
 use crate::net::tls::{Connector, Error, provider};
 
-/// Makes `connector` show `certificate`, which is that of `key`, and accept only `members`.
+/// Makes `connector` show `certificate`, which is that of the private key `key_der`, and accept only `members`.
 pub(super) fn install(
     connector: &Connector,
-    key: &HostKey,
+    key_der: &[u8],
     certificate: Arc<CertifiedKey>,
     members: Arc<Members>,
 ) -> Result<(), Error> {
     let own = certificate.end_entity_cert().map_err(Error::library)?;
-    let mut words = vec![HEXLOWER.encode(&key.to_der()), HEXLOWER.encode(own)];
+    let mut words = vec![HEXLOWER.encode(key_der), HEXLOWER.encode(own)];
     words.extend(members.cas.iter().map(P256Key::to_string));
 
     connector.use_managed(certificate, members, &words.join(" "))

@@ -258,7 +258,7 @@ impl Keys {
         };
 
         let own = current.certificates[0].clone();
-        install(connector, &key, own, current.members.clone())?;
+        install(connector, &key.to_der(), own, current.members.clone())?;
         Ok(Arc::new(Self {
             secrets,
             cas,

@@ -275,6 +275,12 @@ case_leftovers() {
   done
   is 1 host_run h1 etcdctl get /kept
 
+  # The recovery would let a forgotten option act again.
+  host_run h1 'systemctl stop etcd; echo DAEMON_ARGS=-force >>/etc/default/etcd'
+  says "$(print_failure 1 host_run h1 etcdctl recover --yes)" 'still has the option force; nothing was changed'
+  host_run h1 'sed -i /^DAEMON_ARGS=-force/d /etc/default/etcd; systemctl start etcd'
+  is 1 host_run h1 etcdctl get /kept
+
   # The stop stands for a reboot, which ends a timer that is not enabled.
   host_run h1 'set -e; systemctl start etcd-backup.timer etcd-backup; systemctl stop etcd-backup.timer
     touch -d "2 days ago" /var/lib/etcd-backup/.last-success'

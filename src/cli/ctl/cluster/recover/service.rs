@@ -27,7 +27,8 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Reads the options and the data of the service that runs `command`. Fails if that is another etcd.
+    /// Reads the options and the data of the service that runs `command`. Fails if that is another etcd, or if it
+    /// has an option that replaces its data.
     pub(super) fn inspect(command: &str) -> Result<Self, Exit> {
         let mut words = command.split_whitespace();
         let program = words.next().unwrap_or_default();
@@ -38,6 +39,20 @@ impl Service {
         }
 
         let config = read_service_config(&Vec::from_iter(words));
+        // The recovery lets both options act again, so a forgotten one would act at the next start.
+        if let Some(config) = &config
+            && (config.force || config.force_new_cluster)
+        {
+            let option = if config.force {
+                "force"
+            } else {
+                "force-new-cluster"
+            };
+            return Err(Exit::usage(format!(
+                "{UNIT} still has the option {option}; nothing was changed (remove that option, and repeat this command)"
+            )));
+        }
+
         let member = config.as_ref().and_then(read_member);
         Ok(Self { config, member })
     }

@@ -72,6 +72,10 @@ fn a_listing_or_a_write_does_not_print_a_secret() {
             ("etcdctl $flags update /app/password hunter2", 0),
             ("etcdctl $flags mk /tls/new hunter2", 0),
             ("etcdctl $flags rm /tls/new", 0),
+            (
+                "etcdctl mk /tls/new hunter2; etcdctl $flags rmdir /tls/new",
+                0,
+            ),
             ("etcdctl $flags set /tls/key x --swap-with-value wrong", 4),
             (&format!("{transaction} | etcdctl $flags txn"), 0),
         ] {
@@ -94,6 +98,26 @@ fn a_listing_or_a_write_does_not_print_a_secret() {
     ] {
         assert!(run(&cluster, script, 0).0.contains("hunter2"), "{script}");
     }
+}
+
+#[test]
+fn a_user_who_may_only_write_a_secret_is_not_shown_it() {
+    let cluster = Cluster::start(1);
+    let setup = "echo '{secret: true, keys: {/sec: {db: old}}}' | etcdctl apply -
+                 etcdctl role add writer
+                 etcdctl role grant writer --path /sec/db --write
+                 etcdctl user add writer:pw
+                 etcdctl user grant writer --roles writer
+                 etcdctl user add root:pw
+                 etcdctl auth enable";
+    run(&cluster, setup, 0);
+
+    let (stdout, _) = run(
+        &cluster,
+        "printf hunter2 | etcdctl -u writer:pw set /sec/db",
+        0,
+    );
+    assert_eq!(stdout, "***\n");
 }
 
 #[test]

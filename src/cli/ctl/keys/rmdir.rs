@@ -2,8 +2,9 @@
 
 use clap::{ArgMatches, Command};
 
-use oxetcd_client::Delete;
+use oxetcd_client::{Delete, clean_key};
 
+use super::echo::send_write;
 use crate::{Exit, GlobalOptions, args, session};
 
 /// The command line.
@@ -23,6 +24,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             directory: true,
             ..Delete::default()
         };
-        session.print_directory(&delete.request(key)).await
+
+        // The key may have a secret value, which the response would show.
+        let (answer, _) = send_write(session, &[clean_key(key)], &delete.request(key)).await?;
+        answer.event()?;
+        Ok(session.output.print_directory(&answer)?)
     })
 }

@@ -292,10 +292,7 @@ pub(super) fn list_readable_prefixes(
     sender: &Principal,
     host: &str,
 ) -> Vec<(Api, String)> {
-    let mut prefixes = Vec::new();
-    for pattern in store.access().permissions(sender).read {
-        prefixes.push((Api::V2, pattern.trim_end_matches('*').replace(HOST, host)));
-    }
+    let mut prefixes = list_granted_prefixes(store, sender, host, Permission::Read);
 
     if let Some((worker, grants)) = store.subject(sender).to_worker() {
         for (site, ..) in grants.list_assigned(worker) {
@@ -303,12 +300,33 @@ pub(super) fn list_readable_prefixes(
             prefixes.push((Api::V2, layout::instances_prefix(site, "")));
         }
     }
+    prefixes
+}
+
+/// Lists prefixes that cover all keys for which the roles of `sender` have `permission`, which is to read or to write.
+pub(super) fn list_granted_prefixes(
+    store: &Store,
+    sender: &Principal,
+    host: &str,
+    permission: Permission,
+) -> Vec<(Api, String)> {
+    let granted = store.access().permissions(sender);
+    let patterns = if permission == Permission::Write {
+        granted.write
+    } else {
+        granted.read
+    };
+
+    let mut prefixes = Vec::new();
+    for pattern in patterns {
+        prefixes.push((Api::V2, pattern.trim_end_matches('*').replace(HOST, host)));
+    }
 
     if let Ok(rights) = store.rights(sender) {
         if rights.is_all() {
             prefixes.push((Api::V3, String::new()));
         }
-        for range in rights.granted(Permission::Read) {
+        for range in rights.granted(permission) {
             prefixes.push((Api::V3, find_common_prefix(&range)));
         }
     }

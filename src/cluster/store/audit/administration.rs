@@ -98,7 +98,6 @@ impl Store {
         }
     }
 
-    /// Returns whether the cluster version supports `etcdctl restart`.
     /// Returns the paths that the history shows as granted to a role since it was last removed. A grant is missing if
     /// its record has left the history.
     pub fn list_recorded_grants(&self, role: &str) -> Permissions {
@@ -128,6 +127,7 @@ impl Store {
         granted
     }
 
+    /// Returns whether the cluster version supports `etcdctl restart`.
     pub fn has_restarts(&self) -> bool {
         self.version >= ClusterVersion::V7
     }

@@ -36,7 +36,7 @@ fn an_export_and_a_backup_bring_back_both_keyspaces() {
                ctl snapshot restore backup --data-dir restored --name n9
                for file in all backup; do
                  for lease in $(ctl v3 lease list | tail -n 2); do ctl v3 lease revoke $lease; done
-                 ctl v3 del '' --prefix; ctl rm /a/tree
+                 ctl v3 del '' --from-key; ctl rm /a/tree
                  ctl import $file; ctl import $file; {LIST} | cmp - expected; ctl get /a/tree
                  ctl v3 lease timetolive $id | grep 'TTL(900s)'
                done"#
@@ -216,7 +216,7 @@ fn an_import_keeps_the_order_of_waiters() {
     let fixture = FIXTURE.replace("keys-2", "keys-2-order-1");
     for source in ["all", "part", "backup", "--prefix /job backup", &fixture] {
         let script = format!(
-            "for id in 11 22 33; do ctl v3 lease revoke $id; done; ctl v3 del '' --prefix; ctl import {source}; ctl import {source}"
+            "for id in 11 22 33; do ctl v3 lease revoke $id; done; ctl v3 del '' --from-key; ctl import {source}; ctl import {source}"
         );
         let output = succeed(&cluster, &script);
         assert!(!output.contains("warning"), "{source}: {output}");
@@ -370,4 +370,25 @@ fn an_import_reports_waiters_with_one_create_revision() {
     assert!(output.contains("\"/job/\": keys of this lock"), "{output}");
     succeed(&cluster, "ctl v3 del /job/ --prefix; ctl import all");
     assert_eq!(queue(&keys, "/job").len(), 2);
+}
+
+#[test]
+fn an_empty_prefix_neither_deletes_nor_grants_all_keys() {
+    let script = r#"ctl v3 put a 1; ctl role add web
+        if ctl v3 del --prefix ''; then exit 1; fi
+        if printf '\ndel "" --prefix\n\n\n' | ctl v3 txn; then exit 1; fi
+        if ctl role grant web --key '' --prefix --readwrite; then exit 1; fi
+        if ctl v3 role grant-permission web readwrite '' --prefix; then exit 1; fi
+        if ctl role get web | grep V3; then exit 1; fi
+        ctl role grant web --key '' --from-key --readwrite; ctl role get web | grep 'all keys'
+        ctl v3 role grant-permission web read --from-key ''
+        test $(ctl v3 del --from-key '') = 1
+        ctl v3 put a 1"#;
+    let cluster = Cluster::start(1);
+    let output = succeed(&cluster, script);
+    assert_eq!(output.matches("prefix is empty").count(), 4, "{output}");
+
+    let (etcdctl, member) = (env!("CARGO_BIN_EXE_etcdctl"), cluster.members[0].client);
+    let script = format!("ETCDCTL_DEFAULT_API=3 '{etcdctl}' --endpoints {member} del --prefix ''");
+    assert_eq!(succeed(&cluster, &script), "1\n");
 }

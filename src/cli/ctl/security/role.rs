@@ -198,6 +198,11 @@ async fn change(
     matches: &ArgMatches,
 ) -> Result<(), Exit> {
     if let Some(range) = role_ranges::read_range(matches) {
+        if verb == "grant" && matches.get_flag("prefix") && args::text(matches, "key") == Some("") {
+            return Err(Exit::usage(
+                "the prefix is empty, so nothing was granted; for all v3 keys, write --key '' --from-key",
+            ));
+        }
         if verb == "grant" && range.0.ends_with(b"*") {
             stderr::line(
                 "warning: * is no wildcard in a v3 key; for all keys with a prefix, use --key PREFIX --prefix",

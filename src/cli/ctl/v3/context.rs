@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::time::Duration;
 
+use clap::ArgMatches;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
@@ -14,6 +15,7 @@ use oxetcd_system::net::ConnectError;
 
 use super::failure::{DEADLINE_EXCEEDED, Failure, Outcome, Status};
 use super::print::Printer;
+use super::read_bytes;
 use crate::GlobalOptions;
 use crate::mode::Mode;
 use crate::session::{self, Session};
@@ -81,6 +83,17 @@ impl Context {
             use_own_api(&mut command);
         }
         command
+    }
+
+    /// Refuses `--prefix` with an empty key, as an unset variable gives it. In etcd's program, that names all keys.
+    pub(super) fn refuse_empty_prefix(&self, matches: &ArgMatches) -> Outcome {
+        let is_empty = read_bytes(matches, "key").is_some_and(|key| key.is_empty());
+        if is_empty && matches.get_flag("prefix") && !self.global.is_etcd_command {
+            return Err(Status::BadArguments.usage(
+                "the prefix is empty, so nothing was changed; for all keys, write --from-key '' instead of --prefix ''",
+            ));
+        }
+        Ok(())
     }
 
     /// Connects to the cluster, and does `work`.

@@ -54,6 +54,10 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
     let (verb, matches) = subcommand(matches)?;
+    if verb == "grant-permission" {
+        context.refuse_empty_prefix(matches)?;
+    }
+
     let role = matches.try_get_one::<String>("role").ok().flatten();
     let role = role.cloned().unwrap_or_default();
     context.run(async |session| {

@@ -43,17 +43,22 @@ pub(super) fn run(context: &Context, matches: &ArgMatches) -> Outcome {
         lines: stdin().lock().take(args::INPUT_BYTES_MAX),
         is_interactive: matches.get_flag("interactive"),
     };
+    let parse = |line: &[u8]| parse_request(context, line);
     let request = TxnRequest {
-        compare: input.read_part("compares:\n", parse_comparison)?,
-        success: input.read_part("success requests (get, put, del):\n", parse_request)?,
-        failure: input.read_part("failure requests (get, put, del):\n", parse_request)?,
+        compare: input.read_part("compares:\n", |line| parse_comparison(line).map(Ok))?,
+        success: input.read_part("success requests (get, put, del):\n", parse)?,
+        failure: input.read_part("failure requests (get, put, del):\n", parse)?,
     };
     context.run(async |session| context.printer.print(&session.client.call(&request).await?))
 }
 
 impl Input {
     /// Reads and parses the lines up to an empty one.
-    fn read_part<T>(&mut self, prompt: &str, parse: fn(&[u8]) -> Option<T>) -> Outcome<Vec<T>> {
+    fn read_part<T>(
+        &mut self,
+        prompt: &str,
+        parse: impl Fn(&[u8]) -> Option<Outcome<T>>,
+    ) -> Outcome<Vec<T>> {
         if self.is_interactive {
             output::print(prompt)?;
         }
@@ -68,7 +73,7 @@ impl Input {
                 Status::InvalidInput.usage(format!(
                     "invalid comparison or request: {line}; see 'etcdctl v3 txn --help'"
                 ))
-            })
+            })?
         });
         items.collect()
     }
@@ -150,8 +155,8 @@ fn parse_comparison(line: &[u8]) -> Option<Compare> {
     })
 }
 
-/// Parses a command line of `put`, `get` or `del`.
-fn parse_request(mut line: &[u8]) -> Option<RequestOp> {
+/// Parses a command line of `put`, `get` or `del`. Returns none for invalid syntax, and an error for a refused request.
+fn parse_request(context: &Context, mut line: &[u8]) -> Option<Outcome<RequestOp>> {
     let mut words = vec![OsString::from("txn")];
     while !line.is_empty() {
         let (word, rest) = if matches!(line[0], b'"' | b'\'') {
@@ -175,11 +180,16 @@ fn parse_request(mut line: &[u8]) -> Option<RequestOp> {
         // Stdin has the transaction, not a missing value.
         ("put", matches) => OpRequest::RequestPut(kv::to_put(matches)?),
         ("get", matches) => OpRequest::RequestRange(kv::to_range(matches)),
-        (_, matches) => OpRequest::RequestDeleteRange(kv::to_delete(matches)),
+        (_, matches) => {
+            if let Err(failure) = context.refuse_empty_prefix(matches) {
+                return Some(Err(failure));
+            }
+            OpRequest::RequestDeleteRange(kv::to_delete(matches))
+        }
     };
-    Some(RequestOp {
+    Some(Ok(RequestOp {
         request: Some(request),
-    })
+    }))
 }
 
 fn split_word(text: &[u8]) -> (&[u8], &[u8]) {

@@ -303,3 +303,63 @@ fn protected_keys_are_not_imported_into_an_open_cluster() {
         succeed(&open, &format!("{import} --allow-open; ctl get /secret"));
     });
 }
+
+#[test]
+fn a_redirected_copy_is_private() {
+    let script = "ctl set /app/a 1
+        for save in export 'export /dev/stdout' 'export --format keys /app' 'snapshot save -' 'v3 snapshot save -'; do
+            rm -f copy; ctl $save >copy; test -s copy; test $(stat -c %a copy) = 600
+        done";
+    succeed(&Cluster::start(1), script);
+}
+
+#[test]
+fn a_copy_does_not_replace_the_only_one_with_the_keys() {
+    let (old, new) = (Cluster::start(1), Cluster::start(1));
+    let script = "ctl set /a 1; ctl snapshot save backup; ctl export tree; cat backup tree >before
+        cp backup own.snap; cp tree own.json
+        if ctl export backup; then exit 1; fi
+        ctl rm /a; ctl rm /formed; ctl snapshot save own.snap; ctl export own.json";
+    assert!(succeed(&old, script).contains("the file is a backup"));
+
+    let script = format!(
+        "cd '{}'; ctl rm /formed
+         for save in 'snapshot save backup' 'v3 snapshot save backup' 'export tree'; do
+             if ctl $save; then exit 1; fi
+         done
+         cat backup tree | cmp - before
+         ctl snapshot save own.snap; ctl export own.json
+         ctl set /b 1; ctl snapshot save backup; ctl export tree",
+        old.directory().display()
+    );
+    let output = succeed(&new, &script);
+    let refusals = output.matches("keys of another cluster");
+    assert_eq!(refusals.count(), 3, "{output}");
+}
+
+#[test]
+fn an_export_keeps_the_marks_of_secrets() {
+    let source = Cluster::start(1);
+    let script = r"echo hunter2 | ctl set --secret /app/password; ctl set /app/port 80; ctl set /open/a 1
+        echo hunter3 | ctl v3 put --secret /three/password
+        printf 'secret: true\nkeys:\n  /vault:\n    a: hunter4\n' >vault.yaml; ctl apply vault.yaml
+        for prefix in /app /three /vault; do ctl export --format keys $prefix | grep -x 'secret: true'; done
+        ctl export --format keys /app >app.yaml; grep hunter2 app.yaml; ctl diff app.yaml
+        ctl export --format keys /open >open.yaml; if grep secret open.yaml; then exit 1; fi
+        ctl export tree; grep hunter2 tree";
+    succeed(&source, script);
+
+    for setup in ["true", "ctl set /vault/other 1"] {
+        let script = format!(
+            "{setup}; ctl import '{0}/tree'; ctl import '{0}/tree'; ctl ls --recursive --values /
+             ctl export --format keys /three | grep -x 'secret: true'
+             ctl get /app/password | grep -q hunter2; ctl ls --values /app | grep 'port.*80'",
+            source.directory().display()
+        );
+        let output = succeed(&Cluster::start(1), &script);
+        assert!(
+            !output.contains("hunter") && !output.contains("warning"),
+            "{output}"
+        );
+    }
+}

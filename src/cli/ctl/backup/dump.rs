@@ -5,12 +5,14 @@
 //! [`FORMAT_WITH_V3`], which earlier releases refuse instead of importing a part. The order of
 //! leased keys is a field beside `v3` with a format of its own, because releases that do not know it skip a field only there.
 //! A v2 value that is not UTF-8 is written like such a v3 value, and makes the format [`FORMAT_WITH_BYTES`].
+//! The marks of secret keys are another field beside `v3`, and change no format.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use oxetcd_base::api::Api;
 use oxetcd_base::util::lossy::lossy;
 use oxetcd_client::Node;
 use oxetcd_lifecycle::backup::Backup;
@@ -51,6 +53,9 @@ pub(crate) struct Dump {
     pub(crate) etcd_index: u64,
     /// The key of the directory that was read.
     pub(crate) prefix: String,
+    /// The marks that cover any of its keys.
+    #[serde(default, skip_serializing_if = "Marks::is_empty")]
+    pub(crate) secrets: Marks,
     /// The nodes in it.
     pub(crate) nodes: Vec<Saved>,
     /// The v3 keys and leases.
@@ -59,6 +64,36 @@ pub(crate) struct Dump {
     /// The order in which the leased v3 keys were created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) order: Option<Order>,
+}
+
+/// The keys and prefixes that are marked as secret, each without a trailing slash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Marks {
+    pub(crate) v2: Vec<String>,
+    pub(crate) v3: Vec<String>,
+}
+
+impl Marks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.v2.is_empty() && self.v3.is_empty()
+    }
+
+    pub(super) fn of(&self, api: Api) -> &[String] {
+        match api {
+            Api::V2 => &self.v2,
+            Api::V3 => &self.v3,
+        }
+    }
+
+    pub(super) fn covers(&self, api: Api, key: &[u8]) -> bool {
+        self.of(api).iter().any(|mark| is_marked(key, mark))
+    }
+}
+
+/// Returns whether `key` is `mark`, or is below it.
+pub(super) fn is_marked(key: &[u8], mark: &str) -> bool {
+    matches!(key.strip_prefix(mark.as_bytes()), Some([] | [b'/', ..]))
 }
 
 /// A file or a directory.
@@ -93,10 +128,17 @@ impl Dump {
             exported,
             etcd_index: backup.summary().index,
             prefix: String::from("/"),
+            secrets: Marks::default(),
             nodes,
             v3,
             order: order.flatten(),
         }
+    }
+
+    /// Returns whether it has a key with a value, in either API.
+    pub(super) fn has_keys(&self) -> bool {
+        self.nodes.iter().any(|saved| saved.value.is_some())
+            || self.v3.iter().any(|keyspace| !keyspace.keys.is_empty())
     }
 
     /// Returns the oldest format that can hold its content, so that as many releases as possible can read it.
@@ -187,6 +229,7 @@ mod tests {
             exported: "2014-10-01T12:00:00Z".parse().expect("a time"),
             etcd_index: 7,
             prefix: String::from("/"),
+            secrets: Marks::default(),
             nodes: Vec::new(),
             v3: None,
             order: None,

@@ -20,11 +20,12 @@ use oxetcd_lifecycle::upstream::data_dir::find_v3_keys;
 use oxetcd_system::host::atomic_file::{AtomicFile, PRIVATE};
 use oxetcd_system::host::stderr;
 
-use super::data_dir;
+use super::destination::make_private;
 use super::dump::{self, Dump, Saved};
 use super::keys_format::to_keys_file;
 use super::v3::order::Order;
 use super::v3::{self, Apis, Data, Keyspace};
+use super::{data_dir, marks, overwrite};
 use crate::health::metrics::Metrics;
 use crate::output_file::refuse_credential;
 use crate::session::{self, Session};
@@ -62,6 +63,8 @@ struct Gaps {
     omissions: Vec<String>,
     /// The v2 keys whose bytes the server may have replaced.
     doubtful: BTreeSet<String>,
+    /// The reason why the marks of secret keys could not be read.
+    marks_error: Option<Exit>,
 }
 
 /// The command line.
@@ -123,7 +126,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             return save(dump, doubtful, file);
         }
         let text = to_keys_file(dump, prefix, doubtful)?;
-        write_output(file, &|output| output.write_all(text.as_bytes()))
+        write_output(dump, file, &|output| output.write_all(text.as_bytes()))
     };
     if let Some(directory) = matches.get_one::<PathBuf>("data-dir") {
         let dump = read_directory(directory, prefix, Apis::read(matches))?;
@@ -145,6 +148,15 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         for omission in gaps.omissions {
             stderr::line(format_args!("warning: {omission}"));
         }
+        if let Some(mut exit) = gaps.marks_error {
+            exit.message
+                .insert_str(0, "cannot read which keys are secret: ");
+            // A keys file is meant to be shared, whereas an export may be the last way to save the keys.
+            if is_keys_file {
+                return Err(exit);
+            }
+            stderr::line(format_args!("warning: {}", exit.message));
+        }
         finish(&dump, &gaps.doubtful)
     })
 }
@@ -162,7 +174,7 @@ fn list_doubtful(nodes: &[Saved]) -> BTreeSet<String> {
 
 /// Writes an export to a file, or to stdout.
 fn save(dump: &Dump, doubtful: &BTreeSet<String>, file: Option<&str>) -> Result<(), Exit> {
-    write_output(file, &|output| write(dump, output))?;
+    write_output(dump, file, &|output| write(dump, output))?;
     if !doubtful.is_empty() {
         stderr::line(format_args!(
             "warning: {} U+FFFD, which this source also gives for bytes that are not UTF-8",
@@ -193,22 +205,27 @@ fn save(dump: &Dump, doubtful: &BTreeSet<String>, file: Option<&str>) -> Result<
     Ok(())
 }
 
-fn write_output(file: Option<&str>, content: WriteContent<'_>) -> Result<(), Exit> {
+fn write_output(dump: &Dump, file: Option<&str>, content: WriteContent<'_>) -> Result<(), Exit> {
     let Some(file) = file else {
+        make_private(stdout());
         return Ok(content(&mut stdout().lock())?);
     };
-    write_file(Path::new(file), content).map_err(|error| Exit::usage(format!("{file}: {error}")))
+    write_file(dump, Path::new(file), content)
+        .map_err(|error| Exit::usage(format!("{file}: {error}")))
 }
 
 /// Replaces a regular file atomically. Pipes, devices and inherited descriptors are written directly.
-fn write_file(path: &Path, content: WriteContent<'_>) -> io::Result<()> {
+fn write_file(dump: &Dump, path: &Path, content: WriteContent<'_>) -> io::Result<()> {
     let descriptors = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc/self/fd"];
     let is_descriptor = descriptors.iter().any(|prefix| path.starts_with(prefix));
     if is_descriptor || path.metadata().is_ok_and(|found| !found.is_file()) {
-        return content(&mut File::create(path)?);
+        let mut output = File::create(path)?;
+        make_private(&output);
+        return content(&mut output);
     }
 
     refuse_credential(path)?;
+    overwrite::check_export(path, dump)?;
     let next = AtomicFile::create(path, PRIVATE)?;
     content(&mut next.file())?;
     next.commit().map(drop)
@@ -350,6 +367,11 @@ async fn read(
             || Exit::refused(format!("there is no v3 key {prefix} and none below it")),
             Exit::from,
         ));
+    }
+    if version.is_oxetcd
+        && let Err(exit) = marks::add_to(session, &mut dump).await
+    {
+        gaps.marks_error = Some(exit);
     }
     // In etcd 3, each API has its own users. Listing those of v3 needs a quorum, which `local` must not wait for.
     let needs_v3_users = apis.v3 && (is_etcd_3 || !has_tree);
@@ -498,6 +520,7 @@ fn write(dump: &Dump, output: impl Write) -> io::Result<()> {
         server: dump.server.clone(),
         cluster_id: dump.cluster_id.clone(),
         prefix: dump.prefix.clone(),
+        secrets: dump.secrets.clone(),
         nodes: Vec::new(),
         v3: None,
         order: None,

@@ -21,7 +21,7 @@ use super::retry::retry;
 use super::sites;
 use super::v3::order::Sequence;
 use super::v3::{self, Apis};
-use super::{etcd_snapshot, exposure};
+use super::{etcd_snapshot, exposure, marks};
 use crate::session::{self, Session};
 use crate::terminal::progress::Progress;
 use crate::{Exit, GlobalOptions, args};
@@ -254,6 +254,8 @@ async fn write(session: &Session, source: &Source, skipped_sites: &[String]) -> 
         let has_tree = source.backup.as_ref().and_then(Backup::origin).is_none();
         v3::import::check_target(&session.client, keyspace, has_tree).await?;
     }
+    Box::pin(marks::restore(session, dump)).await?;
+
     let mut tally = Tally::default();
     let mut progress = Progress::new();
     let stopped = write_all(&session.client, source, &mut tally, &mut progress).await;

@@ -70,7 +70,13 @@ pub(super) fn to_keys_file(
             "warning: left out {keys} with a TTL or a lease, which apply leaves alone"
         ));
     }
-    format_keys_file(api, prefix, &owned.values).map_err(|error| refuse(error.to_string()))
+
+    let mut text =
+        format_keys_file(api, prefix, &owned.values).map_err(|error| refuse(error.to_string()))?;
+    if owned.values.keys().any(|key| dump.secrets.covers(api, key)) {
+        text.insert_str(0, "secret: true\n");
+    }
+    Ok(text)
 }
 
 /// Returns the values that expire neither by themselves nor with a directory.

@@ -9,6 +9,8 @@ pub(super) mod export;
 mod exposure;
 pub(super) mod import;
 mod keys_format;
+mod marks;
+mod overwrite;
 mod retry;
 mod rotation;
 mod sites;

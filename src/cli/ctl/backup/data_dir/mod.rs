@@ -12,7 +12,7 @@ use oxetcd_base::util::plural::counted;
 use oxetcd_lifecycle::upstream::data_dir;
 use oxetcd_lifecycle::upstream::etcd_data::tree::{self, Tree};
 
-use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
+use super::dump::{Dump, FORMAT, Marks, Saved, is_of_cluster};
 
 /// Read a data directory as it is at `now`. Returns its keys, and what could not be read.
 ///
@@ -42,6 +42,7 @@ pub(crate) fn read(directory: &Path, now: Timestamp) -> Result<(Dump, Vec<String
         exported: now,
         etcd_index: index,
         prefix: String::from("/"),
+        secrets: Marks::default(),
         nodes,
         v3: None,
         order: None,

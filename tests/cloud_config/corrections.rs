@@ -15,7 +15,7 @@ const EFFECTIVE: &[(&str, &str, &str)] = &[
     ("write_files: [{path: /a, content: @}]", "a", "b"),
     ("write_files: [{path: /a, content: YQ==, encoding: @}]", "''", "b64"),
     ("write_files: [{path: /a, permissions: @}]", "'0600'", "'0755'"),
-    ("write_files: [{path: /a, @}]", "permissions: '0600'", "content: ''"),
+    ("write_files: [{path: /a, @}]", "permissions: '0755'", "content: ''"),
     ("write_files: [{path: /a, owner: @}]", "'core:docker'", "'root:core'"),
     ("write_files: [{path: /etc/group, content: 'root:x:0:', append: @}]", "true", "false"),
     ("write_files: [{path: /a, content: a, append: true, permissions: @}]", "'0600'", "'0640'"),

@@ -1,6 +1,7 @@
 //! What a document given by hand sets up is still there after a boot.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 use crate::case::Host;
 use crate::command_line::{case, run, stderr_of};
@@ -110,4 +111,30 @@ fn options_that_no_boot_would_bring_back_are_refused() {
             "{output:?}"
         );
     }
+}
+
+#[test]
+fn the_copy_of_a_public_drop_in_has_no_password() {
+    let host = new_packaged_host();
+    let public = "[Service]\nEnvironment=\"ETCD_ANNOUNCE_CHECK=psql postgres://u:hunter2@db/x\"\n\
+                  Environment=\"ETCD_ANNOUNCE_VALUE=v\"\n";
+    let running = "/run/systemd/system/etcd-announce@web.service.d/20-cloudinit.conf";
+    write(&host, running, public);
+    apply(
+        &host,
+        &ANNOUNCER.replace("probe", "'psql postgres://u:hunter2@db/x'"),
+    );
+
+    assert_eq!(read(&host, running), public);
+    let secrets = "/var/lib/etcd-cloudinit/etcd-announce@web.service.env";
+    let copy = read(&host, KEPT_ANNOUNCER);
+    assert!(
+        copy.contains(secrets) && !copy.contains("hunter2"),
+        "{copy}"
+    );
+    assert!(read(&host, secrets).contains("hunter2"));
+    assert_eq!(
+        host.path(secrets).metadata().expect("a file").mode() & 0o777,
+        0o600
+    );
 }

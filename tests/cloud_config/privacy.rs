@@ -1,7 +1,7 @@
 //! No file that all users can read has a secret of the document.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::Path;
 
 use crate::case::Host;
@@ -66,4 +66,87 @@ fn a_public_hook_file_is_not_touched_until_its_hook_changes() {
     );
     apply(&host, &document.replace("s3cret", "other"));
     assert_eq!(file.metadata().expect("a file").mode() & 0o777, 0o600);
+}
+
+const KEY: &str = "'-----BEGIN EC PRIVATE KEY-----'";
+
+/// Returns a host whose account `etcd` has the IDs 990 and 991.
+fn new_host_with_etcd() -> Host {
+    let host = Host::new(&case(""));
+    write(
+        &host,
+        "/etc/passwd",
+        "root:x:0:0::/root:\ncore:x:500:500::/home/core:\netcd:x:990:991::/:\n",
+    );
+    write(
+        &host,
+        "/etc/group",
+        "root:x:0:\ncore:x:500:\ndocker:x:233:\netcd:x:991:\n",
+    );
+    host
+}
+
+/// Applies `body`, and checks the mode, the UID and the GID of `path`. Only root can set the IDs, which a second run must keep.
+fn assert_access(host: &Host, body: &str, path: &str, (mode, uid, gid): (u32, u32, u32)) {
+    let runs = if host.runs_as_root() { 2 } else { 1 };
+    for _ in 0..runs {
+        apply(host, &format!("#cloud-config\n{body}"));
+        let found = host.path(path).metadata().expect("a file");
+        assert_eq!(found.mode() & 0o777, mode, "{body}");
+        if host.runs_as_root() {
+            assert_eq!((found.uid(), found.gid()), (uid, gid), "{body}");
+        }
+    }
+}
+
+#[test]
+fn a_private_file_gets_no_further_readers() {
+    const PATH: &str = "/etc/app/db.env";
+    for (mode, settings, expected) in [
+        (0o600, "", (0o600, 500, 233)),
+        (0o640, "", (0o640, 500, 233)),
+        (0o640, ", owner: root", (0o640, 0, 233)),
+        (0o640, ", owner: 'root:core'", (0o600, 0, 500)),
+        (0o600, ", permissions: '0644'", (0o644, 0, 0)),
+    ] {
+        let host = new_host_with_etcd();
+        write(&host, PATH, "PASSWORD=old");
+        fs::set_permissions(host.path(PATH), Permissions::from_mode(mode)).expect("a mode");
+        if host.runs_as_root() {
+            chown(host.path(PATH), Some(500), Some(233)).expect("an owner");
+        }
+
+        let body = format!("write_files: [{{path: {PATH}, content: PASSWORD=new{settings}}}]");
+        assert_access(&host, &body, PATH, expected);
+    }
+}
+
+#[test]
+fn a_new_key_is_private_but_etcd_can_read_its_own() {
+    const PATH: &str = "/srv/tls/a.pem";
+    const OPTION: &str = "coreos: {etcd: {cert-file: /srv/tls/a.pem, key-file: /srv/tls/a.pem}}";
+    for (settings, more, drop_in, expected) in [
+        ("", "", "", (0o600, 0, 0)),
+        (", owner: core", "", "", (0o600, 500, 0)),
+        (", owner: 'root:docker'", "", "", (0o640, 0, 233)),
+        ("", OPTION, "", (0o640, 0, 991)),
+        (", owner: 'root:root'", OPTION, "", (0o640, 0, 991)),
+        (", owner: etcd", OPTION, "", (0o600, 990, 0)),
+        (
+            "",
+            "",
+            "Environment=ETCD_KEY_FILE=/srv/tls/a.pem",
+            (0o640, 0, 991),
+        ),
+        ("", OPTION, "User=core", (0o640, 0, 500)),
+    ] {
+        let host = new_host_with_etcd();
+        write(
+            &host,
+            "/etc/systemd/system/etcd.service.d/own.conf",
+            &format!("[Service]\n{drop_in}\n"),
+        );
+        let body = format!("write_files: [{{path: {PATH}, content: {KEY}{settings}}}]\n{more}");
+        assert_access(&host, &body, PATH, expected);
+    }
 }

@@ -8,6 +8,7 @@ use oxetcd_base::yaml::node::Located;
 use oxetcd_base::yaml::report::Report;
 use oxetcd_system::config::sources::file::SYSTEM_PATH;
 
+use super::apply::SYSTEM_FILE_BYTES_MAX;
 use super::document::{Document, FileEntry, IfExists};
 use super::expansion::Decoder;
 use super::paths::{clean, is_credential};
@@ -16,6 +17,8 @@ use super::paths::{clean, is_credential};
 pub(crate) enum Existing {
     Missing,
     File(ExistingFile),
+    /// A file that is too large to read. Its `content` is left empty.
+    Oversized(ExistingFile),
     /// Something that cannot be read as a file, with the reason.
     Unreadable(String),
     /// The caller has no access to the host, as in a dry run without root.
@@ -29,6 +32,8 @@ pub(crate) struct ExistingFile {
     pub(crate) mode: u32,
     pub(crate) uid: u32,
     pub(crate) gid: u32,
+    /// Whether the file has an ACL, whose mask then takes the place of the group's rights in `mode`.
+    pub(crate) has_acl: bool,
 }
 
 /// A function that returns what the host has at a path.
@@ -163,6 +168,12 @@ impl Resolver<'_> {
                     path: entry.path.clone(),
                     ..FileEntry::default()
                 });
+            }
+            Existing::Oversized(_) => {
+                let message = format!(
+                    "cannot append to {path}: expected a regular file of at most {SYSTEM_FILE_BYTES_MAX} bytes"
+                );
+                return self.report.reject(position, message);
             }
             Existing::Unreadable(why) => {
                 return self

@@ -95,7 +95,7 @@ pub(crate) const FILE: &[Key] = &[
     key("defer", Shape::LooseSwitch, "Write this item after the others."),
     key("encoding", Shape::Text, "Encoding of the content: base64, gzip, gzip+base64 or text/plain."),
     key("owner", Shape::Text, "Owner, as user or user:group (default: root)."),
-    key("permissions", Shape::Text, "Mode in octal digits (default: 0644, or 0600 in /etc/credstore)."),
+    key("permissions", Shape::Text, "Mode in octal digits (default: 0644, but credentials, new private keys and files that are private already get a private mode)."),
 ];
 
 #[rustfmt::skip]

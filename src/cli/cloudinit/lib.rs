@@ -24,6 +24,7 @@ mod boot_document;
 pub mod check;
 pub mod command;
 mod comparison;
+mod default_access;
 pub mod document;
 mod embedded;
 mod etc_hosts;

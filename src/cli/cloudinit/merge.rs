@@ -23,6 +23,8 @@ pub struct HostState {
     /// The hook files that are on the host now, and the contents that earlier runs of
     /// `etcd-cloudinit` wrote to them.
     pub hooks: HostHooks,
+    /// The path and the text of each file that configures `etcd.service`, with later ones taking precedence.
+    pub etcd_files: Vec<(String, String)>,
 }
 
 impl HostState {

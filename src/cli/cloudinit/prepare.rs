@@ -18,7 +18,8 @@ use super::origins::{Item, Origins, report_removal};
 use super::paths::ENVIRONMENT;
 use super::plan::{self, Announcements, Notify, Plan, Step};
 use super::{
-    embedded, etc_hosts, expansion, host_addresses, kept_items, specifiers, substitute, templates,
+    default_access, embedded, etc_hosts, expansion, host_addresses, kept_items, specifiers,
+    substitute, templates,
 };
 
 /// The options and host state needed to turn a document into a plan.
@@ -190,7 +191,8 @@ pub(super) fn prepare_with(
         host.hooks.recorded.remove(&hook.name);
     }
 
-    let checked = check::check(&merged, &host, &context.ssh_user, report)?;
+    let mut checked = check::check(&merged, &host, &context.ssh_user, report)?;
+    default_access::restrict(&mut checked, &host, inspect);
     footprint.complete(&merged.document, &checked);
     let templates = templates::list(&merged.document, &checked, &texts);
 
@@ -232,7 +234,14 @@ pub(super) fn prepare_with(
             plan.keep_hook_service_running(&merged.document);
         }
     } else {
-        plan.outlast_boot(&merged.document, &checked, &kept.wanted, read_file);
+        let announced = wanted.as_deref().unwrap_or_default();
+        plan.outlast_boot(
+            &merged.document,
+            &checked,
+            &kept.wanted,
+            announced,
+            read_file,
+        );
         footprint.add_autostarts(&plan);
     }
 

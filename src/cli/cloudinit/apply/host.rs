@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use oxetcd_system::config::sources::file::SYSTEM_PATH;
 use oxetcd_system::host::stderr;
 
 use super::error::Error;
@@ -55,7 +56,7 @@ pub struct Host<'o> {
 }
 
 /// The maximum number of bytes to read from a system file, such as `/etc/hostname`.
-pub(super) const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl<'o> Host<'o> {
     /// Creates a handle for changing the host whose file system is at `root`. Messages are printed
@@ -138,7 +139,28 @@ impl<'o> Host<'o> {
             hostname: line("/etc/hostname").or_else(kernel),
             accounts: self.accounts(),
             hooks: self.hooks(),
+            etcd_files: self.read_etcd_files(),
         }
+    }
+
+    /// Reads the unit files, the drop-ins and the configuration files of `etcd.service`.
+    fn read_etcd_files(&self) -> Vec<(String, String)> {
+        let units =
+            ["/usr/lib", "/run", "/etc"].map(|top| format!("{top}/systemd/system/etcd.service"));
+        let others = [SYSTEM_PATH, "/etc/default/etcd", "/etc/credstore/etcd.conf"];
+        let paths = units.iter().map(String::as_str).chain(others);
+        let mut files =
+            Vec::from_iter(paths.filter_map(|path| Some((path.to_owned(), self.text(path)?))));
+
+        for unit in &units {
+            let target = root::resolve_parent(&self.root, &format!("{unit}.d/any"));
+            let drop_ins = target.and_then(|target| disk::read_siblings(&target, ".conf"));
+            for name in drop_ins.unwrap_or_default().keys() {
+                let path = format!("{unit}.d/{name}.conf");
+                files.extend(self.text(&path).map(|text| (path, text)));
+            }
+        }
+        files
     }
 
     /// Reads the hook files, and the record of the hooks that earlier runs wrote.

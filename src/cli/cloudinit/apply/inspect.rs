@@ -8,6 +8,7 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use oxetcd_system::host::atomic_file::MODE_BITS;
+use oxetcd_system::host::extended_attributes::ExtendedAttributes;
 use oxetcd_system::host::target::{LINKS_MAX, Missing, open_target, read_link_at};
 
 use super::host::{Host, SYSTEM_FILE_BYTES_MAX};
@@ -18,14 +19,14 @@ impl Host<'_> {
     /// Returns what the host has at `path`.
     pub(crate) fn inspect(&self, path: &str) -> Existing {
         match self.read_through_links(path) {
-            Ok(file) => Existing::File(file),
+            Ok(existing) => existing,
             Err(error) if error.kind() == ErrorKind::NotFound => Existing::Missing,
             Err(error) if self.is_denied_in_preview(&error) => Existing::Unknown,
             Err(error) => Existing::Unreadable(error.to_string()),
         }
     }
 
-    fn read_through_links(&self, requested: &str) -> io::Result<ExistingFile> {
+    fn read_through_links(&self, requested: &str) -> io::Result<Existing> {
         let mut path = Path::new(requested).to_owned();
         for links in 0..LINKS_MAX {
             let target = open_target(&self.root, &path, Missing::Tolerated)?;
@@ -56,26 +57,31 @@ impl Host<'_> {
     }
 }
 
-fn read(target: &Path, path: String) -> io::Result<ExistingFile> {
+fn read(target: &Path, path: String) -> io::Result<Existing> {
     let flags = OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW;
     let mut file = OpenOptions::new()
         .read(true)
         .custom_flags(flags.bits())
         .open(target)?;
     let found = file.metadata()?;
-    if !found.is_file() || found.len() > SYSTEM_FILE_BYTES_MAX {
-        return Err(io::Error::other(format!(
-            "expected a regular file of at most {SYSTEM_FILE_BYTES_MAX} bytes"
-        )));
+    if !found.is_file() {
+        return Err(io::Error::other("expected a regular file"));
     }
 
-    let mut content = Vec::new();
-    file.read_to_end(&mut content)?;
-    Ok(ExistingFile {
+    let attributes = ExtendedAttributes::read(&file);
+    let mut existing = ExistingFile {
         path,
-        content,
+        content: Vec::new(),
+        has_acl: attributes
+            .is_ok_and(|attributes| attributes.values.contains_key("system.posix_acl_access")),
         mode: found.mode() & MODE_BITS,
         uid: found.uid(),
         gid: found.gid(),
-    })
+    };
+    if found.len() > SYSTEM_FILE_BYTES_MAX {
+        return Ok(Existing::Oversized(existing));
+    }
+
+    file.read_to_end(&mut existing.content)?;
+    Ok(Existing::File(existing))
 }

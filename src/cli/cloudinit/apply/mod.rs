@@ -15,4 +15,5 @@ mod systemd;
 mod units;
 
 pub use error::Error;
+pub(crate) use host::SYSTEM_FILE_BYTES_MAX;
 pub use host::{Host, Mode};

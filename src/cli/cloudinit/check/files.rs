@@ -26,6 +26,8 @@ pub struct File {
     pub content: Vec<u8>,
     /// The Unix permission bits. If the document sets none, they are 0600 for a credential, and otherwise 0644.
     pub mode: u32,
+    /// Whether the document sets the mode. Otherwise, the host and the content may still narrow it.
+    pub has_permissions: bool,
     /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
 }
@@ -47,10 +49,12 @@ pub(super) fn check(
             continue;
         };
         let default_mode = if is_credential(&path) { 0o600 } else { MODE };
+        let mode = mode(entry, report);
         files.push(File {
             path,
             content: decoder.decode(entry, report).unwrap_or_default(),
-            mode: mode(entry, report).unwrap_or(default_mode),
+            mode: mode.unwrap_or(default_mode),
+            has_permissions: mode.is_some(),
             owner: owner(entry, document, accounts, new_groups, report),
         });
     }

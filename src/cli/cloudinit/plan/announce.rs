@@ -66,7 +66,7 @@ impl Plan {
     }
 
     /// Writes the variables of an announcer. Its commands go into a private file, because they often have a password.
-    fn write_settings(
+    pub(super) fn write_settings(
         &mut self,
         Announcement { name, variables }: &Announcement,
         read_file: &dyn Fn(&str) -> Option<String>,

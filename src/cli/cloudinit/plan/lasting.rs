@@ -3,7 +3,7 @@
 //! A boot applies only its own document again. So the drop-ins that another document writes below `/run` get a copy
 //! below `/etc`, and the units that it starts are enabled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oxetcd_base::util::unit_file::list_directives;
 use oxetcd_system::host::systemd::PACKAGED_UNIT;
@@ -11,7 +11,7 @@ use oxetcd_system::host::systemd::PACKAGED_UNIT;
 use super::announce::{Announcements, announcer, to_wants_link};
 use super::hooks::HOOKS_SERVICE;
 use super::step::{Autostart, File, Notify, Plan, Step};
-use crate::check::{Checked, Unit, Verb};
+use crate::check::{Announcement, Checked, Unit, Verb};
 use crate::document::Document;
 use crate::origins::Item;
 use crate::paths;
@@ -25,6 +25,7 @@ impl Plan {
         document: &Document,
         checked: &Checked,
         items: &BTreeSet<Item>,
+        announced: &[Announcement],
         read_file: ReadFile<'_>,
     ) {
         // `runtime: true` and `enable: false` say that a unit is not meant for the next boot.
@@ -36,7 +37,9 @@ impl Plan {
 
         for item in items {
             if let Item::Announcer(name) = item {
-                self.keep_announcer(name, is_temporary, read_file);
+                if let Some(announcement) = announced.iter().find(|other| other.name == *name) {
+                    self.keep_announcer(announcement, is_temporary, read_file);
+                }
             } else if self.starts(HOOKS_SERVICE) && !is_temporary(HOOKS_SERVICE) {
                 self.enable(HOOKS_SERVICE);
             }
@@ -46,12 +49,14 @@ impl Plan {
         if !has_package(read_file) {
             return;
         }
+        let mut variables = Self::default();
+        variables.add_environments(&checked.environments);
         for service in checked.environments.keys() {
-            self.copy_variables(service, read_file);
+            self.copy_variables(&variables, service, read_file);
         }
         for unit in &checked.units {
             if self.starts(&unit.name) && !is_temporary(&unit.name) {
-                self.add_autostart(&unit.name, is_restarted(unit));
+                self.add_autostart(&unit.name, is_restarted(unit), read_file);
             }
         }
     }
@@ -86,20 +91,24 @@ impl Plan {
 
     fn keep_announcer(
         &mut self,
-        name: &str,
+        announcement: &Announcement,
         is_temporary: impl Fn(&str) -> bool,
         read_file: ReadFile<'_>,
     ) {
+        let name = &announcement.name;
         let (unit, service) = (announcer(name), format!("{name}.service"));
         if is_temporary(&unit) || self.masks(&unit) {
             return;
         }
 
-        self.copy_variables(&unit, read_file);
+        // Plan the settings as for a new host, because the drop-in that stays below `/run` may have a password.
+        let mut variables = Self::default();
+        variables.write_settings(announcement, &|_| None);
+        self.copy_variables(&variables, &unit, read_file);
         self.enable(&unit);
         // The announcer starts its service now, and follows it after a boot.
         if self.starts(&unit) && !is_temporary(&service) {
-            self.add_autostart(&service, true);
+            self.add_autostart(&service, true, read_file);
         }
     }
 
@@ -117,9 +126,9 @@ impl Plan {
         self.remove_copies(&unit, read_file);
     }
 
-    /// Copies the planned drop-in with the variables of `unit`, and the file with its secrets.
-    fn copy_variables(&mut self, unit: &str, read_file: ReadFile<'_>) {
-        let Some(drop_in) = self.find_write(&paths::variables(unit)) else {
+    /// Copies from `source` the drop-in with the variables of `unit`, and the file with its secrets.
+    fn copy_variables(&mut self, source: &Self, unit: &str, read_file: ReadFile<'_>) {
+        let Some(drop_in) = source.find_write(&paths::variables(unit)) else {
             return;
         };
         let (secrets, kept_secrets) = (paths::secrets(unit), paths::kept_secrets(unit));
@@ -128,7 +137,7 @@ impl Plan {
             &super::units::to_file_directive(&kept_secrets),
         );
 
-        if let Some(file) = self.find_write(&secrets) {
+        if let Some(file) = source.find_write(&secrets) {
             self.steps.push(Step::Write(File {
                 path: kept_secrets,
                 notify: Notify::Nothing,
@@ -159,13 +168,49 @@ impl Plan {
         last.is_some_and(Verb::is_start)
     }
 
-    fn add_autostart(&mut self, unit: &str, is_daemon: bool) {
+    fn add_autostart(&mut self, unit: &str, is_daemon: bool, read_file: ReadFile<'_>) {
         let is_enabled = self.enables.iter().any(|enable| enable.unit == unit);
         let is_listed = self.autostarts.iter().any(|other| other.unit == unit);
-        if !is_enabled && !is_listed {
+        if !is_enabled && !is_listed && !self.is_oneshot(unit, read_file) {
             let unit = unit.to_owned();
             self.autostarts.push(Autostart { unit, is_daemon });
         }
+    }
+
+    /// Returns whether `unit` has `Type=oneshot` after this plan. Such a job may do harm if a boot repeats it.
+    fn is_oneshot(&self, unit: &str, read_file: ReadFile<'_>) -> bool {
+        let template = unit
+            .split_once('@')
+            .map(|(name, _)| format!("{name}@.service"));
+        let names = Vec::from_iter([unit].into_iter().chain(template.as_deref()));
+        let to_text = |file: &File| String::from_utf8_lossy(&file.content).into_owned();
+
+        let mut places = names.iter().flat_map(|name| {
+            ["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"]
+                .map(|top| format!("{top}/systemd/system/{name}"))
+        });
+        let content = places.find_map(|path| {
+            self.find_write(&path)
+                .map(to_text)
+                .or_else(|| read_file(&path))
+        });
+
+        // systemd applies drop-ins in the order of their names.
+        let mut drop_ins = BTreeMap::new();
+        for step in &self.steps {
+            if let Step::Write(file) = step
+                && let Some((directory, drop_in)) = file.path.rsplit_once(".d/")
+                && let Some((_, name)) = directory.split_once("/systemd/system/")
+                && names.contains(&name)
+            {
+                drop_ins.insert(drop_in, to_text(file));
+            }
+        }
+
+        let texts = content.iter().chain(drop_ins.values());
+        let mut directives = texts.flat_map(|text| list_directives(text));
+        let last = directives.rfind(|directive| directive.name == "Type");
+        last.is_some_and(|directive| directive.value == "oneshot")
     }
 }
 
@@ -183,4 +228,32 @@ fn is_restarted(unit: &Unit) -> bool {
         .iter()
         .rfind(|directive| directive.name == "Restart");
     restart.is_some_and(|directive| directive.value == "always")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_oneshot_service_gets_no_autostart() {
+        const ONESHOT: &str = "[Service]\nType=oneshot\n[Install]\nWantedBy=multi-user.target\n";
+        const SIMPLE: &str = "[Service]\nType=simple\n";
+        let read_file = |path: &str| {
+            (path == "/usr/lib/systemd/system/packaged.service").then(|| ONESHOT.to_owned())
+        };
+
+        for (unit, file, text, autostarts) in [
+            ("job.service", "job.service", SIMPLE, 1),
+            ("job.service", "job.service", ONESHOT, 0),
+            ("job.service", "job.service.d/a.conf", ONESHOT, 0),
+            ("job@a.service", "job@.service", ONESHOT, 0),
+            ("packaged.service", "other.service", SIMPLE, 0),
+            ("packaged.service", "packaged.service.d/a.conf", SIMPLE, 1),
+        ] {
+            let mut plan = Plan::default();
+            plan.write(format!("/etc/systemd/system/{file}"), text, Notify::Nothing);
+            plan.add_autostart(unit, false, &read_file);
+            assert_eq!(plan.autostarts.len(), autostarts, "{unit}, {file}");
+        }
+    }
 }

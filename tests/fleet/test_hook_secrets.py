@@ -117,6 +117,56 @@ def test_a_secret_that_is_already_public_stays_but_its_next_value_is_refused(hos
     assert read_mode(host.file) == 0o640
 
 
+def leave_as_before_upgrade(host):
+    """Leave the file and the state that release 0.8.0 leaves for a hook without `mode`."""
+    configure(host, mode="0644").start().wait_for("up to date", "one FIRST")
+    host.kill()
+    (host.state / "app.access").unlink()
+    configure(host)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_another_key_may_change_during_an_upgrade(host, is_lost):
+    leave_as_before_upgrade(host)
+    if is_lost:
+        host.file.unlink()
+    host.put("two")
+    host.start().wait_for("up to date", "two FIRST")
+    host.put("three")
+    host.wait_for("up to date", "three FIRST")
+    assert read_mode(host.file) == 0o644
+
+
+def test_a_secret_that_changes_during_an_upgrade_is_refused(host):
+    leave_as_before_upgrade(host)
+    put_secret(host, PASSWORD, "second")
+    host.start().wait_for("failing", "one FIRST", "would get the secret")
+
+
+def test_a_public_file_that_contains_the_secret_is_replaced(host):
+    host.file.write_text("by hand: first")
+    host.file.chmod(0o644)
+    configure(host).start().wait_for("up to date", "one FIRST")
+
+
+def test_an_edited_template_does_not_publish_an_old_secret(host):
+    configure(host, inline="{{ get('/config/app/value') }}").start().wait_for("up to date", "one")
+    configure(host).wait_for("failing", "one", "would get the secret")
+
+
+@pytest.mark.parametrize("mode", [{}, {"mode": "0600"}])
+def test_the_output_of_a_failed_check_has_no_secret(host, mode):
+    put_secret(host, "/config/app/vars", "token: abcdef")
+    inline = "{{ get('/config/app/value') }} <{{ get('/config/app/password') }} {{ token }}>"
+    template = {"dest": str(host.file), "inline": inline, "check": "! grep two {{path}}"}
+    host.configure(vars=["/config/app/vars"], templates=[template | mode], command="true").start()
+    host.wait_for("up to date", "one <first abcdef>")
+
+    host.put("two")
+    wait_for(lambda: "two <" in host.ctl("host", "show", "n1"), "the output is shown")
+    assert "two <*** ***>" in host.ctl("host", "show", "n1")
+
+
 def test_a_mark_above_the_keys_of_a_role_counts(programs, processes):
     member = Fleet(programs, processes, 1, logging=()).members[0].start().wait_until_served()
     file = processes.folder / "keys.yaml"

@@ -29,6 +29,9 @@ pub struct Rendered {
 pub struct Secret {
     pub key: String,
     pub digest: String,
+    pub value: Bytes,
+    /// Whether the key already had this value when a release that ignored secrets wrote the file.
+    pub predates_upgrade: bool,
 }
 
 /// The file type and content of a path.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use oxetcd_base::access::site_layout::UNIT_DIRECTORY;
+use oxetcd_base::access::site_layout::{UNIT_DIRECTORY, is_valid_name};
 use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_fleet::rollout::{AtOnce, Pace};
 use oxetcd_template::quote::is_name;
@@ -111,9 +111,17 @@ pub fn is_announcer_path(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_in = |directory: &str| path.parent() == Some(Path::new(directory));
 
-    is_in("/etc/etcd") && name.starts_with("primary.")
+    is_in("/etc/etcd") && is_primary_header(&name)
         || is_in("/etc/etcd/announce.d")
         || is_in(UNIT_DIRECTORY) && name.starts_with("etcd-announce@")
+}
+
+/// Returns whether a file name has the form `primary.SITE.SERVICE.HEADER`.
+fn is_primary_header(name: &str) -> bool {
+    let ["primary", site, service, header] = Vec::from_iter(name.splitn(4, '.'))[..] else {
+        return false;
+    };
+    is_valid_name(site) && is_valid_name(service) && header.starts_with(char::is_alphanumeric)
 }
 
 /// Removes the site's settings from `hook`, which leaves the ordinary hook of `target`.

@@ -6,6 +6,7 @@ use oxetcd_base::api::Api;
 
 use crate::schema::file::{Hook, KeySource, parse};
 use crate::schema::key_hook::parse_key_hook;
+use crate::schema::site::is_announcer_path;
 use crate::steps::predict_steps;
 
 const SHOP: &str = r#"
@@ -89,4 +90,17 @@ fn adopting_a_hand_written_hook_runs_only_the_checks() {
     let text = "key: /shop\nprepare: fetch 1\ncommand: service shop restart\nfiles: [{dest: /srv/page, inline: text}]";
     let old = parse(text).expect("a hook");
     assert_eq!(predict(&old, SHOP, &[]), [false, true, false]);
+}
+
+#[test]
+fn only_a_generated_header_of_primary_belongs_to_the_announcer() {
+    for (path, expected) in [
+        ("/etc/etcd/primary.production.db.Authorization", true),
+        ("/etc/etcd/primary.production.db.X.Token", true),
+        ("/etc/etcd/primary.conf", false),
+        ("/etc/etcd/primary.db.conf", false),
+        ("/etc/etcd/primary.10.0.0.5.conf", false),
+    ] {
+        assert_eq!(is_announcer_path(Path::new(path)), expected, "{path}");
+    }
 }

@@ -5,7 +5,8 @@
 //! - A world-readable file gets no secret that it does not have already.
 //!
 //! The record is the file `NAME.access`, beside the state file. It lists only the files that have a
-//! secret, or an unusual mode or owner, so most hooks never write it.
+//! secret, or an unusual mode or owner. It is written even if it lists none, because its absence
+//! means that a release before 0.9.0 has written the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -75,7 +76,7 @@ pub(crate) fn note(plan: &StatePlan, files: &[Rendered]) -> io::Result<()> {
     }
 
     let record = RenderRecord::peek(&plan.state);
-    update(plan, |known| {
+    update(plan, !files.is_empty(), |known| {
         let mut before = std::mem::take(known);
         for file in files.iter().filter(|file| lacks_mode(file)) {
             let mut access = before.remove(&file.dest).unwrap_or_default();
@@ -93,6 +94,12 @@ pub(crate) fn note(plan: &StatePlan, files: &[Rendered]) -> io::Result<()> {
             } else if !file.secrets.is_empty() && is_written(&record, file) {
                 let secrets = file.secrets.iter();
                 access.published = secrets.map(|secret| secret.digest.clone()).collect();
+            } else {
+                for secret in &file.secrets {
+                    if is_published(&access, file, secret) {
+                        access.published.insert(secret.digest.clone());
+                    }
+                }
             }
             if access != Access::default() {
                 known.insert(file.dest.clone(), access);
@@ -123,7 +130,7 @@ pub(crate) fn choose(
         ..Access::default()
     };
     let entries = private.into_iter().map(|dest| (dest, access.clone()));
-    update(plan, |known| known.extend(entries))
+    update(plan, false, |known| known.extend(entries))
         .map_err(|error| WriteError::new(&to_path(plan), error))
 }
 
@@ -157,6 +164,25 @@ pub(crate) fn is_written(record: &RenderRecord, file: &Rendered) -> bool {
     record.find_written(&file.dest) == Some(file.content.to_digest().as_str()) || is_in_place(file)
 }
 
+/// Returns whether the hook has a record of its files' readers.
+pub(crate) fn is_recorded(plan: &StatePlan) -> bool {
+    to_path(plan).exists()
+}
+
+/// Returns whether the world-readable `file` has had `secret` before.
+fn is_published(access: &Access, file: &Rendered, secret: &Secret) -> bool {
+    if secret.predates_upgrade || access.published.contains(&secret.digest) {
+        return true;
+    }
+    if !read_mode(&file.dest).is_some_and(is_public) {
+        return false;
+    }
+
+    let value = &secret.value[..];
+    let content = std::fs::read(&file.dest).unwrap_or_default();
+    value.is_empty() || content.windows(value.len()).any(|part| part == value)
+}
+
 /// Sets the modes and owners as [`choose`] does. Returns the new paths that it has made private, or
 /// the refused path with the reason.
 fn decide(
@@ -188,7 +214,7 @@ fn decide(
             continue;
         }
 
-        let is_new = |secret: &&Secret| !access.published.contains(&secret.digest);
+        let is_new = |secret: &&Secret| !is_published(&access, file, secret);
         if is_public(present.unwrap_or(access.mode))
             && let Some(secret) = file.secrets.iter().find(is_new)
             && !is_written(record, file)
@@ -229,14 +255,14 @@ fn load(plan: &StatePlan) -> Accesses {
     record.map(|record| record.files).unwrap_or_default()
 }
 
-/// Edits the record, and saves it durably if it has changed.
-fn update(plan: &StatePlan, edit: impl FnOnce(&mut Accesses)) -> io::Result<()> {
+/// Edits the record, and saves it durably if it has changed, or is required and missing.
+fn update(plan: &StatePlan, is_required: bool, edit: impl FnOnce(&mut Accesses)) -> io::Result<()> {
     let _updating = lock(&UPDATING);
     let before = load(plan);
     let mut files = before.clone();
     edit(&mut files);
 
-    if files == before {
+    if files == before && (!is_required || is_recorded(plan)) {
         return Ok(());
     }
     saved_file::write(

@@ -25,11 +25,16 @@ impl Prepared {
         }
 
         hide_secrets(plan, tree, client, self).await;
+        // A site knows which of its files use a secret, and gives them a default mode.
         if self.hold.is_none()
+            && !plan.is_service()
             && let Ok(files) = &mut self.files
         {
             match Box::pin(list_secrets(plan, tree, client, &self.usages, files)).await {
-                Ok(()) => self.warnings.extend(access::warn_of_public_secrets(files)),
+                Ok(masked) => {
+                    self.warnings.extend(access::warn_of_public_secrets(files));
+                    self.secrets = Arc::new(masked);
+                }
                 Err(error) => self.files = Err(Arc::new(error)),
             }
         }

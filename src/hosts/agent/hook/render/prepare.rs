@@ -71,7 +71,7 @@ pub(crate) struct Prepared {
     pub(crate) sources: SourceCheck,
     /// The rendering inputs, with which a balancer renders these files again when its backends change.
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
-    /// The secrets of a site's service, which are masked in the output of its commands.
+    /// The secrets that are masked in the output of the hook's commands.
     pub(crate) secrets: Arc<Secrets>,
 }
 

@@ -1,14 +1,20 @@
-//! Finds the secrets from which a hook's files are made. `record::access` then protects those files.
+//! Finds the secrets from which a hook's files are made. `record::access` then protects those files,
+//! and the secrets are masked in the output of the hook's commands.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use serde_json::json;
 use tokio::time::timeout;
 
 use oxetcd_base::api::Api;
+use oxetcd_base::proto::RangeRequest;
 use oxetcd_base::util::digest::digest;
-use oxetcd_client::{Client, HistoryError, RecordError};
+use oxetcd_base::yaml::read::read_first;
+use oxetcd_client::{Client, Get, HistoryError, RecordError};
 use oxetcd_fleet::history::{ChangeRefusal, HistoryPage, HistoryQuery};
+use oxetcd_fleet::masking::Secrets;
 use oxetcd_hookfile::render::PrepareError;
 use oxetcd_hookfile::schema::path_item::PathKind;
 use oxetcd_hookfile::schema::template::TemplateText;
@@ -18,7 +24,7 @@ use oxetcd_template::watched::subject::Subject;
 use oxetcd_template::watched::tree::{Tree, TreeNode, clean, is_within};
 
 use crate::hook::plan::state::{FileSource, StatePlan};
-use crate::hook::record::access::{is_written, lacks_mode};
+use crate::hook::record::access::{is_recorded, is_written, lacks_mode};
 use crate::hook::record::state_file::RenderRecord;
 
 /// The customary prefix of secrets. Its keys count as secret even without a mark.
@@ -27,48 +33,129 @@ pub const SECRETS_PREFIX: &str = "/secrets";
 /// The longest wait for the cluster's list of secret keys.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Fills in the secrets of each of `files` that has no `mode`. `usages` belongs to the templates,
-/// which come first in `files`.
+/// Returns the secrets in a hand-written hook's files, and fills in those of each of `files` that has no
+/// `mode`. `usages` belongs to the templates, which come first in `files`.
 ///
 /// # Errors
 ///
-/// [`PrepareError::Lost`] if a file has new content, and the cluster does not say which keys are secret.
+/// [`PrepareError::Lost`] if a file without `mode` has new content, and the cluster does not say
+/// which keys are secret.
 pub(super) async fn list_secrets(
     plan: &StatePlan,
     tree: &Tree,
     client: &Client,
     usages: &[KeyUsage],
     files: &mut [Rendered],
-) -> Result<(), PrepareError> {
-    // A site knows which of its files use a secret, and gives them a default mode.
-    if plan.is_service() || !files.iter().any(lacks_mode) {
-        return Ok(());
+) -> Result<Secrets, PrepareError> {
+    let mut masked = Secrets::default();
+    if files.is_empty() {
+        return Ok(masked);
     }
 
     let mut marks = vec![SECRETS_PREFIX.to_owned()];
+    let mut is_unanswered = false;
     for subject in plan.subjects().iter().filter(|_| tree.is_oxetcd) {
         match fetch_marks(client, subject, tree).await {
-            Ok(found) => marks.extend(found),
+            Ok(fetched) => marks.extend(fetched),
             Err(error) if has_new_content(plan, files) => return Err(error),
             // A lost file must be restored even while the cluster has no quorum.
-            Err(_) => {}
+            Err(_) => is_unanswered = true,
         }
     }
 
-    for (position, file) in files.iter_mut().enumerate() {
-        if !lacks_mode(file) {
-            continue;
-        }
+    let record = RenderRecord::peek(&plan.state);
+    let is_upgrade =
+        record.cluster.is_some() && record.cluster == tree.cluster && !is_recorded(plan);
 
+    for (position, file) in files.iter_mut().enumerate() {
         let source = find_source_key(plan, file);
         let read = usages
             .get(position)
             .into_iter()
             .flat_map(|usage| &usage.values);
-        let marked = read.chain(&source).filter(|key| is_marked(key, &marks));
-        file.secrets = marked.filter_map(|key| read_secret(tree, key)).collect();
+        // Without the marks, any value of a new file may be a secret.
+        let masks_all = is_unanswered && !is_written(&record, file);
+        let may_have_old_secrets = is_upgrade
+            && lacks_mode(file)
+            && record.files.contains_key(&file.dest)
+            && !is_written(&record, file);
+
+        for key in read.chain(&source) {
+            let is_secret = is_marked(key, &marks);
+            if !is_secret && !masks_all {
+                continue;
+            }
+            let Some(mut secret) = read_secret(tree, key) else {
+                continue;
+            };
+
+            add_mask(&mut masked, &secret.value);
+            if is_secret && lacks_mode(file) {
+                if may_have_old_secrets {
+                    let modified = fetch_modified_index(client, plan.hook.api, &secret).await?;
+                    secret.predates_upgrade = modified.is_some_and(|index| index <= record.index);
+                }
+                file.secrets.push(secret);
+            }
+        }
     }
-    Ok(())
+    Ok(masked)
+}
+
+/// Masks `value`. If it is a mapping in JSON or YAML, as `vars` are, also masks each of its values.
+fn add_mask(masked: &mut Secrets, value: &[u8]) {
+    let mut add = |text: &str| masked.add_stored(json!({"text": text}).to_string().as_bytes());
+    let Ok(text) = str::from_utf8(value) else {
+        return;
+    };
+    add(text);
+
+    let document = read_first(text).ok().map(|(root, _)| root);
+    let mut nodes = Vec::from_iter(document.iter().filter(|node| node.is_map()));
+    while let Some(node) = nodes.pop() {
+        add(node.scalar().unwrap_or_default());
+        nodes.extend(node.children());
+    }
+}
+
+/// Fetches the index or revision at which the key of `secret` was last written. Returns `None` if
+/// the key no longer has that value.
+async fn fetch_modified_index(
+    client: &Client,
+    api: Api,
+    secret: &Secret,
+) -> Result<Option<u64>, PrepareError> {
+    let fetching = async {
+        match api {
+            Api::V2 => {
+                let request = Get::default().request(&secret.key);
+                let response = client.send(&request).await.ok()?;
+                if response.is_worth_failover() {
+                    return None;
+                }
+                let text = String::from_utf8_lossy(&secret.value);
+                let node = response.event().ok().map(|event| event.node);
+                let same = node.filter(|node| node.value.as_deref() == Some(&*text));
+                Some(same.map(|node| node.modified_index))
+            }
+            Api::V3 => {
+                let range = RangeRequest {
+                    key: secret.key.clone().into(),
+                    serializable: true,
+                    ..RangeRequest::default()
+                };
+                let stored = client.call(&range).await.ok()?.kvs.pop();
+                let same = stored.filter(|stored| stored.value == secret.value);
+                Some(same.map(|stored| stored.mod_revision.cast_unsigned()))
+            }
+        }
+    };
+
+    let answer = timeout(QUERY_TIMEOUT, Box::pin(fetching)).await;
+    answer.ok().flatten().ok_or_else(|| {
+        let key = &secret.key;
+        PrepareError::Lost(format!("the cluster does not say when {key} was written"))
+    })
 }
 
 /// Returns whether a value has only certificates or public keys, which often share a secret prefix
@@ -172,6 +259,8 @@ fn read_secret(tree: &Tree, key: &str) -> Option<Secret> {
     Some(Secret {
         key: node.stored_key().to_owned(),
         digest: digest([value]),
+        value: Bytes::copy_from_slice(value),
+        predates_upgrade: false,
     })
 }
 

@@ -342,6 +342,7 @@ async fn install(applier: &mut Applier, prepared: Prepared) -> Result<(), OnceEr
         applier.log(&format!("warning: {warning}"));
     }
 
+    applier.runner.output.learn_secrets(&prepared.secrets);
     applier.refresh_context();
     let mut change = applier.write_and_check(prepared).await?;
     applier.replace(&mut change).await?;

@@ -312,6 +312,7 @@ impl TurnContext {
             return None;
         }
 
+        applier.runner.output.learn_secrets(&prepared.secrets);
         applier.log(&format!(
             "the present state is halted; applying that of index {}",
             good.index

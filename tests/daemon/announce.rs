@@ -106,11 +106,44 @@ fn a_refusal_ends_the_command() {
         (&["v", "--ttl=0"], 1, "expected 1 to"),
         (&["v", "--check-failures=0"], 1, "expected 1 to 1000"),
         (&["v", "--api=3"], 1, "v2, v3"),
+        (&["v", "--check", ""], 1, "--check is empty"),
     ] {
         let mut announcer = announce(&cluster, arguments);
         assert_eq!(announcer.end().code(), Some(code));
         assert!(announcer.said().contains(message), "{}", announcer.said());
     }
+}
+
+#[test]
+fn a_permanent_key_with_another_value_is_refused() {
+    let cluster = Cluster::start(1);
+    let member = &cluster.members[0];
+    member.put("/v2/keys/web/a", "value=mine").expect("set");
+    Keys::at(member.client).put("/web/a", "mine");
+
+    for (api, remedy) in [
+        ("--api=v2", "etcdctl rm /web/a"),
+        ("--api=v3", "etcdctl v3 del /web/a"),
+    ] {
+        let written = last_write(&cluster, api);
+        let mut announcer = start(&cluster, api, &[api]);
+        assert_eq!(announcer.end().code(), Some(4));
+        assert!(announcer.said().contains(remedy), "{}", announcer.said());
+        assert!(!written.is_null() && last_write(&cluster, api) == written);
+    }
+}
+
+#[test]
+fn an_empty_variable_turns_the_check_off() {
+    let cluster = Cluster::start(1);
+    let mut announcer = Watcher::start_with(
+        cluster.directory(),
+        &[cluster.members[0].client],
+        &["announce", "/web/a", "v"],
+        &[("ETCD_ANNOUNCE_CHECK", "")],
+    );
+    announcer.wait_until_said("announcing /web/a");
+    announcer.stop(0);
 }
 
 /// Starts an announcer of `/web/a` with the value `v`, in a directory of its own.

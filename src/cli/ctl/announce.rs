@@ -126,6 +126,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let value = args::text(matches, "value").ok_or_else(|| {
         Exit::refused("Value required: give it as an argument, or set ETCD_ANNOUNCE_VALUE")
     })?;
+    refuse_empty_check(matches)?;
     warn_of_comments(matches);
     warn_of_keyspace(global.mode, matches);
     let api = args::text(matches, "api")
@@ -189,6 +190,18 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     });
     runtime.shutdown_background();
     result
+}
+
+/// Refuses `--check ""`, which usually comes from an unset shell variable. An empty
+/// `ETCD_ANNOUNCE_CHECK` stays valid, because a drop-in turns a check off with it.
+fn refuse_empty_check(matches: &ArgMatches) -> Result<(), Exit> {
+    let is_empty = args::text(matches, "check").is_some_and(|command| command.trim().is_empty());
+    if is_empty && matches.value_source("check") == Some(ValueSource::CommandLine) {
+        return Err(Exit::usage(
+            "--check is empty; give a command, or leave the option out to announce without a check",
+        ));
+    }
+    Ok(())
 }
 
 fn has_default_delay(matches: &ArgMatches) -> bool {

@@ -383,12 +383,21 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     }
 
     /// Makes this announcer the key's owner. Writes the key, unless it can be inherited from a
-    /// predecessor that an upgrade has killed.
+    /// predecessor that an upgrade has killed. Refuses to begin by overwriting a permanent key.
     async fn take_key(&mut self) -> Result<(), AnnounceFailure> {
-        let is_inherited = self.is_new
-            && handover::is_pending(self.parts.entry.ttl)
-            && matches!(self.keyspace.read().await?, Found::Shared(_))
-            && self.keyspace.inherit().await?;
+        let mut is_inherited = false;
+        if self.is_new {
+            let entry = self.parts.entry;
+            match self.keyspace.read().await {
+                Ok(Found::Permanent) => return Err(entry.refuse_permanent_key()),
+                Ok(Found::Shared(_)) if handover::is_pending(entry.ttl) => {
+                    is_inherited = self.keyspace.inherit().await?;
+                }
+                // A user who may not read the key may still be allowed to write it.
+                Ok(_) | Err(AnnounceFailure::Refused(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
 
         self.is_new = false;
         if !is_inherited {

@@ -17,6 +17,8 @@ pub(crate) enum Found {
     Missing,
     /// The key's value differs from the value to announce.
     Different,
+    /// The key has another value and no TTL or lease, so no announcer has written it.
+    Permanent,
     /// This announcer wrote the key.
     Own,
     /// Another announcer wrote the same value. Holds the key's remaining TTL in seconds.
@@ -94,7 +96,9 @@ impl Claim {
     pub(crate) fn keep(&mut self, found: Found) -> Option<ClaimAction> {
         match found {
             Found::Own => Some(ClaimAction::Renew),
-            Found::Missing | Found::Different | Found::Orphaned => Some(ClaimAction::Write),
+            Found::Missing | Found::Different | Found::Permanent | Found::Orphaned => {
+                Some(ClaimAction::Write)
+            }
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
 
@@ -116,7 +120,7 @@ impl Claim {
         self.is_made = false;
         match found {
             Found::Own | Found::Orphaned => Some(ClaimAction::Remove),
-            Found::Missing | Found::Different | Found::Shared(_) => None,
+            Found::Missing | Found::Different | Found::Permanent | Found::Shared(_) => None,
         }
     }
 
@@ -126,7 +130,9 @@ impl Claim {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {
             Found::Missing | Found::Own | Found::Orphaned => None,
-            Found::Different => Some(format!("left {key} as it is: it has another value")),
+            Found::Different | Found::Permanent => {
+                Some(format!("left {key} as it is: it has another value"))
+            }
             Found::Shared(ttl) => {
                 // Report the highest TTL seen rather than the current TTL. Otherwise the message
                 // would change, and be logged again, after each read.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tonic::Code;
 
 use oxetcd_base::access::site_layout::parse_instance_key;
 use oxetcd_base::api::Api;
@@ -62,6 +63,22 @@ impl Entry<'_> {
             );
         }
         format!("access denied; run etcdctl role {grant}")
+    }
+
+    /// Returns the refusal to replace a permanent key that has another value.
+    pub(super) fn refuse_permanent_key(&self) -> AnnounceFailure {
+        let key = self.key;
+        let remove = match self.api {
+            Api::V2 => "rm",
+            Api::V3 => "v3 del",
+        };
+        AnnounceFailure::Refused(v3::Error::Status {
+            code: Code::FailedPrecondition,
+            message: format!(
+                "{key} is a permanent key with another value, which an announcer would overwrite and later remove; \
+                 announce another key, or first run etcdctl {remove} {key}"
+            ),
+        })
     }
 
     /// Awaits a request with a timeout. After a timeout, the client switches to the next member.

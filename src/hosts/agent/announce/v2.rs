@@ -122,7 +122,12 @@ impl<'a> Keyspace<'a> for Key<'a> {
         let node = self.record_indices(&response)?;
         self.can_refresh = response.is_oxetcd;
         if node.dir || node.value.unwrap_or_default() != self.entry.value {
-            return Ok(Found::Different);
+            let is_permanent = !node.dir && node.ttl.is_none();
+            return Ok(if is_permanent {
+                Found::Permanent
+            } else {
+                Found::Different
+            });
         }
 
         Ok(match (self.written, node.ttl) {

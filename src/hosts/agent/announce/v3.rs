@@ -86,7 +86,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             return Ok(Found::Missing);
         };
         if found.value != self.entry.value {
-            return Ok(Found::Different);
+            return Ok(match found.lease {
+                0 => Found::Permanent,
+                _ => Found::Different,
+            });
         }
 
         self.mod_revision = found.mod_revision;

@@ -117,7 +117,9 @@ fn a_user_who_may_only_write_a_secret_is_not_shown_it() {
         "printf hunter2 | etcdctl -u writer:pw set /sec/db",
         0,
     );
-    assert_eq!(stdout, "***\n");
+    assert!(!stdout.contains("hunter2"), "{stdout}");
+    let (stored, _) = run(&cluster, "etcdctl -u root:pw get /sec/db", 0);
+    assert_eq!(stored, "hunter2\n");
 }
 
 #[test]

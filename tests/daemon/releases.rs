@@ -395,7 +395,16 @@ fn exports_and_backups_are_imported() {
                 })
                 .collect::<Vec<_>>()
         };
-        assert_eq!(nodes("again.json"), nodes("export.json"));
+
+        // The exports of these releases replace bytes that are not UTF-8, but their backups keep them.
+        let mut expected = nodes("export.json");
+        for (key, value, _) in &mut expected {
+            let is_binary = key.as_str().is_some_and(|key| key.ends_with("/binary"));
+            if is_binary && file != "export.json" {
+                *value = json!({"base64": "/wD+"});
+            }
+        }
+        assert_eq!(nodes("again.json"), expected);
     }
 }
 

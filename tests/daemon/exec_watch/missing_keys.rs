@@ -71,6 +71,15 @@ fn an_empty_directory_is_rendered_until_keys_appear_elsewhere() {
 
 #[test]
 fn keys_that_may_no_longer_be_read_are_not_deleted() {
+    check_unreadable_keys(false);
+}
+
+#[test]
+fn unreadable_keys_that_a_new_cluster_lacks_are_never_deleted() {
+    check_unreadable_keys(true);
+}
+
+fn check_unreadable_keys(is_new_cluster: bool) {
     let v2 = ["--path /a", "--path /a/open", "--path '/a/*'"];
     let v3 = ["--key /a", "--key /a", "--key /a --prefix"];
     for (api, [own, open, all], key, remove) in
@@ -103,22 +112,32 @@ fn keys_that_may_no_longer_be_read_are_not_deleted() {
         };
         site.wait_for("all", partial);
 
-        // A listing after a gap, and a template without the earlier values.
+        // After a restart, the template lacks the earlier values.
         watcher.stop(0);
-        let state = site.read("state/log.state").expect("written");
-        site.write(
-            "state/log.state",
-            &state.replace(r#""cluster":""#, r#""cluster":"f"#),
-        );
+        if is_new_cluster {
+            let state = site.read("state/log.state").expect("written");
+            site.write(
+                "state/log.state",
+                &state.replace(r#""cluster":""#, r#""cluster":"f"#),
+            );
+        }
         let watcher = site.start_with("-u hook:pw");
-        watcher.wait_until_said("read all keys");
+        if is_new_cluster {
+            watcher.wait_until_said("read all keys");
+        }
         site.wait_for_status("all: files kept");
         site.wait_for_log(&[&set]);
         assert_eq!(site.read("all").as_deref(), Some(partial));
 
         root(format!("role grant hook {all} --read"));
         site.wait_for("all", partial.trim_start_matches("gone1"));
-        site.wait_for_log(&[&set, "delete /a/gone"]);
+        if is_new_cluster {
+            watcher.wait_until_said("running no command for that");
+            root(format!("{put} /a/later 4"));
+            site.wait_for_log(&[&set, "set /a/later 4"]);
+        } else {
+            site.wait_for_log(&[&set, "delete /a/gone"]);
+        }
         site.wait_for_status("2 up to date");
     }
 }

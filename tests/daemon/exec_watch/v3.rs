@@ -439,8 +439,9 @@ fn a_user_needs_the_prefix_only_and_survives_changes_of_access_control() {
     site.wait_for("all", "k4");
     site.wait_for_log(&["set /a/k 1", "set /a/k 2", "set /a/k 3", "set /a/k 4"]);
 
-    // Hooks of both keyspaces ask for their order at this route, which needs no right to a v2 key.
+    // Hooks of both keyspaces ask for their order and their secrets at these routes, which need no right to a v2 key.
     let requests = watcher.said().replace("/v2/self/order", "");
+    let requests = requests.replace("/v2/history", "");
     assert!(requests.contains("/v3/watch"));
     assert!(!requests.contains("/v2/"), "{requests}");
     assert!(!requests.contains("password\""));

@@ -419,7 +419,7 @@ fn a_new_primary_check_restarts_nothing_and_orders_only_later_changes() {
 }
 
 #[test]
-fn a_new_primary_check_with_a_secret_header_is_warned_of() {
+fn a_new_primary_check_with_a_secret_header_restarts_nothing() {
     let mut fleet = Fleet::new();
     for name in ["w1", "w2", "w3"] {
         fleet.host(name).schema = 4;
@@ -430,11 +430,8 @@ fn a_new_primary_check_with_a_secret_header_is_warned_of() {
         &format!("restart: shop\nport: 80\nsecrets: [password]\n{primary}\n"),
     );
 
-    let waits = fleet.plan().waits;
-    assert!(
-        waits[0].contains("may take the hosts in any order"),
-        "{waits:?}"
-    );
+    let effect = fleet.plan().changes.remove(0).effect;
+    assert!(effect.commands.is_empty(), "{:?}", effect.commands);
 }
 
 #[test]

@@ -244,10 +244,13 @@ impl OtherClusters {
                 "two clusters: {caller} expects a member at this address; to give up the data of this host and join it, \
                  run etcdctl recover --join {address}"
             );
-            tokio::join!(
-                self.follow_foreign_peer(address, caller.cluster),
-                sleep(WARNING_INTERVAL)
-            );
+            let following = async {
+                let state = PeerState::Member(caller.cluster);
+                if self.wait_for_state(address, state).await {
+                    self.follow_foreign_peer(address, caller.cluster).await;
+                }
+            };
+            tokio::join!(following, sleep(WARNING_INTERVAL));
         }
     }
 

@@ -87,14 +87,16 @@ fn an_invalid_document_is_refused_at_once() {
 
 #[test]
 fn a_run_by_hand_ends_the_wait() {
+    // Wait for the host name, because a run by hand would find the addresses of the machine that runs this test.
+    let document = "coreos: {etcd: {name: $hostname}}";
     let host = Host::new(&case(""));
-    let status = boot(&host, NEEDS_ADDRESS, |_| {
+    let status = boot(&host, document, |_| {
         apply(&host, "#cloud-config\ncoreos: {etcd: {name: manual}}");
     });
     assert_eq!(status, Some(0));
 
     // A configured host does not wait again.
-    assert_eq!(boot(&host, NEEDS_ADDRESS, |_| {}), Some(1));
+    assert_eq!(boot(&host, document, |_| {}), Some(1));
     assert!(read(&host, DROP_IN).contains("NAME=manual"));
 }
 

@@ -1,12 +1,11 @@
 """Managed TLS: an enrolled worker with another token or another name. Needs root."""
 
 import signal
-import subprocess
 
 import pytest
 from fixture.fleet import Fleet, connect, request, send
 from fixture.gateway import encode
-from fixture.processes import TIMEOUT, kill_tree, run, wait_for
+from fixture.processes import kill_tree, run, wait_for
 
 
 @pytest.fixture

@@ -87,8 +87,9 @@ fn an_invalid_document_is_refused_at_once() {
 
 #[test]
 fn a_run_by_hand_ends_the_wait() {
-    // Wait for the host name, because a run by hand would find the addresses of the machine that runs this test.
-    let document = "coreos: {etcd: {name: $hostname}}";
+    // A run by hand finds the addresses of the machine that runs this test. Hardly any machine has all four kinds.
+    let document = "coreos: {etcd: {addr: '$private_ipv4:4001'}, \
+                    fleet: {metadata: 'a=$public_ipv4,b=$private_ipv6,c=$public_ipv6'}}";
     let host = Host::new(&case(""));
     let status = boot(&host, document, |_| {
         apply(&host, "#cloud-config\ncoreos: {etcd: {name: manual}}");

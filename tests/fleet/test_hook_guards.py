@@ -238,6 +238,7 @@ def test_each_connection_to_the_member_must_be_verified(programs, processes):
     site.ctl("user", "add", "root:secret")
     site.ctl("auth", "enable")
     site.ctl("role", "grant", "guest", "--path", "/*", "--read")
+    site.ctl("role", "grant", "guest", "--path", "/_etcd/reports/*", "--write")
     site.ctl("apply", site.commit(site.make_hook()))
     worker = Host(site.fleet, "w1").start("-proxy", "on", "-peers", site.fleet.peers).wait_until_served()
 

@@ -56,7 +56,7 @@ enum Listing {
     WithoutHidden,
 }
 
-/// What an export may lack.
+/// The data that an export omits, or may have altered.
 #[derive(Default)]
 struct Gaps {
     /// A sentence for each kind of data that it does not have.

@@ -34,6 +34,7 @@ mod fleet_records;
 pub mod image;
 mod last_change;
 mod load;
+mod migrate;
 #[doc(hidden)]
 pub mod mvcc;
 mod recovery;

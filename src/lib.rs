@@ -16,15 +16,16 @@
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let endpoint = "http://127.0.0.1:4001";
-//! # use oxetcd::{config, host::systemd::Sockets, server::Server};
+//! # use oxetcd_server::server::Server;
+//! # use oxetcd_system::{config, host::systemd::Sockets};
 //! # let data = tempfile::tempdir()?;
 //! # let port = std::net::TcpListener::bind("127.0.0.1:0")?;
 //! # port.set_nonblocking(true)?;
 //! # let endpoint = &port.local_addr()?.to_string();
 //! # let flags = ["-config", "/dev/null", "-name", "example", "-addr", endpoint, "-peer-addr", "127.0.0.1:0", "-data-dir"];
 //! # let flags = flags.map(Into::into).into_iter().chain([data.path().into()]);
-//! # let config::Invocation::Run { config, .. } = config::read_with(flags, &Default::default())? else { unreachable!() };
-//! # let server = Server::bind(*config, Sockets { client: Some(port), peer: None }).await?;
+//! # let config::Action::Run { config, .. } = config::read_action(flags, &Default::default())? else { unreachable!() };
+//! # let server = Server::start(*config, Sockets { client: Some(port), peer: None }).await?;
 //! # let example = async {
 //! let client = Arc::new(Client::new(vec![Address::parse(endpoint)?]));
 //! let value = |text: &'static str| Put { value: Some(text.into()), ..Put::default() };
@@ -52,16 +53,6 @@
 //! # result.ok_or("the member stopped first")??
 //! # }
 //! ```
-//!
-//! The other modules are parts of `etcd`, `etcdctl`, `etcd-cloudinit` and `etcd-discovery`. They are hidden here, and may
-//! change in any release.
 
 #[warn(missing_docs)]
 pub mod client;
-mod released;
-
-#[doc(hidden)]
-pub use released::{
-    access, backup, bootstrap, cloud_config, cluster, config, consensus, console, ctl, discovery,
-    hook, host, http, limits, membership, metrics, net, server, store, transport, wal,
-};

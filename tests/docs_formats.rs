@@ -12,22 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use oxetcd::cluster::secret::Secret;
-use oxetcd::cluster::{AdmissionChain, ClusterId, Member, MemberId, MemberKey, peer_address};
-use oxetcd::consensus::command_of;
-use oxetcd::consensus::message::{Body, RaftKind};
-use oxetcd::net::links::{Binding, LinkStream, LinkTls, binding, read_client_hello};
-use oxetcd::store::{
-    ClusterTime, Command, CommandId, Content, HistoryLimits, Path as Key, Stamped, Store, codec,
-    image,
-};
-use oxetcd::transport::{
+use oxetcd_base::cluster::secret::Secret;
+use oxetcd_base::cluster::{AdmissionChain, ClusterId, Member, MemberId, MemberKey, peer_address};
+use oxetcd_replication::consensus::command_of;
+use oxetcd_replication::consensus::message::{Body, RaftKind};
+use oxetcd_replication::transport::{
     Handlers, KnownMembers, Listener, Local, PeerPort, Purpose, Report, Unproved, dial,
 };
-use oxetcd::wal::{
+use oxetcd_replication::wal::{
     Batch, Configuration, Credentials, Disk, Entry, EntryKind, Founding, HardState, Identity,
     LogOptions, RealDisk, SnapshotMeta, Wal, write_snapshot,
 };
+use oxetcd_store::{
+    ClusterTime, Command, CommandId, Content, HistoryLimits, Path as Key, Stamped, Store, codec,
+    image,
+};
+use oxetcd_system::net::links::{Binding, LinkStream, LinkTls, binding, read_client_hello};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -336,7 +336,7 @@ async fn a_link_opens_and_carries_frames_as_shown() {
     tokio::spawn(async move {
         let (stream, source) = socket.accept().await.expect("a caller");
         let incoming = read_client_hello(stream).await.expect("TLS");
-        let ticket = Unproved::new(oxetcd::limits::peer_port(0)).enter(source.ip());
+        let ticket = Unproved::new(oxetcd_system::limits::peer_port(0)).enter(source.ip());
         port.take(incoming, [source, address], ticket);
     });
     let stream = TcpStream::connect(address).await.expect("open");

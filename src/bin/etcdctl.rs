@@ -3,6 +3,6 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    oxetcd::hook::enable_template_sandbox();
-    oxetcd::ctl::run(std::env::args_os())
+    oxetcd_template::sandbox::enable_template_sandbox();
+    oxetcd_ctl::run(std::env::args_os())
 }

@@ -12,12 +12,12 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use oxetcd::http::json;
-use oxetcd::store::{
+use oxetcd_replication::wal::{Batch, Entry, EntryKind, HardState, LogOptions, RealDisk, Wal};
+use oxetcd_server::http::v2::json;
+use oxetcd_store::{
     ClusterTime, Command, Content, HistoryLimits, Interest, Path, Stamped, Store, WatcherIndex,
     codec,
 };
-use oxetcd::wal::{Batch, Entry, EntryKind, HardState, LogOptions, RealDisk, Wal};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

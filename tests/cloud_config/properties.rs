@@ -1,9 +1,9 @@
 //! Properties of all documents, tested with random ones.
 
-use oxetcd::cloud_config::addresses::{Addresses, Kind};
-use oxetcd::cloud_config::plan::{Plan, Step};
-use oxetcd::cloud_config::report::Report;
-use oxetcd::cloud_config::{Context, Outcome, prepare};
+use oxetcd_base::yaml::report::Report;
+use oxetcd_cloudinit::addresses::{Addresses, Kind};
+use oxetcd_cloudinit::plan::{Plan, Step};
+use oxetcd_cloudinit::{Context, Outcome, prepare};
 use proptest::prelude::*;
 
 use crate::systemd;

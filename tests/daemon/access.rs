@@ -3,10 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use oxetcd::client::{Body, Client, Request};
-use oxetcd::cluster::Address;
-use oxetcd::config::TlsFiles;
-use oxetcd::net::tls::{Connector, Trust};
+use oxetcd::client::{Address, Body, Client, Connector, Request, TlsFiles, Trust};
 use tokio::runtime::Runtime;
 
 use oxetcd_testing::authority::Authority;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use oxetcd::config::TlsFiles;
-use oxetcd::net::tls::Acceptor;
+use oxetcd_system::config::TlsFiles;
+use oxetcd_system::net::tls::Acceptor;
 use oxetcd_testing::process::isolated;
 
 use crate::cluster::Cluster;

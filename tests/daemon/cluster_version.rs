@@ -1,8 +1,8 @@
 //! Raising the cluster version. `tests/faults` does it with the programs of an earlier release.
 
-use oxetcd::cluster::MemberSpec;
-use oxetcd::store::{HistoryLimits, Store};
-use oxetcd::wal::SnapshotMeta;
+use oxetcd_base::cluster::MemberSpec;
+use oxetcd_replication::wal::SnapshotMeta;
+use oxetcd_store::{HistoryLimits, Store};
 
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS, TIMEOUT};
 use crate::http::request_with;
@@ -25,7 +25,7 @@ pub fn start_at_version_1(arguments: &[&str]) -> Cluster {
         cluster.directory().join("m0.etcd"),
         Store::new(HistoryLimits::default()),
     );
-    oxetcd::bootstrap::restore(&directory, spec, store, &SnapshotMeta::default())
+    oxetcd_lifecycle::bootstrap::restore(&directory, spec, store, &SnapshotMeta::default())
         .expect("restored");
     for number in 0..3 {
         cluster.members[number].start();

@@ -5,9 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
-use oxetcd::client::{Client, Request};
-use oxetcd::cluster::Address;
-use oxetcd::net::tls::Connector;
+use oxetcd::client::{Address, Client, Connector, Request};
 use oxetcd_testing::process::isolated;
 
 use crate::cluster::{TIMEOUT, free_ports};

@@ -1,7 +1,6 @@
 //! Commands that ask several members, or change the cluster.
 
-use oxetcd::client::{Client, Get, Put};
-use oxetcd::cluster::Address;
+use oxetcd::client::{Address, Client, Get, Put};
 
 use oxetcd_testing::authority::Authority;
 

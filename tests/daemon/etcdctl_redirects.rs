@@ -3,8 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 
-use oxetcd::client::{Client, Request};
-use oxetcd::cluster::Address;
+use oxetcd::client::{Address, Client, Request};
 
 use crate::cluster::{Cluster, Member};
 use crate::etcdctl::{at, lock_down};

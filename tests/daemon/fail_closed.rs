@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use oxetcd::config::env::Variables;
-use oxetcd::config::{self, Config, Invocation};
+use oxetcd_system::config::sources::env::Variables;
+use oxetcd_system::config::{self, Action, MemberConfig};
 use oxetcd_testing::process::isolated;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -27,11 +27,23 @@ use Source::{Credential, FileVariable, Flag, Toml, Variable};
 
 const SOURCES: &[Source] = &[Flag, Variable, Toml, FileVariable, Credential];
 
-/// Reads a configuration with these options, each named as its variable in lower case.
-fn read(options: &[(Source, impl AsRef<str>, &str)]) -> Result<Config, config::Error> {
+/// Reads the configuration of a new member.
+fn read(options: &[(Source, impl AsRef<str>, &str)]) -> Result<MemberConfig, config::ConfigError> {
+    let data = tempfile::tempdir().expect("a directory");
+    read_for(data.path(), options)
+}
+
+/// Reads the configuration of the member in `data`, with these options, each named as its variable in lower case.
+fn read_for(
+    data: &Path,
+    options: &[(Source, impl AsRef<str>, &str)],
+) -> Result<MemberConfig, config::ConfigError> {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("file");
-    let mut flags = vec![format!("-config={}", path.display())];
+    let mut flags = vec![
+        format!("-config={}", path.display()),
+        format!("-data-dir={}", data.display()),
+    ];
     let mut variables =
         Variables::from([("CREDENTIALS_DIRECTORY".to_owned(), directory.path().into())]);
     let mut lines = Vec::new();
@@ -53,15 +65,15 @@ fn read(options: &[(Source, impl AsRef<str>, &str)]) -> Result<Config, config::E
         }
     }
     fs::write(path, lines.join("\n")).expect("written");
-    let read = config::read_with(flags.into_iter().map(OsString::from), &variables)?;
-    let Invocation::Run { config, .. } = read else {
+    let read = config::read_action(flags.into_iter().map(OsString::from), &variables)?;
+    let Action::Run { config, .. } = read else {
         panic!("{read:?}");
     };
     Ok(*config)
 }
 
 /// Returns the file names of the CAs of the client port and the peer port; empty for none.
-fn authorities(config: &Config) -> [&str; 2] {
+fn authorities(config: &MemberConfig) -> [&str; 2] {
     [&config.client_tls, &config.peer_tls].map(|files| {
         let ca = files.as_ref().and_then(|files| files.ca.as_deref());
         ca.and_then(Path::file_name)
@@ -158,6 +170,11 @@ fn the_ca_of_clients_does_not_replace_that_of_peers() {
 
 #[test]
 fn unknown_security_options_are_errors_and_others_are_not() {
+    // A member without the file `etcd3-options` does not know the variables of etcd 3, such as `ETCD_AUTO_TLS`.
+    let data = tempfile::tempdir().expect("a directory");
+    fs::write(data.path().join("member"), "").expect("written");
+    let read = |options: &[(Source, &str, &str)]| read_for(data.path(), options);
+
     let names = "cafile ca_flie cacert client_ca_file peer_cafile client_auth auto_tls cipher_suites client_crl_file \
                  peer_cert_allowed_cn peer_secret bindaddr unix_socket_mod";
     for source in [Variable, Toml, FileVariable] {
@@ -178,13 +195,11 @@ fn unknown_security_options_are_errors_and_others_are_not() {
         ] {
             read(&[(source, name, value)]).expect(name);
         }
-        let misspelled = |state| {
-            read(&[(source, "initial_cluster_state", state)])
-                .expect("valid")
-                .misspelled
-                .len()
+        let may_found = |state| {
+            let config = read(&[(source, "initial_cluster_state", state)]).expect("valid");
+            config.misspelled.is_empty() && !config.is_declared_existing
         };
-        assert_eq!([misspelled("new"), misspelled("existing")], [0, 1]);
+        assert_eq!([may_found("new"), may_found("existing")], [true, false]);
     }
     for name in [
         "client.ca_file",

@@ -5,15 +5,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use oxetcd::bootstrap::{Contacts, SeatRequest, request_seat};
-use oxetcd::cluster::{ClusterId, MemberId, MemberKey, MemberSpec, peer_address};
-use oxetcd::limits::peer_port;
-use oxetcd::membership::PeerAccess;
-use oxetcd::membership::client::RetryPolicy;
-use oxetcd::net::links::read_client_hello;
-use oxetcd::store::HistoryLimits;
-use oxetcd::transport::{Handlers, KnownMembers, Listener, Local, Purpose, Unproved, dial};
-use oxetcd::wal::DataDir;
+use oxetcd_base::cluster::{ClusterId, MemberId, MemberKey, MemberSpec, peer_address};
+use oxetcd_lifecycle::bootstrap::{Contacts, SeatRequest, request_seat};
+use oxetcd_lifecycle::membership::PeerAccess;
+use oxetcd_lifecycle::membership::client::RetryPolicy;
+use oxetcd_replication::transport::{
+    Handlers, KnownMembers, Listener, Local, Purpose, Unproved, dial,
+};
+use oxetcd_replication::wal::DataDir;
+use oxetcd_store::HistoryLimits;
+use oxetcd_system::limits::peer_port;
+use oxetcd_system::net::links::read_client_hello;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use oxetcd::cluster::ClusterId;
-use oxetcd::wal::{DataDir, draw_member};
+use oxetcd_base::cluster::ClusterId;
+use oxetcd_replication::wal::{DataDir, draw_member};
 use oxetcd_testing::process::isolated;
 
 use crate::cluster::{Cluster, Member, QUICK_ELECTIONS};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use oxetcd::metrics::TABLE;
+use oxetcd_base::metrics::TABLE;
 
 use oxetcd_testing::authority::Authority;
 

@@ -2,10 +2,7 @@
 
 use std::path::Path;
 
-use oxetcd::client::{Client, Get, Put};
-use oxetcd::cluster::Address;
-use oxetcd::config::TlsFiles;
-use oxetcd::net::tls::{Connector, Trust};
+use oxetcd::client::{Address, Client, Connector, Get, Put, TlsFiles, Trust};
 use oxetcd_testing::process::isolated;
 
 use oxetcd_testing::authority::Authority;

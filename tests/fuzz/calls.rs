@@ -9,9 +9,9 @@ use http_body_util::{BodyExt, Collected, Full};
 use hyper::client::conn::{http1, http2};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use oxetcd::config::{self, Invocation};
-use oxetcd::host::systemd::Sockets;
-use oxetcd::server::Server;
+use oxetcd_server::server::Server;
+use oxetcd_system::config::{self, Action};
+use oxetcd_system::host::systemd::Sockets;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -138,7 +138,9 @@ fn start_member() -> SocketAddr {
         format!("-addr={address}"),
         format!("-peer-addr={peer_address}"),
     ];
-    let Ok(Invocation::Run { config, .. }) = config::read(arguments.map(Into::into)) else {
+    let Ok(Action::Run { config, .. }) =
+        config::read_action(arguments.map(Into::into), &Default::default())
+    else {
         panic!("the options are refused");
     };
     let (started, has_started) = mpsc::channel();
@@ -148,7 +150,7 @@ fn start_member() -> SocketAddr {
                 client: Some(client),
                 peer: Some(peer),
             };
-            let server = Server::bind(*config, sockets).await.expect("a member");
+            let server = Server::start(*config, sockets).await.expect("a member");
             started.send(()).expect("the check waits");
             server.run(std::future::pending()).await.expect("it runs");
         });

@@ -5,16 +5,17 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use hyper::Method;
-use oxetcd::cloud_config::addresses::{Addresses, Kind};
-use oxetcd::cloud_config::plan::{File, Step};
-use oxetcd::cloud_config::report::Report;
-use oxetcd::cloud_config::substitute::{find_unknown, substitute};
-use oxetcd::cloud_config::{Context, Outcome, prepare};
-use oxetcd::config::options::OPTIONS;
-use oxetcd::config::{Merged, file};
-use oxetcd::http::params::{Operation, Params};
-use oxetcd::membership::api;
-use oxetcd::store::{Path, codec};
+use oxetcd_base::yaml::report::Report;
+use oxetcd_cloudinit::addresses::{Addresses, Kind};
+use oxetcd_cloudinit::plan::{File, Step};
+use oxetcd_cloudinit::substitute::{find_unknown, substitute};
+use oxetcd_cloudinit::{Context, Outcome, prepare};
+use oxetcd_lifecycle::membership::api;
+use oxetcd_server::http::v2::params::{Operation, Params};
+use oxetcd_store::{Path, codec};
+use oxetcd_system::config::sources::file;
+use oxetcd_system::config::table::ETCD_OPTIONS;
+use oxetcd_system::config::validate::Merged;
 
 use crate::systemd;
 
@@ -174,7 +175,7 @@ pub fn drop_in(text: &[u8]) {
 pub fn configuration(text: &[u8]) {
     match file::parse("etcd.conf", &String::from_utf8_lossy(text)) {
         Ok(layer) => {
-            let _ = Merged::new(OPTIONS, [layer]).validate(Some("host1"));
+            let _ = Merged::new(ETCD_OPTIONS, [layer]).validate(Some("host1"));
         }
         Err(error) => assert!(!error.to_string().is_empty()),
     }

@@ -4,19 +4,21 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use oxetcd::cluster::{
+use oxetcd_base::cluster::{
     AdmissionChain, ClusterId, Member, MemberId, MemberKey, PublicKey, SignedAdmission,
 };
-use oxetcd::consensus::core::{Core, Recovered, Work};
-use oxetcd::consensus::message::{Body, Forwarded, Message, RaftKind, RaftMessage};
-use oxetcd::consensus::{AppliedState, Settings};
-use oxetcd::membership::requests::{AdminRequest, decode_join, encode_join};
-use oxetcd::store::{
+use oxetcd_lifecycle::membership::requests::{AdminRequest, decode_join, encode_join};
+use oxetcd_replication::consensus::core::{Core, Recovered, Work};
+use oxetcd_replication::consensus::message::{Body, Forwarded, Message, RaftKind, RaftMessage};
+use oxetcd_replication::consensus::{AppliedState, Settings};
+use oxetcd_replication::transport::codec::{
+    decode_message, encode_again, encode_message, receive_snapshot,
+};
+use oxetcd_replication::transport::{Handlers, Identity};
+use oxetcd_replication::wal::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
+use oxetcd_store::{
     ClusterTime, Command, CommandId, Content, HistoryLimits, Path, Stamped, Store, codec, image,
 };
-use oxetcd::transport::codec::{decode_message, encode_again, encode_message, receive_snapshot};
-use oxetcd::transport::{Handlers, Identity};
-use oxetcd::wal::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc::unbounded_channel;
 
@@ -265,10 +267,11 @@ impl RaftMember {
         settings.snapshot_every = Some(8);
         settings.trailing_entries = 2;
         settings.hash_every = 8;
-        let core = Core::start(
+        let core = Core::new(
             settings,
             recovered,
             applied.clone(),
+            Arc::default(),
             unbounded_channel().0,
             now,
         );

@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::Response;
-use oxetcd::access::{Change, Refusal, Rules};
-use oxetcd::http::auth_requests::{UserRequest, role_change};
-use oxetcd::http::{
+use oxetcd_base::access::{Change, Refusal, Rules};
+use oxetcd_server::http::v2::auth_requests::{UserRequest, role_change};
+use oxetcd_server::http::{
     AllowedHosts, Body, ConnectionPolicy, Cors, Endpoint, Limits, PeerNames, ServicePages, Source,
     has_long_query, serve_connection,
 };
-use oxetcd::limits::{Client, monitoring_port};
-use oxetcd::store::{Command, codec};
+use oxetcd_store::{Command, codec};
+use oxetcd_system::limits::{Client, monitoring_port};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use oxetcd::access::{Caller, Change, Permissions};
-use oxetcd::cluster::{Member, PublicKey};
-use oxetcd::store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
-use oxetcd::wal::{
+use oxetcd_base::access::{Change, Permissions, Principal};
+use oxetcd_base::cluster::{Member, PublicKey};
+use oxetcd_replication::wal::simulated::SimDisk;
+use oxetcd_replication::wal::{
     Batch, Configuration, HardState, LogOptions, Snapshot, SnapshotMeta, SnapshotWriter, Wal,
 };
-use oxetcd_replication::wal::simulated::SimDisk;
+use oxetcd_store::{ClusterTime, Command, HistoryLimits, Stamped, Store, image};
 
 use crate::host::Host;
 
@@ -66,8 +66,8 @@ fn access_changes() -> [Change; 4] {
 }
 
 /// The user with few rights.
-pub fn watching_user() -> Caller {
-    Caller::User {
+pub fn watching_user() -> Principal {
+    Principal::User {
         name: "watcher".to_owned(),
         password: 2,
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use oxetcd::access::Change;
-use oxetcd::consensus::{Refused, Written};
-use oxetcd::store::transaction::{Comparison, Operation as Step, Test};
-use oxetcd::store::{Action, Command, Condition, Content, Event, Path, Transaction};
+use oxetcd_base::access::Change;
+use oxetcd_replication::consensus::{Refused, V2Written};
+use oxetcd_store::transaction::{Comparison, Operation as Step, Test};
+use oxetcd_store::{Action, Command, Condition, Content, Event, Path, Transaction};
 use tokio::sync::oneshot;
 
 use oxetcd_testing::random::Random;
@@ -53,7 +53,7 @@ pub struct Client {
 }
 
 enum Waiting {
-    Write(oneshot::Receiver<Result<Written, Refused>>),
+    Write(oneshot::Receiver<Result<V2Written, Refused>>),
     Read(oneshot::Receiver<Result<(), Refused>>),
 }
 
@@ -268,7 +268,7 @@ impl World {
         None
     }
 
-    fn check_written(&mut self, number: u64, written: &Written) {
+    fn check_written(&mut self, number: u64, written: &V2Written) {
         let operation = &self.operations[to_usize(number)];
         let Kind::Write(command) = &operation.kind else {
             return;

@@ -1,6 +1,6 @@
 //! The log of a member as it was given to its disk, kept apart from the disk.
 
-use oxetcd::wal::{Batch, Entry};
+use oxetcd_replication::wal::{Batch, Entry};
 
 /// The entries of a member since its start, on disk or not yet.
 pub struct ExpectedLog {

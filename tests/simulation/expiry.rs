@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oxetcd::store::{Action, Command, Event, Path};
+use oxetcd_store::{Action, Command, Event, Path};
 
 use crate::client::{self, Operation};
 use crate::host::{CLOCK_WRITTEN_EVERY, DRIFT_MAX};

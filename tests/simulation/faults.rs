@@ -177,7 +177,8 @@ impl World {
                     .for_each(|member| self.terminate(member, true, true));
             }
             Fault::Stop(member) => {
-                self.hosts[member].send_input(oxetcd::consensus::Input::TransferLeadership);
+                self.hosts[member]
+                    .send_input(oxetcd_replication::consensus::DriverInput::TransferLeadership);
                 let incarnation = self.hosts[member].incarnation;
                 let after = self.random.micros(100, 20_000);
                 self.schedule(

@@ -5,13 +5,15 @@ use std::sync::{Arc, RwLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use oxetcd::cluster::{ClusterId, Member, MemberId};
-use oxetcd::consensus::core::{Core, Recovered, WalWrite, Work};
-use oxetcd::consensus::message::{Body, Message};
-use oxetcd::consensus::snapshot_schedule::SnapshotJob;
-use oxetcd::consensus::{AppliedState, Input, Inputs, Settings, V3Write, commit, gather};
-use oxetcd::store::{HistoryLimits, Store, image};
-use oxetcd::wal::{Batch, StorageError, Wal};
+use oxetcd_base::cluster::{ClusterId, Member, MemberId};
+use oxetcd_replication::consensus::core::snapshot_schedule::SnapshotJob;
+use oxetcd_replication::consensus::core::{Core, Recovered, WalWrite, Work};
+use oxetcd_replication::consensus::message::{Body, Message};
+use oxetcd_replication::consensus::{
+    AppliedState, DriverInput, InputSender, Settings, commit, gather,
+};
+use oxetcd_replication::wal::{Batch, StorageError, Wal};
+use oxetcd_store::{HistoryLimits, Store, image};
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -99,9 +101,8 @@ pub struct Running {
     pub woken: bool,
     pub view: Arc<RwLock<AppliedState>>,
     wal: Wal<SimDisk>,
-    inputs: UnboundedReceiver<Input>,
-    pub reports: Inputs,
-    pub v3_writes: Vec<V3Write>,
+    inputs: UnboundedReceiver<DriverInput>,
+    pub reports: InputSender,
     queue: VecDeque<WalWrite>,
     writing: Option<(Duration, u64, Batch)>,
     /// The disk was full when that was written, and it is written again.
@@ -282,8 +283,15 @@ impl Host {
         let view = AppliedState::new(store, meta, term, Instant::now(), here);
         let view = Arc::new(RwLock::new(view));
         let settings = self.settings(random);
-        let mut core = Core::start(settings, recovered, view.clone(), reports.clone(), here)
-            .map_err(|error| error.to_string())?;
+        let mut core = Core::new(
+            settings,
+            recovered,
+            view.clone(),
+            Arc::default(),
+            reports.clone(),
+            here,
+        )
+        .map_err(|error| error.to_string())?;
         core.campaign_if_alone();
         self.running = Some(Running {
             core,
@@ -295,7 +303,6 @@ impl Host {
             wal,
             inputs,
             reports,
-            v3_writes: Vec::new(),
             queue: VecDeque::new(),
             writing: None,
             retries_write: false,
@@ -342,7 +349,7 @@ impl Host {
     }
 
     /// Queue an input for the member; ignored while it is down.
-    pub fn send_input(&mut self, input: Input) {
+    pub fn send_input(&mut self, input: DriverInput) {
         if let Some(running) = &mut self.running {
             // The receiver is in `self.running` too.
             let _ = running.reports.send(input);
@@ -374,7 +381,7 @@ impl Host {
             return (false, Progress::Crashed);
         }
         if saved {
-            self.send_input(Input::Snapshot(message, Box::new(store)));
+            self.send_input(DriverInput::Snapshot(message, Box::new(store)));
         }
         let crashed_at_snapshot = saved && self.crashes_at(CrashPoint::Received);
         (
@@ -509,7 +516,7 @@ impl Host {
             self.counts.taken += u64::from(bytes.is_some());
             let _ = running
                 .reports
-                .send(Input::SnapshotWritten(job.meta, bytes));
+                .send(DriverInput::SnapshotWritten(job.meta, bytes));
         }
         if self.disk.is_down() {
             Progress::Crashed
@@ -523,7 +530,7 @@ impl Host {
             return Ok(());
         };
         commit(&mut running.wal, batch)?;
-        let _ = running.reports.send(Input::Persisted(number));
+        let _ = running.reports.send(DriverInput::Persisted(number));
         running.wal.maintain()?;
         running.report_log_space();
         Ok(())
@@ -556,30 +563,35 @@ impl Host {
 impl Running {
     fn read_inputs(&mut self, now: Duration) {
         self.woken = false;
-        (self.v3_writes.drain(..)).for_each(|write| self.core.request_v3(write, now));
         while let Ok(input) = self.inputs.try_recv() {
             let core = &mut self.core;
             match input {
-                Input::Requests(requests) => {
+                DriverInput::Requests(requests) => {
                     requests
                         .into_iter()
-                        .for_each(|request| core.request(request, now));
+                        .for_each(|request| core.accept(request, now));
                 }
-                Input::Message(message, _) => core.step(message, now),
-                Input::Snapshot(message, store) => core.snapshot_received(message, *store, now),
-                Input::Persisted(number) => core.persisted(number),
-                Input::DiskStuck(is_stuck) => core.disk_stuck(is_stuck),
-                Input::LogSpace(left) => core.log_space(left),
-                Input::SnapshotWritten(meta, bytes) => core.snapshot_written(meta, bytes),
-                Input::Unreachable(member) => core.unreachable(member),
-                Input::SnapshotSent(member, ok) => core.snapshot_sent(member, ok),
-                Input::TransferLeadership => core.transfer_leadership(),
-                Input::AddressChanged(from, at) => core.address_changed(from, at),
-                Input::Removed(by) => {
+                DriverInput::Message(message, _) => core.step(message, now),
+                DriverInput::Snapshot(message, store) => {
+                    core.snapshot_received(message, *store, now)
+                }
+                DriverInput::Persisted(number) => core.persisted(number),
+                DriverInput::DiskStuck(is_stuck) => core.disk_stuck(is_stuck),
+                DriverInput::LogSpace(left) => core.log_space(left),
+                DriverInput::SnapshotWritten(meta, bytes) => core.snapshot_written(meta, bytes),
+                DriverInput::Unreachable(member) => core.unreachable(member),
+                DriverInput::ConnectionRefused(member) => core.record_refusal(member),
+                DriverInput::SnapshotSent(member, ok) => core.snapshot_sent(member, ok),
+                DriverInput::TransferLeadership => core.transfer_leadership(),
+                DriverInput::AddressChanged(from, at) => core.address_changed(from, at),
+                DriverInput::Removed(by) => {
                     core.removed(by);
                 }
-                Input::SnapshotDamaged(index) => core.snapshot_damaged(index),
-                Input::DiskFailed(_) | Input::Stop | Input::Health(_) | Input::IsCopy(..) => {}
+                DriverInput::SnapshotDamaged(index) => core.snapshot_damaged(index),
+                DriverInput::DiskFailed(_)
+                | DriverInput::Stop
+                | DriverInput::Health(_)
+                | DriverInput::IsCopy(..) => {}
             }
         }
     }
@@ -588,7 +600,7 @@ impl Running {
     fn report_log_space(&mut self) {
         let left = self.wal.bytes_left();
         if std::mem::replace(&mut self.log_space, left) != left {
-            let _ = self.reports.send(Input::LogSpace(left));
+            let _ = self.reports.send(DriverInput::LogSpace(left));
         }
     }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use oxetcd::cluster::MemberId;
-use oxetcd::consensus::core::Recovered;
-use oxetcd::consensus::message::{Body, Message, RaftKind};
-use oxetcd::store::Command;
+use oxetcd_base::cluster::MemberId;
+use oxetcd_replication::consensus::core::Recovered;
+use oxetcd_replication::consensus::message::{Body, Message, RaftKind};
+use oxetcd_store::Command;
 
 use oxetcd_testing::random::Random;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use oxetcd::cluster::quorum::is_removal_confirmed;
-use oxetcd::cluster::{JoinRequest, MemberId, Refusal, Settings};
-use oxetcd::consensus::Change;
+use oxetcd_base::cluster::quorum::is_removal_confirmed;
+use oxetcd_base::cluster::{JoinRequest, MemberId, Refusal, Settings};
+use oxetcd_replication::consensus::ClusterChange;
 use tokio::sync::oneshot::{Receiver, error::TryRecvError};
 
 use oxetcd_testing::random::Random;
@@ -270,12 +270,12 @@ impl World {
         };
         let leader = self.hosts.iter().position(leads)?;
         let change = match goal {
-            Goal::Join { host, .. } => Change::Join(JoinRequest {
+            Goal::Join { host, .. } => ClusterChange::Join(JoinRequest {
                 member: self.hosts[host].member(),
                 cluster: Some(Host::cluster()),
             }),
-            Goal::Remove(id) => Change::Remove(id),
-            Goal::Configure(settings) => Change::Configure(settings),
+            Goal::Remove(id) => ClusterChange::Remove(id),
+            Goal::Configure(settings) => ClusterChange::Configure(settings),
         };
         let answer = self.hosts[leader].change(change)?;
         self.wake(leader);
@@ -305,7 +305,7 @@ impl World {
         }
         self.count("(removed members that were told so)");
         for by in told {
-            self.hosts[member].send_input(oxetcd::consensus::Input::Removed(by));
+            self.hosts[member].send_input(oxetcd_replication::consensus::DriverInput::Removed(by));
         }
         self.wake(member);
     }

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use oxetcd::consensus::core::Recovered;
-use oxetcd::consensus::message::{Body, Message, RaftKind};
+use oxetcd_replication::consensus::core::Recovered;
+use oxetcd_replication::consensus::message::{Body, Message, RaftKind};
 
 use crate::expected_log::ExpectedLog;
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use oxetcd::access::Caller;
-use oxetcd::cluster::Settings;
-use oxetcd::consensus::Position;
-use oxetcd::store::{
+use oxetcd_base::access::Principal;
+use oxetcd_base::cluster::Settings;
+use oxetcd_replication::consensus::Position;
+use oxetcd_replication::wal::{Configuration, Entry, EntryKind};
+use oxetcd_store::{
     Code, Command, CommandId, Error, Event, HistoryLimits, Interest, Listing, Outcome, Path,
     Stamped, Store, codec, image,
 };
-use oxetcd::wal::{Configuration, Entry, EntryKind};
 
 use crate::client::{self, Operation};
 use crate::expiry::{ExpiryCheck, Moment};
@@ -396,14 +396,14 @@ impl Reference {
     /// The next event that a watcher has to receive, from index `next` on.
     pub fn next_event(
         &self,
-        (caller, interest): (&Caller, &Interest),
+        (caller, interest): (&Principal, &Interest),
         next: u64,
     ) -> Option<&Arc<Event>> {
         let rules = self.store().access();
         let from = self.events.partition_point(|event| event.index() < next);
         self.events[from..]
             .iter()
-            .find(|event| interest.matches(event) && interest.is_readable_by(caller, rules, event))
+            .find(|event| interest.matches(event) && interest.is_visible_to(caller, rules, event))
     }
 
     /// Check the answer 401 (event index cleared) to a watch from index `since`.

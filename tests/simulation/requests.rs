@@ -2,14 +2,15 @@
 
 use std::sync::RwLockReadGuard;
 
-use oxetcd::access::Caller;
-use oxetcd::cluster::Refusal;
-use oxetcd::consensus::input::Request;
-use oxetcd::consensus::{
-    AppliedState, Change, Input, Refused, StartedWatch, V3Write, V3Written, Written,
+use oxetcd_base::access::Principal;
+use oxetcd_base::cluster::Refusal;
+use oxetcd_replication::consensus::input::{DriverRequest, Write};
+use oxetcd_replication::consensus::{
+    AppliedState, ClusterChange, DriverInput, Refused, Responder, StartedWatch, V2Written,
+    V3Written,
 };
-use oxetcd::store::mvcc::{self, Operation};
-use oxetcd::store::{Command, Interest, Listing, Path, codec};
+use oxetcd_store::mvcc::{self, Operation};
+use oxetcd_store::{Command, Interest, Listing, Path, codec};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::host::{Host, Running};
@@ -19,11 +20,10 @@ impl Host {
     pub fn write(
         &mut self,
         command: Command,
-    ) -> Option<oneshot::Receiver<Result<Written, Refused>>> {
-        self.send_request(|answer, permit| Request::Write {
-            command: codec::encode_command(&command),
-            answer,
-            permit,
+    ) -> Option<oneshot::Receiver<Result<V2Written, Refused>>> {
+        self.send_request(|answer, permit| {
+            let command = codec::encode_command(&command);
+            DriverRequest::Write(Write::new(command, Responder::V2(answer), permit))
         })
     }
 
@@ -32,19 +32,15 @@ impl Host {
         &mut self,
         operation: &Operation,
     ) -> Option<oneshot::Receiver<Result<V3Written, Refused>>> {
-        let running = self.running.as_mut().filter(|running| running.serves())?;
-        let (answer, answered) = oneshot::channel();
-        running.v3_writes.push(V3Write {
-            command: mvcc::encode(&Caller::Root, operation),
-            answer,
-            permit: running.permits.clone().try_acquire_owned().ok()?,
-        });
-        Some(answered)
+        self.send_request(|answer, permit| {
+            let command = mvcc::encode(&Principal::Root, operation);
+            DriverRequest::Write(Write::new(command, Responder::V3(answer), permit))
+        })
     }
 
     /// Send a linearizable read.
     pub fn barrier(&mut self) -> Option<oneshot::Receiver<Result<(), Refused>>> {
-        self.send_request(|answer, _| Request::Barrier(answer))
+        self.send_request(|answer, _| DriverRequest::Barrier(answer))
     }
 
     /// Send a watch from an index, or for the next event.
@@ -54,34 +50,43 @@ impl Host {
         stream: bool,
         since: Option<u64>,
     ) -> Option<oneshot::Receiver<StartedWatch>> {
-        self.send_request(|answer, _| Request::Watch {
+        self.send_request(|answer, _| DriverRequest::Watch {
             interest,
             stream,
             since,
-            answer,
+            response: answer,
         })
     }
 
     fn send_request<T>(
         &mut self,
-        request: impl FnOnce(oneshot::Sender<T>, OwnedSemaphorePermit) -> Request,
+        request: impl FnOnce(oneshot::Sender<T>, OwnedSemaphorePermit) -> DriverRequest,
     ) -> Option<oneshot::Receiver<T>> {
         let running = self.running.as_mut().filter(|running| running.serves())?;
         let permit = running.permits.clone().try_acquire_owned().ok()?;
         let (answer, answered) = oneshot::channel();
         running
             .reports
-            .send(Input::Requests(vec![request(answer, permit)]))
+            .send(DriverInput::Requests(vec![request(answer, permit)]))
             .ok()?;
         Some(answered)
     }
 
     /// Send a membership change.
-    pub fn change(&mut self, change: Change) -> Option<oneshot::Receiver<Result<(), Refusal>>> {
+    pub fn change(
+        &mut self,
+        change: ClusterChange,
+    ) -> Option<oneshot::Receiver<Result<(), Refusal>>> {
         let running = self.running.as_mut()?;
         let (answer, answered) = oneshot::channel();
-        let request = Request::Change { change, answer };
-        running.reports.send(Input::Requests(vec![request])).ok()?;
+        let request = DriverRequest::Change {
+            change,
+            response: answer,
+        };
+        running
+            .reports
+            .send(DriverInput::Requests(vec![request]))
+            .ok()?;
         Some(answered)
     }
 

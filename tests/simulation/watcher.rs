@@ -4,9 +4,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use oxetcd::access::Caller;
-use oxetcd::consensus::{LiveWatch, StartedWatch, WatchRest};
-use oxetcd::store::{Event, Interest, Path};
+use oxetcd_base::access::Principal;
+use oxetcd_replication::consensus::{LiveWatch, StartedWatch, WatchRest};
+use oxetcd_store::{Event, Interest, Path};
 use tokio::sync::oneshot;
 
 use oxetcd_testing::random::Random;
@@ -24,7 +24,7 @@ const USER_WATCHER: usize = 4;
 pub struct Watcher {
     member: usize,
     /// Who watches, and may see only some events.
-    caller: Caller,
+    caller: Principal,
     interest: Interest,
     stream: bool,
     /// Whether it gets events that its caller may not see.
@@ -52,7 +52,7 @@ impl Watcher {
         Self {
             member: 0,
             caller: if is_root {
-                Caller::Root
+                Principal::Root
             } else {
                 watching_user()
             },
@@ -134,7 +134,7 @@ impl Watcher {
 
     fn receive(&mut self, event: &Arc<Event>, reference: &Reference) -> Result<(), String> {
         let rules = reference.store().access();
-        if !self.is_unchecked && !self.interest.is_readable_by(&self.caller, rules, event) {
+        if !self.is_unchecked && !self.interest.is_visible_to(&self.caller, rules, event) {
             return Ok(());
         }
         let next = self.next.unwrap_or(0);

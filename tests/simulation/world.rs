@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
 use bytes::Bytes;
-use oxetcd::consensus::Input;
-use oxetcd::consensus::message::{Body, Message, RaftKind};
-use oxetcd::store::{ClusterTime, Command, HistoryLimits};
+use oxetcd_replication::consensus::DriverInput;
+use oxetcd_replication::consensus::message::{Body, Message, RaftKind};
+use oxetcd_store::{ClusterTime, Command, HistoryLimits};
 
 use oxetcd_testing::random::{Random, Trace};
 

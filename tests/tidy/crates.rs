@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use crate::report;
-use crate::source::{code, is_compat, is_test, members, root, sources};
+use crate::source::{code, is_test, members, root, sources};
 
 /// (The folder of some crates, the folder of those that they must not depend on, why.)
 const INDEPENDENT: &[(&str, &str, &str)] = &[
@@ -131,7 +131,7 @@ fn a_crate_exports_only_what_another_one_names() {
     for member in &members {
         for source in sources(member)
             .iter()
-            .filter(|source| !is_test(&source.path) && !is_compat(&source.path))
+            .filter(|source| !is_test(&source.path))
         {
             for (number, line) in code(&source.text) {
                 if let Some(name) = find_exported_name(&line)

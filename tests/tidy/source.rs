@@ -52,7 +52,7 @@ pub(crate) fn is_test(path: &str) -> bool {
     path.ends_with("/tests.rs") || path.contains("/tests/") || path.ends_with("_tests.rs")
 }
 
-/// Whether a file holds released items that the programs have outgrown.
+/// Whether a file converts the messages or the state of an older release.
 pub(crate) fn is_compat(path: &str) -> bool {
     path.contains("/compat/") || path.ends_with("/compat.rs")
 }

@@ -4,7 +4,7 @@
 //! normalized by `oxetcd_system::config::argv` and parsed by clap, and the flags of every command are read into
 //! `GlobalOptions`. A command talks to the cluster in a `session`, and returns an [`Exit`] if it failed.
 //!
-//! `review` checks a change before it is written, and `compat` has the released `Global`.
+//! `review` checks a change before it is written.
 
 mod aliases;
 mod announce;
@@ -15,7 +15,6 @@ pub mod bench;
 mod change;
 mod client_config;
 mod cluster;
-mod compat;
 mod console;
 mod dash;
 mod demo;
@@ -62,7 +61,6 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
-pub use crate::compat::Global;
 pub use client_config::PORT;
 pub use exit_code::Exit;
 pub(crate) use global::GlobalOptions;

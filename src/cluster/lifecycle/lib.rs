@@ -4,10 +4,8 @@
 //! - `membership`: joining, leaving, and the other requests between members.
 //! - `backup`: from the file of a backup to a data directory.
 //! - `upstream`: readers of etcd's files.
-//! - `compat`: the released functions that open a member's data.
 
 pub mod backup;
 pub mod bootstrap;
-mod compat;
 pub mod membership;
 pub mod upstream;

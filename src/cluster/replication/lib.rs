@@ -3,9 +3,7 @@
 //! - `consensus`: the Raft core, the driver that runs it, and the handle through which others use it.
 //! - `wal`: the write-ahead log, snapshots and the data directory.
 //! - `transport`: the links between members.
-//! - `compat`: the released inputs and results of the driver.
 
-mod compat;
 pub mod consensus;
 pub mod transport;
 pub mod wal;

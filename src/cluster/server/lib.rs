@@ -6,9 +6,7 @@
 //! - `service`: the authorized operations to which `http` and `grpc` translate.
 //! - `console`: the page for browsers.
 //! - `discovery`: the discovery service.
-//! - `compat`: the released functions that start a server.
 
-mod compat;
 pub mod console;
 pub mod discovery;
 mod grpc;

@@ -19,13 +19,11 @@
 //! - `codec`: the encoding of commands.
 //! - `image`: the encoding and the hash of the whole store.
 //! - `encoding`: the primitives that `codec` and `image` share.
-//! - `compat`: the released functions that take a `Caller`.
 
 mod apply;
 mod audit;
 pub mod codec;
 pub mod command;
-mod compat;
 pub mod encoding;
 pub mod error;
 pub mod event;

@@ -7,12 +7,10 @@
 //! - `metrics`: the table of metrics, and the formats of Prometheus.
 //! - `yaml`: YAML with positions.
 //! - `util`: utilities for text, time and files.
-//! - `compat`: the released `Caller`, and the functions that take it.
 
 pub mod access;
 pub mod api;
 pub mod cluster;
-mod compat;
 pub mod metrics;
 pub mod proto;
 pub mod util;

@@ -1,5 +1,5 @@
 //! The client of the v2 and v3 APIs and of the fleet's routes: several members, pooled connections, redirects, and no
-//! write applied twice. `oxetcd::client` re-exports its released part.
+//! write applied twice. `oxetcd::client` re-exports the part that other projects may use.
 //!
 //! - `request`, `answer`, `response`, `error`: the inputs and outputs of [`Client`].
 //! - `connection`, `redirect`: how a request reaches a member.
@@ -10,11 +10,9 @@
 //! - `exact`, `secret_marks`: values that are not UTF-8, and values that must not be shown.
 //! - `daemon`, `fallback`: the daemon of this host, and the way to the members without it.
 //! - `relay`: passes on the requests of a browser.
-//! - `compat`: released trait implementations.
 
 mod answer;
 mod api_error;
-mod compat;
 mod connection;
 mod credentials;
 mod daemon;

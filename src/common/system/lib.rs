@@ -4,9 +4,7 @@
 //! - `host`: signals, systemd, logging, exit statuses, and atomic replacement of files.
 //! - `net`: connections to other hosts, and TLS.
 //! - `limits`: what the clients of a port may use at the same time.
-//! - `compat`: the released configuration types.
 
-pub mod compat;
 pub mod config;
 pub mod host;
 pub mod limits;

@@ -9,7 +9,7 @@
 //! - `path_claims` finds the paths that cannot exist together.
 //! - `units` relates paths to the units of systemd.
 //! - `leftovers` describes the files that stay when no hook names them any more.
-//! - `compat` has the released lists of a hook's settings, and the announcer for older hosts.
+//! - `compat` has the announcer for older hosts.
 
 pub mod compat;
 pub mod copies;

@@ -1,8 +1,8 @@
 //! One schema for hook files and cloud-configs.
 
-use oxetcd::cloud_config::report::Report;
-use oxetcd::cloud_config::{Context, prepare};
-use oxetcd::hook::parse;
+use oxetcd_base::yaml::report::Report;
+use oxetcd_cloudinit::{Context, prepare};
+use oxetcd_hookfile::schema::file::parse;
 
 const TWO_TEMPLATES: &str = "key: /a
 templates:

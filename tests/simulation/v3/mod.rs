@@ -10,11 +10,12 @@ mod watcher;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use oxetcd::access::Caller;
-use oxetcd::consensus::{Refused, V3Written};
-use oxetcd::store::mvcc::{self, Error, KeyRange, LeaseId, Op, Operation, Range, Revision};
-use oxetcd::store::{Alarm, Store};
-use oxetcd::wal::Entry;
+use oxetcd_base::access::Principal;
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_replication::consensus::{Refused, V3Written};
+use oxetcd_replication::wal::Entry;
+use oxetcd_store::mvcc::{Error, LeaseId, Op, Operation, Range, Revision};
+use oxetcd_store::{Alarm, LogEntry, Store, codec};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::host::DRIFT_MAX;
@@ -72,7 +73,7 @@ fn everything() -> KeyRange {
 }
 
 fn read(store: &Store, range: Range) -> Result<Seen, Error> {
-    let result = store.read_v3(&Caller::Root, &Op::Range(range));
+    let result = store.read_v3(&Principal::Root, &Op::Range(range));
     result.map(|result| Seen::of_op(&result))
 }
 
@@ -83,11 +84,11 @@ pub fn learn(
     entry: &Entry,
     now: Duration,
 ) -> Result<bool, String> {
-    let Some((stamp, id, command)) = mvcc::decode_entry(&entry.data) else {
+    let Ok(LogEntry::V3 { stamp, id, command }) = codec::decode_entry(&entry.data) else {
         return Ok(false);
     };
     let is_full = matches!(store.write_stop(), Some(Alarm::Quota | Alarm::DiskFull));
-    if let Some(result) = store.apply_v3(stamp, id, entry.term, &command) {
+    if let Some(result) = store.apply_v3_entry(stamp, id, entry.term, &command, None) {
         let context = Context {
             clock: store.clock(),
             term: entry.term,

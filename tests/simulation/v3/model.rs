@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use oxetcd::store::ClusterTime;
-use oxetcd::store::mvcc::{
-    Error, KeyRange, KeyValue, LeaseId, Op, OpResult, Operand, Operation, Relation, Reply,
-    Revision, WatchEvent,
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_store::ClusterTime;
+use oxetcd_store::mvcc::{
+    Error, KeyValue, LeaseId, Op, OpResult, Operand, Operation, Relation, Reply, Revision,
+    WatchEvent,
 };
 
 type Keys = BTreeMap<Bytes, KeyValue>;

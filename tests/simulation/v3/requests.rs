@@ -1,8 +1,9 @@
 //! Random v3 requests on few keys, so that they meet.
 
 use bytes::Bytes;
-use oxetcd::store::mvcc::{
-    Compare, Delete, KeyRange, LeaseId, Op, Operand, Operation, Put, Range, Relation, Txn,
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_store::mvcc::{
+    Compare, Delete, LeaseId, Op, Operand, Operation, Put, Range, Relation, Txn,
 };
 
 use oxetcd_testing::random::Random;

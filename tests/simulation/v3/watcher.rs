@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use oxetcd::store::mvcc::{KeyRange, Notice, Revision, WatchEvent, WatchSpec, WatchStream};
+use oxetcd_base::access::ranges::KeyRange;
+use oxetcd_store::mvcc::{Notice, Revision, WatchEvent, WatchSpec, WatchStream};
 
 use super::everything;
 use super::model::Model;

@@ -1,7 +1,7 @@
 //! Damage to the disk of a member that is down.
 
-use oxetcd::store::image;
-use oxetcd::wal::Wal;
+use oxetcd_replication::wal::Wal;
+use oxetcd_store::image;
 
 use super::*;
 use crate::bootstrap::{log_options, read_snapshot};

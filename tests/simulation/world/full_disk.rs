@@ -1,6 +1,6 @@
 //! A leader whose disk is full.
 
-use oxetcd::consensus::DiskStatus;
+use oxetcd_replication::consensus::DiskStatus;
 
 use super::*;
 

@@ -42,9 +42,9 @@ impl World {
     /// Drop a message; its sender may be told.
     pub(super) fn undelivered(&mut self, from: usize, message: &Message, is_snapshot: bool) {
         if is_snapshot {
-            self.hosts[from].send_input(Input::SnapshotSent(message.to, false));
+            self.hosts[from].send_input(DriverInput::SnapshotSent(message.to, false));
         } else if self.random.permille(100) {
-            self.hosts[from].send_input(Input::Unreachable(message.to));
+            self.hosts[from].send_input(DriverInput::Unreachable(message.to));
         }
     }
 
@@ -67,7 +67,7 @@ impl World {
             }
         }
         let Some(mut body) = body else {
-            self.hosts[to].send_input(Input::Message(message, None));
+            self.hosts[to].send_input(DriverInput::Message(message, None));
             self.wake(to);
             return;
         };
@@ -77,7 +77,7 @@ impl World {
         let (ok, progress) = self.hosts[to].receive_snapshot(message, &body, &mut self.random);
         self.handle_progress(to, progress);
         self.wake(to);
-        self.hosts[from].send_input(Input::SnapshotSent(Host::id(to), ok));
+        self.hosts[from].send_input(DriverInput::SnapshotSent(Host::id(to), ok));
         self.wake(from);
     }
 

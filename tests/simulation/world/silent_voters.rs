@@ -1,7 +1,7 @@
 //! Voters that are down for longer than `removeDelay`.
 
-use oxetcd::cluster::{JoinRequest, Settings};
-use oxetcd::consensus::Change;
+use oxetcd_base::cluster::{JoinRequest, Settings};
+use oxetcd_replication::consensus::ClusterChange;
 
 use super::*;
 use crate::bootstrap::create_empty_disk;
@@ -20,7 +20,7 @@ impl World {
         self.run_for(RESTART_MAX)?;
         let active_size = if is_full { size } else { 9 };
         let settings = Settings::new(active_size as u64, REMOVE_DELAY, REMOVE_DELAY);
-        self.commit(Change::Configure(settings))?;
+        self.commit(ClusterChange::Configure(settings))?;
 
         let first = self.random.index(size);
         let dead = Vec::from_iter((first..first + size / 2).map(|member| member % size));
@@ -38,7 +38,7 @@ impl World {
                 cluster: Some(Host::cluster()),
             };
             self.hosts.push(host);
-            self.commit(Change::Join(request))?;
+            self.commit(ClusterChange::Join(request))?;
             self.start(number);
             self.keep_voters(size)?;
         }
@@ -66,7 +66,7 @@ impl World {
         Ok(())
     }
 
-    fn commit(&mut self, change: Change) -> Result<(), String> {
+    fn commit(&mut self, change: ClusterChange) -> Result<(), String> {
         let leader = self.find_leader()?;
         let mut response = self.hosts[leader]
             .change(change)

@@ -1,6 +1,6 @@
 //! Progress on slow links, with timeouts that match them.
 
-use oxetcd::consensus::Refused;
+use oxetcd_replication::consensus::Refused;
 use tokio::sync::oneshot;
 
 use super::*;
@@ -29,7 +29,7 @@ impl World {
         if self.hosts.len() == 1 {
             return Ok(());
         }
-        self.hosts[first].send_input(Input::TransferLeadership);
+        self.hosts[first].send_input(DriverInput::TransferLeadership);
         self.wake(first);
         self.run_for(3 * round_trip)?;
         let second = self.find_leader()?;

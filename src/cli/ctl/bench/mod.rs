@@ -19,7 +19,6 @@ mod workload;
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::run;
 pub use plan::{Limit, Plan, Workload, command};
 
 use std::time::Duration;

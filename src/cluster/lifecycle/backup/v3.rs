@@ -52,7 +52,7 @@ impl Backup {
             ..Range::default()
         });
         // Root is refused only by a cluster version without v3 keys.
-        let Ok(OpResult::Range(view)) = self.store.read_v3_for(&Principal::Root, &all) else {
+        let Ok(OpResult::Range(view)) = self.store.read_v3(&Principal::Root, &all) else {
             return Vec::new();
         };
         view.read().kvs

@@ -15,7 +15,6 @@ use oxetcd_system::config::MemberConfig;
 use oxetcd_system::host::Failure;
 
 use super::plan::LocalState;
-pub use crate::compat::history_limits;
 use crate::membership::{PeerAccess, api, keep_members};
 
 /// Bytes of entries after which [`describe`] stops at the first client's key: it holds their data a second time.

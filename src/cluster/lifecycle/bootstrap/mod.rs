@@ -67,7 +67,6 @@ use local::{Contents, LogCondition, RecoveredState, describe, read_standby_file,
 use name::{choose_damaged_name, choose_name};
 use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_start};
 
-pub use crate::compat::{history_limits, start};
 pub use defragment::defragment;
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;

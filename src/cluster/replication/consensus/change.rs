@@ -16,8 +16,6 @@ use oxetcd_store::{Command, Store};
 
 use crate::wal::Configuration;
 
-pub use crate::compat::Change;
-
 /// A change of the membership or of the cluster's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClusterChange {

@@ -19,7 +19,7 @@ use super::driver::submissions::submit;
 use super::input::{DriverHealth, DriverInput, DriverRequest, InputSender, StartedWatch, Write};
 use super::metrics::Metrics;
 use super::pending::subscriptions::search_history;
-use super::response::{Refused, Responder, V2Responder, V2Written, V3Written};
+use super::response::{Refused, Responder, V2Written, V3Written};
 use super::shared::Shared;
 
 /// Maximum number of pending writes at one member. Further writes are refused with [`Refused::Busy`].
@@ -73,7 +73,7 @@ impl Handle {
     /// Commits an encoded command, as [`Handle::write_v2`] does.
     pub async fn write_encoded(&self, command: Bytes) -> Result<V2Written, Refused> {
         let (response, result) = oneshot::channel();
-        self.submit_write(command, Responder::V2(V2Responder::Channel(response)), None)?;
+        self.submit_write(command, Responder::V2(response), None)?;
         result.await.unwrap_or(Err(Refused::Stopping))
     }
 

@@ -4,7 +4,6 @@
 //! These types have their own module so that the driver and the handle can both import them without
 //! a cycle.
 
-use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +17,6 @@ use super::change::ClusterChange;
 use super::message::Message;
 use super::response::{Position, Refused, Responder};
 use crate::wal::{SnapshotMeta, StorageError};
-
-pub use crate::compat::{Input, Inputs, Request};
 
 /// The sending side of the driver's input queue. The queue has no size limit, because each producer
 /// is limited:
@@ -126,7 +123,7 @@ pub struct Write {
 impl Write {
     /// Creates a write that fails if it is not applied in time. To keep waiting for a late result
     /// instead, set the `overdue` field afterwards.
-    pub(crate) fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
+    pub fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
         Self {
             command,
             responder,
@@ -145,9 +142,13 @@ pub enum WatchTask {
     Deliver(Delivery),
 }
 
-/// A callback that sends a [`WatchTask`] to the driver. The task is discarded if the driver has
-/// stopped.
-pub(crate) type WatchTasks = Arc<dyn Fn(WatchTask) + Send + Sync + RefUnwindSafe>;
+impl WatchTask {
+    /// Queues this task for the driver.
+    pub(super) fn submit(self, inputs: &InputSender) {
+        // Ignore the error, because a stopped driver has no watches left.
+        let _ = inputs.send(DriverInput::Requests(vec![DriverRequest::WatchTask(self)]));
+    }
+}
 
 /// The result of a health check of the driver. Receiving it at all shows that the driver is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -211,7 +212,7 @@ pub struct LiveWatch {
     /// Whether the driver has already unregistered the watch.
     is_over: bool,
     events: mpsc::Receiver<WatchNotice>,
-    tasks: WatchTasks,
+    inputs: InputSender,
     resume_at: u64,
 }
 
@@ -220,7 +221,7 @@ impl LiveWatch {
     pub(super) fn new(
         (id, stream): (WatcherId, bool),
         events: mpsc::Receiver<WatchNotice>,
-        tasks: WatchTasks,
+        inputs: InputSender,
         resume_at: u64,
     ) -> Self {
         Self {
@@ -228,7 +229,7 @@ impl LiveWatch {
             stream,
             is_over: false,
             events,
-            tasks,
+            inputs,
             resume_at,
         }
     }
@@ -267,7 +268,7 @@ impl LiveWatch {
 impl Drop for LiveWatch {
     fn drop(&mut self) {
         if !self.is_over {
-            (self.tasks)(WatchTask::Remove(self.id.clone()));
+            WatchTask::Remove(self.id.clone()).submit(&self.inputs);
         }
     }
 }

@@ -27,27 +27,18 @@ mod response;
 pub mod settings;
 mod shared;
 
-pub use self::core::{clock, snapshot_schedule};
-pub use self::driver::{outbox, start};
 pub use applied_state::{AppliedState, DiskStatus, RaftStatus, Role};
 pub use backup::Backup;
-pub use change::{Change, ClusterChange};
+pub use change::ClusterChange;
 pub use driver::start::{Running, Start};
-pub use driver::submissions::{run_batcher, run_batcher as submit_together};
+pub use driver::submissions::run_batcher;
 pub use driver::wakes::Wakes;
 pub use driver::wal_thread::{commit, gather};
 pub use driver::{End, wall_clock};
 pub use error::{DriverError, StartError};
 pub use handle::{Handle, StopDelay, watch_key_changes, watch_leadership};
-pub use input::{DriverInput, Input, InputSender, Inputs, LiveWatch, StartedWatch, WatchRest};
+pub use input::{DriverInput, InputSender, LiveWatch, StartedWatch, WatchRest};
 pub use metrics::Metrics;
 pub use pending::member_changes::{command_of, follow_membership};
-#[doc(hidden)]
-pub use response::V3Written;
-pub use response::{Position, Refused, V2Written};
-pub(crate) use response::{Responder, V2Responder};
+pub use response::{Position, Refused, Responder, V2Written, V3Written};
 pub use settings::Settings;
-
-#[doc(hidden)]
-pub use crate::compat::V3Write;
-pub use crate::compat::Written;

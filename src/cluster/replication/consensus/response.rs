@@ -29,8 +29,8 @@ pub struct V3Written {
 }
 
 /// The channel on which a write gets its result; one variant for each type of result.
-pub(crate) enum Responder {
-    V2(V2Responder),
+pub enum Responder {
+    V2(oneshot::Sender<Result<V2Written, Refused>>),
     V3(oneshot::Sender<Result<V3Written, Refused>>),
 }
 
@@ -38,32 +38,18 @@ impl Responder {
     /// Sends a refusal, unless the client has disconnected.
     pub(super) fn refuse(self, refused: Refused) {
         match self {
-            Self::V2(sender) => sender.send(Err(refused)),
+            Self::V2(sender) => drop(sender.send(Err(refused))),
             Self::V3(sender) => drop(sender.send(Err(refused))),
-        }
-    }
-}
-
-/// The destination for the result of a v2 write.
-pub(crate) enum V2Responder {
-    Channel(oneshot::Sender<Result<V2Written, Refused>>),
-    /// A callback, which lets the caller convert the result to another type. It runs on the Raft
-    /// driver's thread, so it must not block.
-    Callback(Box<dyn FnOnce(Result<V2Written, Refused>) + Send + Sync>),
-}
-
-impl V2Responder {
-    fn send(self, result: Result<V2Written, Refused>) {
-        match self {
-            Self::Channel(sender) => drop(sender.send(result)),
-            Self::Callback(callback) => callback(result),
         }
     }
 }
 
 /// The result of an applied write, buffered together with the channel on which it will be sent.
 pub(super) enum Response {
-    V2(V2Responder, Result<V2Written, Refused>),
+    V2(
+        oneshot::Sender<Result<V2Written, Refused>>,
+        Result<V2Written, Refused>,
+    ),
     V3(
         oneshot::Sender<Result<V3Written, Refused>>,
         Result<V3Written, Refused>,
@@ -74,7 +60,7 @@ impl Response {
     /// Sends the result, unless the client has disconnected.
     pub(super) fn send(self) {
         match self {
-            Self::V2(sender, result) => sender.send(result),
+            Self::V2(sender, result) => drop(sender.send(result)),
             Self::V3(sender, result) => drop(sender.send(result)),
         }
     }

@@ -32,9 +32,6 @@ use crate::http::{AllowedHosts, ConnectionPolicy, Cors, Endpoint, Limits, PeerNa
 use crate::server::{Port, audiences};
 use backend::Backend;
 pub use program::main;
-pub(crate) use program::run_until_signal;
-
-pub use crate::compat::run_discovery as run;
 
 /// The lifetime of a token without a registration.
 pub const TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);

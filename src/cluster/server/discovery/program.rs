@@ -61,7 +61,7 @@ pub fn main() -> ExitCode {
 ///
 /// The errors of [`Service::start`] and [`Service::run`], and [`Failure::Other`]: the runtime or the signal handlers
 /// cannot be set up.
-pub(crate) fn run_until_signal(config: DiscoveryConfig) -> Result<(), Failure> {
+fn run_until_signal(config: DiscoveryConfig) -> Result<(), Failure> {
     if let TokenStorage::Embedded(member) = &config.store {
         prepare_directory(&member.data_dir)?;
     }

@@ -20,7 +20,6 @@ use oxetcd_system::host::owner::switch_to_owner;
 use oxetcd_system::host::systemd::{self, FOLLOWER, LEADER, Sockets};
 use oxetcd_system::host::{Failure, signals};
 
-pub use crate::compat::run_daemon as run;
 use crate::http::proxy::Route;
 use crate::server::proxy::{self, Proxy};
 use crate::server::tls::{Fingerprint, fingerprint};

@@ -121,7 +121,7 @@ impl Server {
     /// # Errors
     ///
     /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or [`bootstrap::start_host`] fails.
-    pub(crate) async fn start(mut config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
+    pub async fn start(mut config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
         timeouts::configure(config.election_timeout);
         if config.proxy.is_some() {
             return Err(Failure::Options(

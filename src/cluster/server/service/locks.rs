@@ -15,7 +15,7 @@ impl Service {
             limit: 1,
             ..Range::default()
         });
-        self.applied().store.read_v3_for(caller, &queue).is_ok()
+        self.applied().store.read_v3(caller, &queue).is_ok()
     }
 
     /// Returns whether `directory` has a key with a TTL and a numeric name, as a contender for a v2 lock creates it.

@@ -63,7 +63,7 @@ impl Site {
             now,
             sent,
         };
-        site.send(&mvcc::encode_for(
+        site.send(&mvcc::encode(
             &Principal::Root,
             &Operation::Grant { id: LEASE, ttl: 60 },
         ));
@@ -149,7 +149,7 @@ impl Site {
         };
         match self.api {
             Api::V2 => codec::encode_checked(check, None, v2),
-            Api::V3 => mvcc::encode_for(&Principal::Root, &Operation::Kv(v3)),
+            Api::V3 => mvcc::encode(&Principal::Root, &Operation::Kv(v3)),
         }
     }
 

@@ -57,7 +57,7 @@ impl Store {
     ///
     /// - [`Error::PermissionDenied`]: the caller lacks permission, or `op` contains a write.
     /// - Any error that `op` would get if it were applied from the Raft log.
-    pub fn read_v3_for(&self, caller: &Principal, op: &Op) -> Result<OpResult, Error> {
+    pub fn read_v3(&self, caller: &Principal, op: &Op) -> Result<OpResult, Error> {
         if !self.permits(&self.rights(caller)?, op) || !op.is_read_only() {
             return Err(Error::PermissionDenied);
         }

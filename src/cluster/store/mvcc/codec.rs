@@ -37,7 +37,7 @@ mod kind {
 }
 
 /// Encodes an operation and its caller as the body of a log command.
-pub fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
+pub fn encode(caller: &Principal, operation: &Operation) -> Bytes {
     let mut body = Vec::with_capacity(COMMAND_CAPACITY_BYTES);
     let out = &mut body;
     out.push(encoding::kind::V3);

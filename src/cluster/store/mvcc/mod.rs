@@ -43,8 +43,7 @@ use imbl::OrdMap;
 use oxetcd_base::access::ranges::Grants;
 use oxetcd_base::cluster::{ClusterVersion, MemberId};
 
-pub use crate::compat::{Command, decode_entry, encode};
-pub use codec::encode_for;
+pub use codec::encode;
 pub(crate) use command::Submission;
 pub use command::{
     Compare, Delete, Op, OpResult, Operand, Operation, Put, Relation, Renewals, Reply, Txn,

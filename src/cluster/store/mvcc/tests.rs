@@ -8,13 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use oxetcd_base::access::{Caller, Change, Permissions};
+use oxetcd_base::access::{Change, Permissions, Principal};
 use oxetcd_base::cluster::{Member, PublicKey};
 
 use oxetcd_base::access::ranges::{KeyRange, Permission};
 
 use super::*;
-use crate::codec::decode_entry as decode_any;
+use crate::codec::decode_entry;
 use crate::{Alarm, AlarmChange, ClusterTime, HistoryLimits, LogEntry, Stamped, WallTime};
 
 const LIMITS: HistoryLimits = HistoryLimits {
@@ -39,24 +39,28 @@ impl Run {
     }
 
     /// Applies an operation by way of its encoding.
-    fn apply_as(&mut self, caller: &Caller, operation: &Operation) -> Result<Reply, Error> {
+    fn apply_as(&mut self, caller: &Principal, operation: &Operation) -> Result<Reply, Error> {
         let entry = crate::codec::entry(self.now, None, &encode(caller, operation));
-        let (stamp, id, command) = decode_entry(&entry).expect("a v3 entry");
+        let Ok(LogEntry::V3 { stamp, id, command }) = decode_entry(&entry) else {
+            unreachable!("it is decoded as it was encoded");
+        };
         assert_eq!((&command.caller, &command.operation), (caller, operation));
-        let result = self.store.apply_v3(stamp, id, self.term, &command);
+        let result = self
+            .store
+            .apply_v3_entry(stamp, id, self.term, &command, None);
         result.expect("an entry without an id is applied")
     }
 
     /// Renews leases in one entry, by way of its encoding.
-    fn renew(&mut self, caller: &Caller, leases: &[LeaseId]) -> Result<(), Error> {
-        let (caller, leases) = (caller.to_principal(), leases.to_vec());
+    fn renew(&mut self, caller: &Principal, leases: &[LeaseId]) -> Result<(), Error> {
+        let (caller, leases) = (caller.clone(), leases.to_vec());
         let sent = Renewals { caller, leases };
         let entry = crate::codec::entry(self.now, None, &sent.encode());
         let Ok(LogEntry::Renewals {
             stamp,
             id,
             renewals,
-        }) = decode_any(&entry)
+        }) = decode_entry(&entry)
         else {
             unreachable!("it is decoded as it was encoded");
         };
@@ -66,7 +70,7 @@ impl Run {
     }
 
     fn apply(&mut self, operation: Operation) -> Result<(), Error> {
-        self.apply_as(&Caller::Root, &operation).map(drop)
+        self.apply_as(&Principal::Root, &operation).map(drop)
     }
 
     fn ok(&mut self, operation: Operation) {
@@ -96,7 +100,7 @@ impl Run {
             revision,
             ..Range::default()
         };
-        let OpResult::Range(view) = self.store.read_v3(&Caller::Root, &Op::Range(range))? else {
+        let OpResult::Range(view) = self.store.read_v3(&Principal::Root, &Op::Range(range))? else {
             unreachable!("a range gives a view");
         };
         Ok(view.read().kvs)
@@ -226,11 +230,11 @@ fn leases_are_renewed_together_from_cluster_version_4_on() {
     }
     run.pass(9);
     assert_eq!(
-        run.renew(&Caller::Root, &[2, -9, 1]),
+        run.renew(&Principal::Root, &[2, -9, 1]),
         Err(Error::NotEnabled)
     );
     run.store.upgrade(ClusterVersion::V4);
-    assert_eq!(run.renew(&Caller::Root, &[2, -9, 1]), Ok(()));
+    assert_eq!(run.renew(&Principal::Root, &[2, -9, 1]), Ok(()));
     assert!(run.store.leases().by_deadline().eq([3, 1, 2]));
     run.pass(9);
     assert!(run.store.leases().by_deadline().eq([1, 2]));
@@ -344,7 +348,7 @@ fn commands_are_authorized_when_they_are_applied() {
     run.store.version = version;
     run.ok(Operation::Grant { id: 1, ttl: 5 });
     run.ok(put("z", "", 1));
-    let caller = |password| Caller::User {
+    let caller = |password| Principal::User {
         name: "web".into(),
         password,
     };
@@ -381,7 +385,7 @@ fn commands_are_authorized_when_they_are_applied() {
         Some(Error::InvalidToken)
     );
     assert_eq!(
-        run.apply_as(&Caller::Anonymous, &write).err(),
+        run.apply_as(&Principal::Anonymous, &write).err(),
         Some(Error::UserEmpty)
     );
     let copy = crate::image::decode(&run.image(), LIMITS).expect("an image");
@@ -487,7 +491,7 @@ fn nesting_and_the_number_of_operations_are_bounded() {
     assert_eq!(nested(128).validate(128), Ok(()));
     assert_eq!(nested(129).validate(128), Err(Error::TooManyOps));
     let decodes = |depth| {
-        let body = encode(&Caller::Root, &Operation::Kv(nested(depth)));
+        let body = encode(&Principal::Root, &Operation::Kv(nested(depth)));
         crate::codec::is_forwardable(&body)
     };
     assert!(decodes(128) && !decodes(200));
@@ -552,10 +556,10 @@ proptest! {
     ) {
         let mut run = Run::new();
         for operation in all {
-            let mut body = encode(&Caller::Root, &operation).to_vec();
+            let mut body = encode(&Principal::Root, &operation).to_vec();
             *at.get_mut(&mut body) = byte;
             let entry = crate::codec::entry(run.now, None, &body);
-            if let Ok(entry @ LogEntry::V3 { .. }) = decode_any(&entry) {
+            if let Ok(entry @ LogEntry::V3 { .. }) = decode_entry(&entry) {
                 let _ = run.store.apply_entry(&entry, 1, &mut Vec::new());
             }
             let _ = run.apply(operation);

@@ -147,7 +147,7 @@ fn a_write_in_the_log_behind_a_revocation_is_refused() {
         ..Put::default()
     };
     let caller = Principal::Host(Arc::new(identity(1, "a")));
-    let body = mvcc::encode_for(&caller, &Operation::Kv(Op::Put(put)));
+    let body = mvcc::encode(&caller, &Operation::Kv(Op::Put(put)));
     let v3 = codec::decode_entry(&codec::entry(ClusterTime::ZERO, None, &body)).expect("valid");
     let v2 = Stamped {
         stamp: ClusterTime::ZERO,

@@ -19,7 +19,6 @@ pub mod site_layout;
 #[cfg(test)]
 mod tests;
 
-pub use crate::compat::Caller;
 pub use author::Author;
 pub use caller::{Principal, Subject, hash_key};
 pub use change::{Change, Refusal};

@@ -57,8 +57,8 @@ fn rules(changes: &[Change]) -> Rules {
     rules
 }
 
-fn user(rules: &Rules, name: &str) -> Caller {
-    Caller::User {
+fn user(rules: &Rules, name: &str) -> Principal {
+    Principal::User {
         name: name.to_owned(),
         password: rules.users[name].password_number,
     }
@@ -68,10 +68,10 @@ fn user(rules: &Rules, name: &str) -> Caller {
 fn without_access_control_only_root_changes_the_cluster() {
     let rules = Rules::default();
     for need in [Need::Nothing, Need::Read, Need::Write, Need::WriteBelow] {
-        assert!(rules.may(&Caller::Anonymous, need, "/a"), "{need:?}");
+        assert!(rules.allows(&Principal::Anonymous, need, "/a"), "{need:?}");
     }
-    assert!(!rules.may(&Caller::Anonymous, Need::ChangeCluster, ""));
-    assert!(rules.may(&Caller::Root, Need::ChangeCluster, ""));
+    assert!(!rules.allows(&Principal::Anonymous, Need::ChangeCluster, ""));
+    assert!(rules.allows(&Principal::Root, Need::ChangeCluster, ""));
 }
 
 #[test]
@@ -97,24 +97,24 @@ fn a_pattern_is_one_key_or_a_prefix() {
         (Need::ChangeCluster, "", false),
         (Need::Nothing, "", true),
     ] {
-        assert_eq!(rules.may(&caller, need, key), expected, "{need:?} {key}");
+        assert_eq!(rules.allows(&caller, need, key), expected, "{need:?} {key}");
     }
 }
 
 #[test]
 fn a_guest_has_the_role_of_that_name() {
     let mut rules = rules(&[create_user(ROOT, &[]), Change::Enable]);
-    assert!(rules.may(&Caller::Anonymous, Need::WriteBelow, "/"));
-    assert!(!rules.may(&Caller::Anonymous, Need::ChangeCluster, ""));
+    assert!(rules.allows(&Principal::Anonymous, Need::WriteBelow, "/"));
+    assert!(!rules.allows(&Principal::Anonymous, Need::ChangeCluster, ""));
     let revoke = update_role(GUEST, Permissions::default(), permissions(&[], &["/*"]));
     assert_eq!(rules.apply(&revoke), Ok(false));
-    assert!(!rules.may(&Caller::Anonymous, Need::Write, "/a"));
-    assert!(rules.may(&Caller::Anonymous, Need::Read, "/a"));
+    assert!(!rules.allows(&Principal::Anonymous, Need::Write, "/a"));
+    assert!(rules.allows(&Principal::Anonymous, Need::Read, "/a"));
     assert_eq!(
         rules.apply(&Change::RemoveRole(GUEST.to_owned())),
         Ok(false)
     );
-    assert!(!rules.may(&Caller::Anonymous, Need::Read, "/a"));
+    assert!(!rules.allows(&Principal::Anonymous, Need::Read, "/a"));
 }
 
 /// python-etcd asks for it, and 2.3 says yes.
@@ -133,8 +133,8 @@ fn rights_end_with_the_password() {
         Change::Enable,
     ]);
     let caller = user(&rules, "u");
-    assert!(rules.may(&caller, Need::ChangeCluster, ""));
-    assert!(!rules.has_expired(&caller));
+    assert!(rules.allows(&caller, Need::ChangeCluster, ""));
+    assert!(!rules.is_outdated(&caller));
     let change = Change::UpdateUser {
         name: "u".to_owned(),
         password: Some("other".to_owned()),
@@ -142,15 +142,15 @@ fn rights_end_with_the_password() {
         revoke: BTreeSet::new(),
     };
     assert_eq!(rules.apply(&change), Ok(false));
-    assert!(!rules.may(&caller, Need::Read, "/a") && rules.has_expired(&caller));
+    assert!(!rules.allows(&caller, Need::Read, "/a") && rules.is_outdated(&caller));
     // A user of the same name is another user.
     let caller = user(&rules, "u");
-    assert!(rules.may(&caller, Need::Read, "/a"));
+    assert!(rules.allows(&caller, Need::Read, "/a"));
     rules
         .apply(&Change::RemoveUser("u".to_owned()))
         .expect("removed");
     rules.apply(&create_user("u", &[ROOT])).expect("created");
-    assert!(!rules.may(&caller, Need::Read, "/a"));
+    assert!(!rules.allows(&caller, Need::Read, "/a"));
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn root_stays_root() {
         Err(Refusal::RootUser)
     );
     assert_eq!(rules.apply(&update_user(ROOT, &[], &[ROOT])), Ok(false));
-    assert!(rules.may(&user(&rules, ROOT), Need::ChangeCluster, ""));
+    assert!(rules.allows(&user(&rules, ROOT), Need::ChangeCluster, ""));
 }
 
 #[test]

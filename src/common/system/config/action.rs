@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use super::errors::ConfigError;
 use super::sources::layer::Layer;
-use super::sources::{Dialect, FileFaults, credentials, env, flags, read_layers};
+use super::sources::{Dialect, FileFaults, credentials, env, flags};
 use super::table::{ETCD_OPTIONS, OptionId};
 use super::validate::etcd3::Translation;
 use super::validate::member::MemberConfig;
@@ -45,7 +45,7 @@ pub enum Action {
 ///
 /// # Errors
 ///
-/// The first error of [`flags::read_table`], of [`read_layers`], of [`Translation`] or of [`Merged::validate`].
+/// The first error of [`flags::read_table`], of [`stale::read_layers`], of [`Translation`] or of [`Merged::validate`].
 pub fn read_action(
     arguments: impl IntoIterator<Item = OsString>,
     variables: &env::Variables,
@@ -72,30 +72,6 @@ pub(super) fn translate(
     to_action([layer, unseen], derived, variables, name, |config| {
         translation.complete(config)
     })
-}
-
-/// Reads the configuration as 0.1.0 did: without the options and the data of etcd 3.
-///
-/// # Errors
-///
-/// The same as for [`read_action`].
-pub(crate) fn read_released_action(
-    arguments: impl IntoIterator<Item = OsString>,
-    variables: &env::Variables,
-) -> Result<Action, ConfigError> {
-    let flags = flags::read(arguments)?;
-    if let Some(action) = find_inquiry(&flags)? {
-        return Ok(action);
-    }
-    let unseen = read_unseen(&flags, variables)?;
-    let given = read_layers(flags, variables, Dialect::Released, &mut FileFaults::Fail)?;
-    to_action(
-        [given, unseen],
-        &[],
-        variables,
-        env::hostname().as_deref(),
-        |_| Ok(Vec::new()),
-    )
 }
 
 /// Returns the action of `-h` or `-version`, which need no configuration.

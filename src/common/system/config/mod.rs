@@ -26,10 +26,6 @@ pub mod values;
 #[cfg(test)]
 mod tests;
 
-/// Suggestions for misspelled names.
-pub mod nearest {}
-
-pub(crate) use action::read_released_action;
 pub use action::{Action, read_action};
 pub use data_dir::{
     EtcdFiles, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER, UNIT_DATA_DIR, has_snapshot,
@@ -57,14 +53,3 @@ pub use values::tls_policy::TlsPolicy;
 pub(crate) use values::tls_policy::TlsVersion;
 pub use values::urls::is_same_place;
 pub use values::{Console, InvalidValue, Ready, TlsFiles, address, discovery, placeholder};
-
-pub use crate::compat::error::Error;
-pub use crate::compat::layer::Layer;
-pub use crate::compat::member::{Config, Invocation, read, read_with};
-pub use crate::compat::merged::Merged;
-pub use crate::compat::options::Key;
-pub use crate::compat::service::{ServiceConfig, TokenStore};
-pub use crate::compat::source::Source;
-pub use crate::compat::{
-    credentials, env, error, file, flags, layer, merged, options, print, service, source,
-};

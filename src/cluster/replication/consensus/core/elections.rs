@@ -102,7 +102,7 @@ impl Core {
     /// probably ended, so this shortens the election timeout.
     ///
     /// The timeout keeps its random part, and the leader's next message restores it in full.
-    pub(crate) fn record_refusal(&mut self, member: MemberId) {
+    pub fn record_refusal(&mut self, member: MemberId) {
         if self.leads() || self.leader() != Some(member) {
             return;
         }

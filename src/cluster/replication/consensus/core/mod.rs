@@ -46,7 +46,7 @@ use super::adapter::message_check::{self, InvalidMessage, LocalLogState};
 use super::adapter::raft_log::RaftLog;
 use super::applied_state::{AppliedState, RaftStatus, Role};
 use super::error::StartError;
-use super::input::{DriverRequest, WatchTask, WatchTasks};
+use super::input::{DriverRequest, InputSender, WatchTask};
 use super::message::{Body, Message, RaftKind};
 use super::metrics::Metrics;
 use super::pending::member_changes::Changes;
@@ -152,12 +152,12 @@ impl Core {
     /// # Errors
     ///
     /// [`StartError::Raft`]: the raft crate refused the settings or the recovered state.
-    pub(crate) fn new(
+    pub fn new(
         settings: Settings,
         recovered: Recovered,
         applied: Arc<RwLock<AppliedState>>,
         watches: Arc<WatchIndex>,
-        watch_tasks: WatchTasks,
+        inputs: InputSender,
         now: Duration,
     ) -> Result<Self, StartError> {
         let Recovered {
@@ -177,7 +177,7 @@ impl Core {
 
         let removed_ids = read(&applied).store.removed_ids().collect();
         let metrics = read(&applied).metrics.clone();
-        let subscriptions = Subscriptions::new(watch_tasks, metrics.clone());
+        let subscriptions = Subscriptions::new(inputs, metrics.clone());
         let raft_status = read(&applied).raft_status;
         let store_bytes = total_bytes(&read(&applied).store);
 
@@ -237,7 +237,7 @@ impl Core {
     }
 
     /// Handles a request from one of this member's clients.
-    pub(crate) fn accept(&mut self, request: DriverRequest, now: Duration) {
+    pub fn accept(&mut self, request: DriverRequest, now: Duration) {
         match request {
             DriverRequest::Write(write) => self.write(write, now),
             DriverRequest::Barrier(response) => self.reads.add(response, now),

@@ -231,11 +231,7 @@ impl Core {
         let steps = std::iter::repeat_n(Operation::Maintain, self.count_steps());
         for operation in compaction.into_iter().chain(steps) {
             self.maintenance_proposed = Some(reading);
-            self.queue(
-                reading,
-                None,
-                &mvcc::encode_for(&Principal::Root, &operation),
-            );
+            self.queue(reading, None, &mvcc::encode(&Principal::Root, &operation));
         }
     }
 

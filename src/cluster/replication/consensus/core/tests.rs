@@ -5,15 +5,14 @@ use std::time::Instant;
 use futures_util::FutureExt;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use oxetcd_base::access::{Caller, Principal};
+use oxetcd_base::access::Principal;
 use oxetcd_base::cluster::{ClusterId, JoinRequest, Member, Permit, PublicKey, Refusal};
 use oxetcd_store::mvcc::{self, Op, Operation, Put, Txn};
 use oxetcd_store::{ClusterTime, Command, Content, HistoryLimits, Interest, Path, codec};
 
 use super::*;
-use crate::consensus::driver::start::watch_tasks;
 use crate::consensus::input::Write;
-use crate::consensus::response::{Responder, V2Responder};
+use crate::consensus::response::Responder;
 use crate::consensus::shared::Shared;
 use crate::consensus::{
     ClusterChange, DriverInput, InputSender, LiveWatch, Refused, V2Written, WatchRest,
@@ -114,7 +113,7 @@ fn start(id: u64, size: u64, store: Store, inputs: InputSender) -> Core {
         recovered,
         applied,
         Arc::default(),
-        watch_tasks(inputs),
+        inputs,
         NOW,
     )
     .expect("valid settings")
@@ -153,7 +152,7 @@ fn write(core: &mut Core) -> oneshot::Receiver<Result<V2Written, Refused>> {
     core.accept(
         DriverRequest::Write(Write {
             command: codec::encode_command(&command),
-            responder: Responder::V2(V2Responder::Channel(response)),
+            responder: Responder::V2(response),
             permit,
             overdue: None,
         }),
@@ -235,7 +234,7 @@ fn a_sole_member_ticks_before_a_key_or_a_lease_expires() {
 
     for command in [
         codec::encode_command(&set),
-        mvcc::encode_for(&Principal::Root, &grant),
+        mvcc::encode(&Principal::Root, &grant),
     ] {
         let core = &mut Cluster::new(1).cores[0];
         core.queue(core.stamp(NOW), None, &command);
@@ -448,7 +447,7 @@ fn incomplete_store() -> Store {
             peer_url: format!("http://m{number}:7001"),
         }))
     });
-    let grant = mvcc::encode(&Caller::Root, &Operation::Grant { id: 7, ttl: 2 });
+    let grant = mvcc::encode(&Principal::Root, &Operation::Grant { id: 7, ttl: 2 });
     let mut store = Store::new(HistoryLimits::default()).at_latest_version();
     for command in members.chain([grant]) {
         let entry = codec::entry(ClusterTime::ZERO, None, &command);
@@ -518,7 +517,7 @@ fn overwrite(leader: &mut Core, count: usize, value_bytes: usize) {
     });
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
     let write = Write {
-        command: mvcc::encode(&Caller::Root, &Operation::Kv(txn)),
+        command: mvcc::encode(&Principal::Root, &Operation::Kv(txn)),
         responder: Responder::V3(oneshot::channel().0),
         permit: permit.expect("a permit"),
         overdue: None,

@@ -19,7 +19,7 @@ use crate::consensus::applied_state::AppliedState;
 use crate::consensus::core::{Core, Recovered};
 use crate::consensus::error::{DriverError, StartError};
 use crate::consensus::handle::Handle;
-use crate::consensus::input::{DriverInput, DriverRequest, InputSender, WatchTasks};
+use crate::consensus::input::{DriverInput, InputSender};
 use crate::consensus::metrics::LineLimit;
 use crate::consensus::settings::Settings;
 use crate::consensus::shared::Shared;
@@ -116,7 +116,7 @@ impl Start {
             recovered,
             self.applied,
             self.shared.watches.clone(),
-            watch_tasks(inputs.clone()),
+            inputs.clone(),
             self.origin.elapsed(),
         )?;
         core.keep_history(self.keeps_history);
@@ -158,14 +158,6 @@ impl Start {
         });
         Ok(Running { inputs, ended })
     }
-}
-
-/// Returns a callback that queues deferred watch work, such as removing a watch, for the driver.
-pub(in crate::consensus) fn watch_tasks(inputs: InputSender) -> WatchTasks {
-    Arc::new(move |task| {
-        // Ignore the error, because a stopped driver has no watches left.
-        let _ = inputs.send(DriverInput::Requests(vec![DriverRequest::WatchTask(task)]));
-    })
 }
 
 /// Waits up to `CLOSE_WAIT_MAX` for the WAL thread to end. A timeout is only logged.

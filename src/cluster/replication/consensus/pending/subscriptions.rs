@@ -14,7 +14,7 @@ use oxetcd_store::{Event, Interest, Store, WatcherIndex};
 
 use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::input::{
-    Delivery, LiveWatch, StartedWatch, WatchNotice, WatchRest, WatchTask, WatchTasks, WatcherId,
+    Delivery, InputSender, LiveWatch, StartedWatch, WatchNotice, WatchRest, WatchTask, WatcherId,
 };
 use crate::consensus::metrics::Metrics;
 use crate::consensus::response::Position;
@@ -33,7 +33,7 @@ const SLICE: usize = 128;
 pub(crate) struct Subscriptions {
     index: WatcherIndex<Subscriber>,
     next_id: u64,
-    tasks: WatchTasks,
+    inputs: InputSender,
     metrics: Arc<Metrics>,
 }
 
@@ -43,12 +43,12 @@ struct Subscriber {
 }
 
 impl Subscriptions {
-    /// Creates an empty set of watches. When a watch is dropped, it queues its own removal through `tasks`.
-    pub(crate) fn new(tasks: WatchTasks, metrics: Arc<Metrics>) -> Self {
+    /// Creates an empty set of watches. When a watch is dropped, it queues its own removal through `inputs`.
+    pub(crate) fn new(inputs: InputSender, metrics: Arc<Metrics>) -> Self {
         Self {
             index: WatcherIndex::default(),
             next_id: 0,
-            tasks,
+            inputs,
             metrics,
         }
     }
@@ -156,7 +156,7 @@ impl Subscriptions {
             // Queue the delivery to the remaining watchers, so that other requests can run first.
             // If this member stops before the delivery, those clients get the event when they
             // resume their watches.
-            (self.tasks)(WatchTask::Deliver(delivery));
+            WatchTask::Deliver(delivery).submit(&self.inputs);
         }
     }
 
@@ -179,7 +179,7 @@ impl Subscriptions {
             number,
             path: interest.path,
         };
-        LiveWatch::new((id, stream), receiver, self.tasks.clone(), since)
+        LiveWatch::new((id, stream), receiver, self.inputs.clone(), since)
     }
 }
 

@@ -195,7 +195,7 @@ mod tests {
     use oxetcd_base::cluster::ClusterId;
 
     use super::*;
-    use crate::consensus::{V2Responder, V2Written};
+    use crate::consensus::V2Written;
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -241,10 +241,10 @@ mod tests {
         let settings = settings();
         let mut writes = PendingWrites::new(&settings);
         let (first, mut first_result) = oneshot::channel();
-        writes.add(write(Responder::V2(V2Responder::Channel(first)), None), MS);
+        writes.add(write(Responder::V2(first), None), MS);
         let new = writes.take_new(1, MS);
         let (second, mut second_result) = oneshot::channel();
-        writes.add(write(Responder::V2(V2Responder::Channel(second)), None), MS);
+        writes.add(write(Responder::V2(second), None), MS);
         // Both are sent to another leader, which drops them.
         let retries = writes.take_retries(2, true, 2 * MS);
         assert_eq!((new.len(), retries.len()), (1, 2));

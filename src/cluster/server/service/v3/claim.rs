@@ -150,7 +150,7 @@ impl Claim {
         super::require_author(check.await?.0)?;
 
         let (report, mut overdue) = mpsc::channel(1);
-        let command = mvcc::encode_for(caller, &operation);
+        let command = mvcc::encode(caller, &operation);
         let writing = self.queue.service.handle.write_v3(command, Some(report));
         // Store the future in `self`, because the write can still be applied after the client's
         // request is cancelled or times out. `drop` needs the future to withdraw that request from

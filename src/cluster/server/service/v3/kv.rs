@@ -31,7 +31,7 @@ impl Service {
             return self.inspect(|applied| {
                 let counts = &applied.metrics.operations;
                 let started = Instant::now();
-                let result = applied.store.read_v3_for(caller, &op);
+                let result = applied.store.read_v3(caller, &op);
                 if matches!(op, Op::Range(_)) {
                     counts.add_range_duration(result.is_ok(), started.elapsed());
                 }

@@ -138,10 +138,7 @@ impl Service {
             result,
             revision,
             term,
-        } = (self
-            .handle
-            .write_v3(mvcc::encode_for(caller, operation), None))
-        .await?;
+        } = (self.handle.write_v3(mvcc::encode(caller, operation), None)).await?;
 
         // A write to an audited key is denied unless it names its author, and auditing could have
         // begun since the check above. So if a denied write had no author, have the request handler

@@ -230,7 +230,7 @@ fn the_history_of_a_key_points_out_a_truncated_record_that_may_omit_it() {
             key: format!("/s/m/{number}{}", "k".repeat(1 << 20)).into(),
             ..mvcc::Put::default()
         });
-        site.send(&mvcc::encode_for(&Principal::Root, &Operation::Kv(put)));
+        site.send(&mvcc::encode(&Principal::Root, &Operation::Kv(put)));
     }
     site.remove_all("/s/");
 

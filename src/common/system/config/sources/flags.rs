@@ -11,9 +11,9 @@ use super::layer::Layer;
 use crate::config::argv;
 use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
-use crate::config::table::{ETCD_OPTIONS, Form, OptionId, OptionSpec, deprecated};
+use crate::config::table::{Form, OptionId, OptionSpec, deprecated};
 
-/// Read the arguments of `etcd`, without the name of the program. Values are not validated.
+/// Reads the arguments of a program with this table of options, without its name. Values are not validated.
 ///
 /// # Errors
 ///
@@ -21,15 +21,6 @@ use crate::config::table::{ETCD_OPTIONS, Form, OptionId, OptionSpec, deprecated}
 /// - [`ConfigError::ValueMissing`]: the last flag requires a value.
 /// - [`ConfigError::UnexpectedArgument`]: an argument is neither a flag nor a value.
 /// - [`ConfigError::NotUtf8`]: an argument is not UTF-8.
-pub(crate) fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<Layer, ConfigError> {
-    read_table(ETCD_OPTIONS, arguments, Dialect::Released)
-}
-
-/// Read the arguments of a program with this table of options.
-///
-/// # Errors
-///
-/// The same as for [`read`].
 pub(crate) fn read_table(
     options: &'static [OptionSpec],
     arguments: impl IntoIterator<Item = OsString>,

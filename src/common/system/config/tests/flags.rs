@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use crate::config::sources::{env, flags};
+use super::read_flags;
+use crate::config::sources::env;
 use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS};
 use crate::config::validate::Merged;
 use crate::config::{ConfigError, Listen, MemberConfig, Verbosity, help};
@@ -16,7 +17,7 @@ use crate::config::{ConfigError, Listen, MemberConfig, Verbosity, help};
 fn with(arguments: &[&str], variables: &[(&str, &str)]) -> Result<MemberConfig, ConfigError> {
     let variables: HashMap<&str, &str> = variables.iter().copied().collect();
     let lookup = |name: &str| variables.get(name).map(OsString::from);
-    let flags = flags::read(arguments.iter().map(OsString::from))?;
+    let flags = read_flags(arguments.iter().map(OsString::from))?;
     Merged::new(ETCD_OPTIONS, [flags, env::read(lookup)?]).validate(Some("host"))
 }
 
@@ -323,8 +324,8 @@ fn origins_are_a_list() {
 #[test]
 fn values_that_are_not_utf8_are_rejected() {
     let bytes = || OsString::from_vec(vec![0xff]);
-    assert!(flags::read([bytes()]).is_err());
-    assert!(flags::read([OsString::from("-data-dir"), bytes()]).is_err());
+    assert!(read_flags([bytes()]).is_err());
+    assert!(read_flags([OsString::from("-data-dir"), bytes()]).is_err());
     assert!(env::read(|name| (name == "ETCD_NAME").then(bytes)).is_err());
 }
 

@@ -7,7 +7,8 @@ use proptest::prelude::*;
 
 use oxetcd_base::cluster::Settings;
 
-use crate::config::sources::{Dialect, FileFaults, env, file, flags};
+use super::read_flags;
+use crate::config::sources::{Dialect, FileFaults, env, file};
 use crate::config::table::{ETCD_OPTIONS, FileKey, Form, Kind, Section, deprecated};
 use crate::config::validate::{Merged, print};
 use crate::config::{ConfigError, MemberConfig, Verbosity};
@@ -23,7 +24,7 @@ fn merge(
         let found = variables.iter().find(|(variable, _)| *variable == name);
         found.map(|(_, value)| OsString::from(value))
     };
-    let flags = flags::read(arguments.iter().map(OsString::from))?;
+    let flags = read_flags(arguments.iter().map(OsString::from))?;
     let layers = [flags, env::read(lookup)?, file::parse(PATH, text)?];
     Ok(Merged::new(ETCD_OPTIONS, layers))
 }

@@ -196,7 +196,7 @@ impl Merged {
     ///
     /// - [`ConfigError::Invalid`]: the first value that cannot be parsed, is out of range, or conflicts with another.
     /// - [`ConfigError::NameMissing`]: no name is configured and there is no usable host name.
-    pub(crate) fn validate(&self, hostname: Option<&str>) -> Result<MemberConfig, ConfigError> {
+    pub fn validate(&self, hostname: Option<&str>) -> Result<MemberConfig, ConfigError> {
         self.check_for_secrets()?;
         self.check_placeholders()?;
         let proxy = self.proxy()?;

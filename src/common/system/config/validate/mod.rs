@@ -24,11 +24,11 @@ use super::values::{InvalidValue, invalid, placeholder};
 
 /// For each option, the value of the highest layer that sets it, else its default; not validated.
 #[derive(Clone, Debug)]
-pub(crate) struct Merged(pub(crate) Layer);
+pub struct Merged(pub(crate) Layer);
 
 impl Merged {
     /// Merge `layers`, the highest first, over the defaults of `options`.
-    pub(crate) fn new(options: &[OptionSpec], layers: impl IntoIterator<Item = Layer>) -> Self {
+    pub fn new(options: &[OptionSpec], layers: impl IntoIterator<Item = Layer>) -> Self {
         let mut merged = Layer::default();
         for layer in layers {
             merged.extend_below(layer);

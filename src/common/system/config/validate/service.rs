@@ -82,7 +82,7 @@ pub enum DiscoveryAction {
 ///
 /// # Errors
 ///
-/// The first error of [`flags::read`], [`env::read`] or [`validate`].
+/// The first error of [`flags::read_table`], [`env::read_table`] or [`validate`].
 pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<DiscoveryAction, ConfigError> {
     let flags = flags::read_table(DISCOVERY_OPTIONS, arguments, Dialect::Released)?;
     if flags.get(OptionId::ServiceHelp, values::parse_bool)? == Some(true) {

@@ -210,6 +210,12 @@ check_installation() {
     if [ -n "$installed" ] && systemctl --quiet is-active etcd.service; then
         check "oxetcd $version refuses the options of this host:" "$root/usr/bin/etcd" -check || true
     fi
+
+    # The package would refuse too, but only after other hosts have changed.
+    guard=$root/usr/libexec/oxetcd/guard-upgrade
+    if [ -n "$installed" ] && [ -x "$guard" ]; then
+        check "oxetcd $version cannot take the place of the running member:" "$guard" check || true
+    fi
 }
 
 # A member whose v3 port is taken would not start again.

@@ -197,7 +197,7 @@ define packages full 'root release' "$package_tools chromium libnss3-tools prome
   'the packages on booted hosts: all cases that have no step of their own'
 step_packages() {
   local cases
-  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|older_site|older_members|older_webapps|older_systemd')
+  mapfile -t cases < <(SYSTEM_ALL=1 tests/system/run --list | grep -vxE 'stack|patroni|patroni_store|older_site|older_members|older_webapps|older_systemd|migrated_site|migrated_rpm')
   SYSTEM_ALL=1 run_booted "$release" "${cases[@]}"
 }
 
@@ -207,12 +207,14 @@ step_stack() { SYSTEM_TIMEOUT=1800 run_booted "$release" stack; }
 define patroni full 'root release' "$package_tools" 'the guide to Patroni on booted hosts with Debian 13, under steady writes'
 step_patroni() { run_booted "$release" patroni patroni_store; }
 
-define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package; needs the git history"
+define upgrade full 'root release' "$package_tools strace" "rolling upgrades from the previous release's package, and migrations from 0.7.0; needs the git history"
 step_upgrade() {
-  local previous
+  local previous unserved
   previous=$(tests/system/previous-release)
+  unserved=$(tests/system/previous-release 25ce26ff)
   counted tests/faults/run --previous "$previous/stage/bin" --programs "$release" rolling_upgrade
-  SYSTEM_PREVIOUS_DEB=$(echo "$previous"/oxetcd_*.deb) run_booted "$release" older_site older_members older_webapps upgrade
+  SYSTEM_PREVIOUS_DEB=$(echo "$previous"/oxetcd_*.deb) SYSTEM_UNSERVED_DEB=$(echo "$unserved"/oxetcd_*.deb) \
+    run_booted "$release" migrated_site older_site older_members older_webapps migrated_rpm upgrade
 }
 
 define systemd-247 full 'root release' "$package_tools" 'a site on the oldest supported systemd'

@@ -83,7 +83,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # The step `upgrade` builds the previous release.
+          # The step `upgrade` builds earlier releases.
           fetch-depth: 0
           persist-credentials: false
       - run: |

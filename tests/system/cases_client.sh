@@ -207,7 +207,7 @@ case_client_purge_old() { # optional
   install h1 "$old"
   succeeds "sed -i 's/.*oxetcd-client.*|| remove_hooks/remove_hooks/; /oxetcd-client/d' \$(dpkg-query --control-path oxetcd postrm)"
 
-  succeeds 'apt-get install ./target/package/client/oxetcd-client_*.deb'
+  succeeds 'apt-get remove oxetcd; apt-get install ./target/package/client/oxetcd-client_*.deb'
   succeeds "mkdir -p /var/lib/etcd-hooks; touch /var/lib/etcd-hooks/a.state; systemctl enable etcd-hook@a"
   succeeds "apt-get purge oxetcd; ls $kept; test ! -e /var/lib/etcd/member"
 }
@@ -259,6 +259,7 @@ case_client_rpm() { # optional
   within 30 host_run h1 test -s /var/log/runs
 
   client_swap_rpm 'oxetcd-*.rpm'
+  is_refused 'dnf install -y target/package/client/oxetcd-client-*.rpm' --allowerasing
   client_swap_rpm 'client/oxetcd-client-*.rpm'
 
   # The function with which `site join` installs a package, which does without dnf.

@@ -1,5 +1,5 @@
 # The case `older_members` of tests/system/run: the three members of the guide begin with the previous release, and are
-# upgraded one at a time while a client writes.
+# upgraded one at a time while a client writes. Its scenarios try the installations that would cost a member or the quorum.
 #
 # shellcheck shell=bash
 
@@ -70,8 +70,33 @@ END
   within 30 host_run h1 grep -q ok /root/requests
 }
 
+# older_switch HOST BLOCK FILE: install a package with a block of the guide, and wait until the member is back.
+older_switch() {
+  local daemon
+  daemon=$(print_property "$1" etcd InvocationID)
+  guide "$1" "$2" >/dev/null 2>&1
+  is "$(dpkg-deb --field "$3" Version)" print_version "$1"
+  within 30 has_restarted "$1" etcd "$daemon"
+  within 60 older_is_settled
+}
+
+# older_print_installation HOST: print what a refused installation must leave alone.
+older_print_installation() {
+  # shellcheck disable=SC2016 # dpkg-query expands the fields.
+  host_run "$1" 'systemctl show -p Id,MainPID,InvocationID,Job etcd etcd-hooks "etcd-announce@*" | sort
+    dpkg-query -W -f "\${Version} \${Status}\n" oxetcd; dpkg --audit; stat -c "%n %i" /usr/bin/etcd*'
+}
+
+# older_check_refusal HOST FILE PATTERN...: check that apt refuses a package in /root with such a message, and changes nothing.
+older_check_refusal() {
+  local before
+  before=$(older_print_installation "$1")
+  says "$(print_failure 100 host_run "$1" "apt-get install -y -q --reinstall /root/$2")" "${@:3}"
+  is "$before" older_print_installation "$1"
+}
+
 case_older_members() { # optional
-  local host document before daemon
+  local host document before
   : "${SYSTEM_PREVIOUS_DEB:?set it to the package of the previous release}"
   document=$(older_print_document)
   for host in h1 h2 h3; do
@@ -89,20 +114,25 @@ case_older_members() { # optional
   before=$(older_print_effects)
 
   for host in h1 h2 h3; do
-    daemon=$(print_property "$host" etcd InvocationID)
     cp "$SYSTEM_DEB" "$(host_disk "$host")/root/oxetcd_new.deb"
     guide "$host" upgrade/try >/dev/null 2>&1
-    guide "$host" upgrade/install >/dev/null 2>&1
-    is "$(dpkg-deb --field "$SYSTEM_DEB" Version)" print_version "$host"
-    within 30 has_restarted "$host" etcd "$daemon"
-    within 60 older_is_settled
+    older_switch "$host" upgrade/install "$SYSTEM_DEB"
   done
-  guide h1 upgrade/raise >/dev/null
 
   # A wait for a key that alters no file returns only when the restarted hooks have caught up.
   host_run h1 'etcdctl set /config/app/unused 1 --wait' >/dev/null 2>&1
   diff <(echo "$before") <(older_print_effects) >&2 || fail "the upgrade has touched a service or a file"
 
+  # One member goes back, takes a change, and goes forward again, while its service keeps running.
+  before=$(print_property h2 app InvocationID)
+  command install -D "$SYSTEM_PREVIOUS_DEB" "$(host_disk h2)/root/previous/oxetcd_old.deb"
+  older_switch h2 upgrade/back "$SYSTEM_PREVIOUS_DEB"
+  host_run h1 'etcdctl set /message mixed --wait' >/dev/null 2>&1
+  is mixed host_run h2 cat /etc/motd
+  older_switch h2 upgrade/install "$SYSTEM_DEB"
+  is "$before" print_property h2 app InvocationID
+
+  guide h1 upgrade/raise >/dev/null
   host_run h1 'etcdctl set /message upgraded --wait' >/dev/null 2>&1
   is upgraded host_run h3 cat /etc/motd
   host_run h1 systemctl stop client
@@ -112,4 +142,67 @@ case_older_members() { # optional
   # The previous release's document still boots its member.
   host_reboot h3
   within 60 older_is_settled
+}
+
+older_reinstall() { print_failure 0 host_run "$1" dpkg -i /root/oxetcd_new.deb >/dev/null; }
+
+# A member that the quorum depends on is not restarted. Once the quorum is lost, there is nothing left to protect.
+scenario_older_members_quorum() {
+  local daemon host
+  host_run h3 systemctl stop etcd
+  within 30 host_run h1 etcdctl set /probe 1
+  older_check_refusal h1 oxetcd_new.deb 'only 2 of 3 members respond' 'systemctl stop etcd'
+
+  # The refusal has not kept the turn.
+  says "$(print_failure 4 host_run h2 etcdctl get /_etcd/upgrade)" 'Key not found'
+
+  host_run h2 systemctl stop etcd
+  daemon=$(print_property h1 etcd InvocationID)
+  older_reinstall h1
+  within 30 has_restarted h1 etcd "$daemon"
+
+  for host in h2 h3; do host_run "$host" systemctl start etcd; done
+  within 90 older_is_settled
+}
+
+# Two members get the package at the same moment, as from unattended upgrades. A slow start would make their restarts overlap.
+scenario_older_members_together() {
+  local host job began first second slow=/run/systemd/system/etcd.service.d/slow.conf
+  for host in h1 h2; do
+    printf '[Service]\nExecStartPre=/bin/sleep 12\n' | host_run "$host" "install -D -m 644 /dev/stdin $slow; systemctl daemon-reload"
+  done
+  began=$(print_property h1 etcd ActiveEnterTimestampMonotonic)
+
+  older_reinstall h1 &
+  job=$!
+  older_reinstall h2
+  wait "$job"
+  within 90 older_is_settled
+  within 30 host_run h3 'etcdctl get /_etcd/upgrade 2>&1 | grep "Key not found"'
+
+  # Each line has the times at which a member has stopped and was back. All hosts have the same clock.
+  { read -ra first && read -ra second; } < <(
+    for host in h1 h2; do
+      within 30 is_active "$host" etcd
+      echo "$(print_property "$host" etcd ActiveExitTimestampMonotonic) $(print_property "$host" etcd ActiveEnterTimestampMonotonic)"
+    done | sort -n
+  )
+  [ "${first[0]}" -gt "$began" ] || fail "a member was not restarted"
+  [ "${first[1]}" -lt "${second[0]}" ] || fail "two members were down at once: ${first[*]} and ${second[*]}"
+
+  for host in h1 h2; do host_run "$host" "rm $slow; systemctl daemon-reload"; done
+}
+
+# The client package replaces the daemon of a member only after the advised removal.
+scenario_older_members_client() {
+  cp "${SYSTEM_DEB%/*}"/client/oxetcd-client_*.deb "$(host_disk h3)/root/client.deb"
+  older_check_refusal h3 client.deb 'would remove the daemon of this member' 'apt-get remove oxetcd'
+  says "$(print_failure 1 host_run h3 dpkg -i /root/client.deb)" 'conflicting packages'
+  is_active h3 etcd
+
+  print_failure 0 host_run h3 'apt-get remove -y oxetcd && apt-get install -y /root/client.deb' >/dev/null
+  host_run h3 test ! -e /usr/bin/etcd
+
+  print_failure 0 host_run h3 apt-get install -y /root/oxetcd_new.deb >/dev/null
+  within 90 older_is_settled
 }

@@ -70,7 +70,7 @@ shop_set() {
 # shop_join HOST: join a host that has the package again.
 shop_join() { shop_run "etcdctl site user-data $1 | ssh root@$1 etcd-cloudinit --join -"; }
 
-# shop_join_by_hand: install the package and join the four hosts without `site join`, which release 0.6.0 lacks.
+# shop_join_by_hand: install the package and join the four hosts without `site join`.
 shop_join_by_hand() {
   local host
   for host in h1 h2 h3 h4; do

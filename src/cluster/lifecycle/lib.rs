@@ -2,10 +2,12 @@
 //!
 //! - `bootstrap`: from the options and the data directory to a member or a standby.
 //! - `membership`: joining, leaving, and the other requests between members.
+//! - `migrate`: brings the data of an earlier release to a cluster version that serves.
 //! - `backup`: from the file of a backup to a data directory.
 //! - `upstream`: readers of etcd's files.
 
 pub mod backup;
 pub mod bootstrap;
 pub mod membership;
+mod migrate;
 pub mod upstream;

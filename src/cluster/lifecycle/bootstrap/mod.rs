@@ -5,7 +5,6 @@
 //! - `survey`: the rule for founding a cluster.
 //! - `found`: the first member of a new cluster, also of one that hosts with the same list of peers form.
 //! - `join`: one more member of a cluster, or a standby.
-//! - `migration`: converts a data directory of the first release.
 //! - `peer_url`: the peer URL of a member that restarts with etcd 3's options.
 //! - `takeover`: the first start on the data of etcd 3.
 //! - `joint_restore`: the first start after a restore on each host.
@@ -29,7 +28,6 @@ mod inspection;
 mod join;
 mod joint_restore;
 pub mod local;
-mod migration;
 mod moved_directory;
 mod name;
 mod peer_url;
@@ -58,6 +56,7 @@ use oxetcd_system::host::systemd::{self, sandbox};
 use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
+use crate::migrate::first_release;
 use discovery::search::Search;
 use force_new_cluster::{continue_with_intact, is_unfinished};
 use found::{InitialCluster, found_cluster};
@@ -96,7 +95,7 @@ pub async fn start_host(
     access: &PeerAccess,
     tokens: Option<&TokenDirectory>,
 ) -> Result<Started, Failure> {
-    migration::run(config, &urls.1, access)?;
+    first_release::convert(config, &urls.1, access)?;
     let mut directory = open_unmarked(&config.data_dir)?;
     let has_variables = !is_of_earlier_release(&config.data_dir);
     directory.set_restored(false)?;
@@ -173,7 +172,7 @@ pub async fn start_host(
 ///
 /// [`Failure::Directory`] if it holds any other member and `-force` is not set.
 pub fn open_for_proxy(config: &MemberConfig, access: &PeerAccess) -> Result<DataDir, Failure> {
-    migration::run(config, &config.peer.advertised.url(), access)?;
+    first_release::convert(config, &config.peer.advertised.url(), access)?;
     let mut directory = open_directory(&config.data_dir)?;
     let is_unused = match recover(&mut directory, to_history_limits(config), config.force)? {
         LogCondition::Whole(None) => true,

@@ -55,7 +55,7 @@ struct Migration<'a> {
 ///
 /// [`Failure::Options`]: the peer secret is needed. [`Failure::Directory`]: the data is damaged. [`Failure::Other`]: the
 /// directory is in use, or the disk is full or failed.
-pub(super) fn run(
+pub(crate) fn convert(
     config: &MemberConfig,
     peer_url: &str,
     access: &PeerAccess,

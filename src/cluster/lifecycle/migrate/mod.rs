@@ -1,0 +1,3 @@
+//! The migration of a member's data from an earlier release.
+
+pub(crate) mod first_release;

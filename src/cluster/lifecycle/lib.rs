@@ -9,5 +9,5 @@
 pub mod backup;
 pub mod bootstrap;
 pub mod membership;
-mod migrate;
+pub mod migrate;
 pub mod upstream;

@@ -43,7 +43,7 @@ pub fn read_member_ids(path: &Path) -> io::Result<Option<Vec<u64>>> {
 }
 
 impl Backup {
-    /// Checks and decodes the content of the file at `path`.
+    /// Checks and decodes the content of the file at `path`. The store of an old cluster version is migrated.
     ///
     /// # Errors
     ///
@@ -51,10 +51,13 @@ impl Backup {
     pub fn read_from(path: &Path, input: impl Input) -> Result<Self, BackupError> {
         let mut decoder = Decoder::new(HistoryLimits::default());
         let (meta, bytes) = read(path, input, |chunk| decoder.feed(chunk))?;
-        let store = decoder.finish();
+        let mut store = decoder
+            .finish()
+            .map_err(|error| BackupError::Image(path.into(), error))?;
+        store.migrate();
         Ok(Self {
             meta,
-            store: store.map_err(|error| BackupError::Image(path.into(), error))?,
+            store,
             bytes,
             origin: None,
         })

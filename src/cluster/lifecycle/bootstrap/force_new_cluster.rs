@@ -65,6 +65,7 @@ pub(super) fn force_new_cluster(
         mut store,
     } = state;
     replay(&mut store, &mut recovered.entries)?;
+    store.migrate();
     let (cluster, id) = (draw_cluster()?, draw_member()?);
     let member = spec.clone().into_member(id, key);
     let others = replace_members(&mut store, &member)?;
@@ -271,6 +272,7 @@ fn found_with_store(
     let cluster = draw_cluster()?;
     directory.set_cluster(cluster)?;
     let member = identify(&directory, spec.clone())?;
+    store.migrate();
     replace_members(&mut store, &member)?;
     store.record_recovery("restore", &member.name, wall_clock());
     if let Some(joint) = joint {
@@ -330,7 +332,7 @@ impl PreparedMember {
 }
 
 /// Applies all entries after the snapshot. It takes their payloads, so that the log and the store do not both hold the data.
-pub(super) fn replay(store: &mut Store, entries: &mut [Entry]) -> Result<(), Failure> {
+pub(crate) fn replay(store: &mut Store, entries: &mut [Entry]) -> Result<(), Failure> {
     let mut events = Vec::new();
     for entry in entries {
         let data = std::mem::take(&mut entry.data);

@@ -98,9 +98,7 @@ pub(super) async fn try_to_join(
                 info!("removed from the cluster before; joining with a new id");
                 directory.retire_member()?;
             }
-            Some(refusal)
-                if [Refusal::lacks_tls_mode(), Refusal::lacks_managed_tls()].contains(refusal) =>
-            {
+            Some(refusal) if *refusal == Refusal::lacks_tls_mode() => {
                 return Err(Failure::Options(refusal.to_string()));
             }
             Some(_) | None => return Ok(JoinAttempt::Failed(Box::new(directory), failure)),

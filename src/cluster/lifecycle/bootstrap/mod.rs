@@ -56,7 +56,7 @@ use oxetcd_system::host::systemd::{self, sandbox};
 use crate::membership::client::RetryPolicy;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe, throwaway_identity};
 use crate::membership::{PeerAccess, known_members};
-use crate::migrate::first_release;
+use crate::migrate::{self, first_release};
 use discovery::search::Search;
 use force_new_cluster::{continue_with_intact, is_unfinished};
 use found::{InitialCluster, found_cluster};
@@ -69,7 +69,7 @@ use plan::{DataDirAction, LocalState, Plan, PlanError, Start, StartInputs, plan_
 pub use defragment::defragment;
 pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
-pub(crate) use force_new_cluster::restore_from;
+pub(crate) use force_new_cluster::{replay, restore_from};
 pub use forced::{check_force, rearm_force, rearm_options};
 pub use heal::heal;
 pub use inspection::{StoredMember, find_stored_member};
@@ -132,7 +132,12 @@ pub async fn start_host(
     let contents = describe(&directory, state.as_ref(), config.force)?;
     let name = choose_name(config, &directory, state.as_ref(), contents.is_untouched())?;
     let mut spec = spec_of(name);
-    if force_new_cluster || !config.force && is_unfinished(&directory, state.as_ref()) {
+    let is_unfinished = is_unfinished(&directory, state.as_ref());
+    if force_new_cluster || !config.force && is_unfinished {
+        // An interrupted attempt has made its copy, and has changed the member's identity since.
+        if !is_unfinished && let Some(state) = &state {
+            migrate::keep_copy(&directory, &state.store, &state.recovered.entries)?;
+        }
         peer_url::follow_record(config, &directory, &mut spec, None).await?;
         let member = force_new_cluster::force_new_cluster(directory, state, spec, limits)?;
         return started_by_force(member);
@@ -146,6 +151,11 @@ pub async fn start_host(
     let plan = executor
         .plan(&directory, &contents, state.as_ref(), &spec)
         .await?;
+    if plan.start == Start::Restart
+        && let Some(state) = &state
+    {
+        migrate::keep_copy(&directory, &state.store, &state.recovered.entries)?;
+    }
     // Not earlier: a start that is refused decides nothing about the data that comes here later.
     if has_variables {
         directory.permit_etcd3_options()?;

@@ -32,8 +32,8 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(50);
 /// Administration of one cluster through one of its members.
 #[derive(Clone)]
 pub struct Administration {
-    pub(super) handle: Handle,
-    pub(super) local: Arc<Local>,
+    pub(crate) handle: Handle,
+    pub(crate) local: Arc<Local>,
     /// Held while the settings are read, changed and written.
     settings: Arc<Mutex<()>>,
     /// Whether this member is configured with etcd 3's options.

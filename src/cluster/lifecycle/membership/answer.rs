@@ -8,9 +8,9 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use oxetcd_base::cluster::secret::{Prover, Secret, Transcript};
-use oxetcd_base::cluster::{Address, ClusterVersion, JoinAnswer, Member, MemberId, Refusal};
+use oxetcd_base::cluster::{Address, JoinAnswer, Member, MemberId, Refusal};
 use oxetcd_replication::consensus::authorship::AUTHOR;
-use oxetcd_replication::transport::{Answer, Local, Purpose, Request, TlsMode};
+use oxetcd_replication::transport::{Answer, Local, Purpose, Request};
 use oxetcd_store::codec::split_authored;
 use oxetcd_system::host::log_limit::{LogLimit, network};
 
@@ -141,8 +141,6 @@ impl Answers {
         // It would stop as soon as it has the data, and its slot could cost the quorum.
         let response = if tls_mode.is_none() && self.is_managed() {
             Err(Refusal::lacks_tls_mode())
-        } else if tls_mode == Some(TlsMode::Managed) && self.leads_below_version_4() {
-            Err(Refusal::lacks_managed_tls())
         } else {
             self.admit(&request, member, grounds).await
         };
@@ -158,13 +156,6 @@ impl Answers {
     /// Returns whether the cluster uses managed TLS, or this member is about to turn it on.
     fn is_managed(&self) -> bool {
         self.presence.is_some() || self.membership.handle.applied().store.hosts().is_managed
-    }
-
-    /// Returns whether this member leads a cluster that cannot have managed TLS. A follower may not know of a raise yet.
-    fn leads_below_version_4(&self) -> bool {
-        let applied = self.membership.handle.applied();
-        applied.raft_status.leader == Some(self.local.id)
-            && applied.store.version() < ClusterVersion::V4
     }
 
     /// Checks that a host may join. Also returns the secret that this member proves in return.
@@ -243,6 +234,15 @@ impl Answers {
 
     /// Responds to an administrative request of another member.
     async fn handle_administration(&self, request: &Request) -> Result<Bytes, Refusal> {
+        // Only a member that serves decides on these. It still admits and removes members, which a migration may need.
+        if matches!(
+            request.body.first(),
+            Some(&(CHANGE_MEMBER | PRESENCE | COORDINATE))
+        ) && self.membership.handle.applied().is_migrating()
+        {
+            return Err(Refusal::migrating());
+        }
+
         if let [CHANGE_MEMBER, json @ ..] = &request.body[..] {
             return self.administration.handle_member_change(json).await;
         }

@@ -15,15 +15,13 @@ use oxetcd_base::cluster::{
     peer_address,
 };
 use oxetcd_replication::transport::http::{self, Failure};
-use oxetcd_replication::transport::{DialError, Local, Purpose, TlsMode, dial};
+use oxetcd_replication::transport::{DialError, Local, Purpose, ask_version, dial};
 use oxetcd_system::net::staggered_race;
 use oxetcd_system::net::tls::Connector;
 
 use super::access::PeerAccess;
 use super::api::{self, Malformed};
-use super::requests::{
-    AdminRequest, JoinProofs, NO_PROOF, decode_response, encode_join, encode_tls_mode,
-};
+use super::requests::{AdminRequest, JoinProofs, decode_response, encode_join, encode_tls_mode};
 
 /// Timeout for a response to a request to join, which waits for a leader and a quorum.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -302,7 +300,9 @@ impl From<DialError> for JoinAttemptError {
             DialError::Standby(leader) => Self::Refused(Refusal::NotLeader { leader }),
             DialError::Later(reason) => Self::Unreachable(reason),
             DialError::Refused(reason) => Self::NotAMember(reason),
-            DialError::Removed | DialError::IsCopy(_) => Self::NotAMember(error.to_string()),
+            DialError::Removed | DialError::IsCopy(_) | DialError::TooOld(_) => {
+                Self::NotAMember(error.to_string())
+            }
         }
     }
 }
@@ -314,13 +314,12 @@ async fn ask_to_join(
     applicant: &Applicant,
 ) -> Result<JoinAnswer, JoinAttemptError> {
     let secrets = access.known_secrets();
-    let tls_mode = access.port.tls_mode;
-    match ask_with_proofs(access, peer, applicant, &secrets, tls_mode).await {
+    match ask_with_proofs(access, peer, applicant, &secrets).await {
         // The cluster has none of these secrets. This host joins it all the same, and may need no proof there.
         Err(JoinAttemptError::Refused(refusal))
             if refusal.kind() == RefusalKind::Unproved && !secrets.is_empty() =>
         {
-            ask_with_proofs(access, peer, applicant, &[], tls_mode).await
+            ask_with_proofs(access, peer, applicant, &[]).await
         }
         response => response,
     }
@@ -333,7 +332,6 @@ async fn ask_with_proofs(
     peer: &Address,
     applicant: &Applicant,
     secrets: &[Secret],
-    tls_mode: Option<TlsMode>,
 ) -> Result<JoinAnswer, JoinAttemptError> {
     let Applicant {
         local,
@@ -350,27 +348,18 @@ async fn ask_with_proofs(
         joiner: (local.id, local.key.public()),
         member: (listener.id, listener.key),
     };
+    ask_version(local, (listener.id, listener.key), peer).await?;
+
     let prove = |secret: &Secret| secret.prove(Prover::Joiner, &transcript);
     let proofs = JoinProofs {
         secrets: secrets.iter().map(prove).collect(),
         succession: *succession,
     };
-    let mut request = Vec::from_iter(tls_mode.map(encode_tls_mode));
+    let mut request = Vec::from_iter(access.port.tls_mode.map(encode_tls_mode));
     request.extend(encode_join(&proofs, client_url));
     let response = link.ask(&request, JOIN_TIMEOUT).await?;
     let not_valid = || JoinAttemptError::NotAMember("not a valid answer".to_owned());
     let (response, proof) = decode_response(&response).ok_or_else(not_valid)?;
-    let is_invalid = matches!(&response, Err(refusal) if refusal.kind() == RefusalKind::Invalid);
-    if tls_mode.is_some() && is_invalid && proof == NO_PROOF {
-        // The peer is of a release without `-tls`.
-        if tls_mode == Some(TlsMode::Managed) {
-            // Not a decision: the peer has proved nothing.
-            return Err(JoinAttemptError::NotAMember(
-                Refusal::lacks_managed_tls().to_string(),
-            ));
-        }
-        return Box::pin(ask_with_proofs(access, peer, applicant, secrets, None)).await;
-    }
     let is_proved = |secret: &Secret| secret.verifies(&proof, Prover::Member, &transcript);
     let mut known = known.iter();
     let is_known = known.any(|member| (member.id, member.key) == (listener.id, listener.key));

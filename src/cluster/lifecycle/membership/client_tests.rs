@@ -6,9 +6,9 @@ use tokio::net::TcpListener;
 
 use oxetcd_base::cluster::{AdmissionChain, MemberId};
 use oxetcd_replication::transport::loopback::{local, serve_requests};
-use oxetcd_replication::transport::{Answer, PeerPort, timeouts};
+use oxetcd_replication::transport::timeouts;
 
-use super::super::requests::{NO_PROOF, decode_join, encode_response};
+use super::super::requests::{NO_PROOF, encode_response};
 use super::super::secrets::Secrets;
 use super::*;
 
@@ -135,30 +135,6 @@ async fn a_host_with_a_secret_trusts_only_members_that_have_it_too() {
     let peer = member_with(Some(ours), |_| Ok(response())).await;
     let joined = super::join(&access, &[peer], &request(), ONCE).await;
     assert_eq!(joined, Ok(response()));
-}
-
-#[tokio::test]
-async fn a_host_joins_an_earlier_release_unless_it_has_managed_tls() {
-    let with_mode = |mode| {
-        let access = PeerAccess::without_files().expect("a certificate");
-        PeerAccess {
-            port: PeerPort::with_tls_mode(access.port.tls().clone(), Some(mode)),
-            ..access
-        }
-    };
-    // Its decoder is that of the earlier releases.
-    let handler: Answer = Arc::new(|request| {
-        let decoded = decode_join(&request.caller, &request.body);
-        let json = decoded.map(|_| api::encode_join_answer(&response()));
-        Box::pin(std::future::ready(encode_response(json, &NO_PROOF)))
-    });
-    let port = serve_requests(local(9, 1), handler).await;
-    let peers = [peer_address(&format!("127.0.0.1:{port}")).expect("an address")];
-    let joined = super::join(&with_mode(TlsMode::Off), &peers, &request(), ONCE).await;
-    assert_eq!(joined, Ok(response()));
-    let joined = super::join(&with_mode(TlsMode::Managed), &peers, &request(), ONCE).await;
-    let failure = joined.expect_err("not admitted").to_string();
-    assert!(failure.contains("needs cluster version 4"), "{failure}");
 }
 
 /// On one host, a discovery token that the cluster does not know is no obstacle.

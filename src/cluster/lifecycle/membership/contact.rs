@@ -67,7 +67,7 @@ pub async fn probe_until_open(ports: &[RegisteredPort]) -> Vec<PortProbe> {
     collect_until_open(probes.collect()).await
 }
 
-/// Asks `witnesses` to connect to this member. One that is absent, or older than 0.7.0, adds no probe.
+/// Asks `witnesses` to connect to this member. One that is absent adds no probe.
 pub async fn ask_members(administration: &Administration, witnesses: &[Member]) -> Vec<PortProbe> {
     let requests = witnesses.iter().map(|witness| async {
         let probes = ask_member(administration, witness).await;

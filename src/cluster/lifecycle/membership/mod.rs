@@ -43,7 +43,7 @@ pub mod requests;
 pub mod secrets;
 mod static_list;
 pub mod status;
-mod version;
+pub(crate) mod version;
 pub mod worker_trust;
 
 pub use access::PeerAccess;

@@ -7,7 +7,7 @@ use tracing::info;
 use oxetcd_base::cluster::reconfiguration::{
     ChangeError, LEARNERS_DEFAULT, MemberChange, parse_peer_urls,
 };
-use oxetcd_base::cluster::{ClusterVersion, MemberId, Permit, Refusal};
+use oxetcd_base::cluster::{MemberId, Permit, Refusal};
 use oxetcd_replication::consensus::ClusterChange;
 use oxetcd_replication::wal::draw_member;
 
@@ -76,12 +76,11 @@ impl Administration {
     /// # Errors
     ///
     /// - A refusal that has a [`ChangeError`].
-    /// - One of the kind `Conflict`: the cluster version is too low, or the cluster is full.
+    /// - One of the kind `Conflict`: the cluster is full.
     /// - [`Refusal::Unavailable`]: there was no leader that could do it in time; it may still happen.
     pub async fn change_member(&self, change: &MemberChange) -> Result<(), Refusal> {
         // A member that removes itself responds before it stops.
         let _delay = self.handle.delay_stop();
-        self.check_version()?;
         let is_removal = if let MemberChange::Remove(id) = change {
             let members = self.handle.applied().store.listed_members();
             let member = members.iter().find(|member| member.id == *id);
@@ -113,7 +112,6 @@ impl Administration {
     /// Carries out a change that another member has forwarded.
     pub(super) async fn handle_member_change(&self, json: &[u8]) -> Result<Bytes, Refusal> {
         let change = decode(json)?;
-        self.check_version()?;
         let attempt = || self.change_as_leader(change.clone());
         self.retry(true, attempt).await.map(|()| Bytes::new())
     }
@@ -131,15 +129,6 @@ impl Administration {
         })?;
         info!(?change, "members changed");
         Ok(())
-    }
-
-    fn check_version(&self) -> Result<(), Refusal> {
-        if self.handle.applied().store.version() >= ClusterVersion::V4 {
-            return Ok(());
-        }
-        let message = "changing the members through the v3 API needs cluster version 4: upgrade all members, then run \
-                       etcdctl cluster-version raise";
-        Err(Refusal::conflict(message))
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use tracing::info;
 
 use oxetcd_base::cluster::secret::Secret;
-use oxetcd_base::cluster::{ClusterVersion, Member, Refusal, RefusalKind};
+use oxetcd_base::cluster::{Member, Refusal};
 
 use super::Administration;
 use super::client::FORWARD_TIMEOUT;
@@ -31,8 +31,6 @@ pub(super) const SECRETS: u8 = 18;
 enum AskError {
     #[error("it is unreachable, so start or remove it")]
     Unreachable,
-    #[error("its release is older than 0.6.0, so upgrade it")]
-    OldRelease,
     #[error(transparent)]
     Refused(Refusal),
     #[error(transparent)]
@@ -43,6 +41,7 @@ enum AskError {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SecretList {
+    /// The cluster version, which `etcdctl` of 0.8.0 requires.
     pub(crate) cluster_version: u32,
     pub members: Vec<MemberSecrets>,
     pub dropped: Vec<String>,
@@ -91,12 +90,6 @@ impl SecretList {
                     member.name
                 ));
             }
-        }
-
-        if self.cluster_version < ClusterVersion::V8.0 {
-            obstacles.push(String::from(
-                "replacing the secret needs cluster version 8: upgrade all members, then run etcdctl cluster-version raise",
-            ));
         }
         obstacles
     }
@@ -159,7 +152,6 @@ impl Administration {
 
         match response {
             Ok(json) => Ok(serde_json::from_slice(&json)?),
-            Err(refusal) if refusal.kind() == RefusalKind::Invalid => Err(AskError::OldRelease),
             Err(refusal) => Err(AskError::Refused(refusal)),
         }
     }

@@ -1,11 +1,12 @@
 //! Raising the cluster version, and keeping out hosts that do not support it.
 
 use futures_util::future::join_all;
-use tracing::{info, warn};
+use tracing::info;
 
 use oxetcd_base::cluster::{ClusterVersion, Member, Refusal, peer_address};
 use oxetcd_replication::consensus::{ClusterChange, Handle};
-use oxetcd_replication::transport::{Local, Purpose, dial};
+use oxetcd_replication::transport::http::Failure;
+use oxetcd_replication::transport::{DialError, Local, ask_version};
 use oxetcd_store::{VersionRaise, codec};
 
 use super::Administration;
@@ -24,39 +25,51 @@ impl Administration {
         if self.handle.applied().store.version() >= version {
             return Ok(());
         }
+
         let members: Vec<Member> = self.handle.applied().store.members().cloned().collect();
         let obstacles = members
             .iter()
             .map(|member| find_obstacle(&self.local, member, version));
         let obstacles: Vec<String> = join_all(obstacles).await.into_iter().flatten().collect();
-        let refuse = |why: String| {
-            Refusal::conflict(format!(
-                "the cluster version was not raised to {version}: {why}"
-            ))
-        };
         if !obstacles.is_empty() {
-            return Err(refuse(obstacles.join("; ")));
+            return Err(refuse_raise(version, &obstacles.join("; ")));
         }
-        let members = members.iter().map(|member| member.id).collect();
-        let command = codec::encode_raise(&VersionRaise { version, members });
-        let is_recorded = self.handle.find_recordable_author().is_some();
-        let written = self
-            .handle
-            .write_encoded(command.clone())
-            .await
-            .map_err(|_| {
-                let why =
-                    "no confirmation; the version may still be raised, and it is safe to try again";
-                Refusal::Unavailable(why.to_owned())
-            })?;
-        written.result.map_err(|error| refuse(error.cause))?;
+
+        self.commit_raise(version, &members).await?;
         info!(%version, "cluster version raised");
-        // An older release must recognize the raise to explain why it stops, so only a repetition can carry the author.
-        if !is_recorded && let Err(refused) = self.handle.write_encoded(command).await {
-            warn!(?refused, "the raise may be missing from the history");
-        }
         Ok(())
     }
+
+    /// Commits the entry that raises the cluster to `version`, and waits until it is applied here.
+    ///
+    /// # Errors
+    ///
+    /// - A refusal of the kind `Conflict`: the cluster has gained a member that is not among `members`.
+    /// - [`Refusal::Unavailable`]: the outcome is unknown.
+    pub(crate) async fn commit_raise(
+        &self,
+        version: ClusterVersion,
+        members: &[Member],
+    ) -> Result<(), Refusal> {
+        let members = members.iter().map(|member| member.id).collect();
+        let command = codec::encode_raise(&VersionRaise { version, members });
+
+        let written = self.handle.write_encoded(command).await.map_err(|_| {
+            let why =
+                "no confirmation; the version may still be raised, and it is safe to try again";
+            Refusal::Unavailable(why.to_owned())
+        })?;
+        match written.result {
+            Ok(_) => Ok(()),
+            Err(error) => Err(refuse_raise(version, &error.cause)),
+        }
+    }
+}
+
+fn refuse_raise(version: ClusterVersion, why: &str) -> Refusal {
+    Refusal::conflict(format!(
+        "the cluster version was not raised to {version}: {why}"
+    ))
 }
 
 /// Runs `join` if the host responds at its peer URL with its key, and supports the cluster's version.
@@ -66,7 +79,14 @@ pub(super) async fn admit_if_supported(
     member: &Member,
     join: impl Future<Output = Result<(), Refusal>>,
 ) -> Result<(), Refusal> {
-    let supported = probe(local, member).await?;
+    let supported = probe(local, member).await.map_err(|error| match error {
+        DialError::TooOld(_) => Refusal::conflict(error.to_string()),
+        _ => Refusal::NotReached {
+            peer_url: member.peer_url.clone(),
+            reason: error.to_string(),
+        },
+    })?;
+
     let version = || handle.applied().store.version();
     if supported >= version() {
         join.await?;
@@ -78,48 +98,35 @@ pub(super) async fn admit_if_supported(
             .change_cluster(ClusterChange::Remove(member.id))
             .await?;
     }
-    let too_old = too_old(member, supported);
+    let lack = describe_lack(member, supported);
     Err(Refusal::conflict(format!(
-        "the cluster has version {}, and {too_old}",
+        "the cluster has version {}, and {lack}",
         version()
     )))
 }
 
 async fn find_obstacle(local: &Local, member: &Member, version: ClusterVersion) -> Option<String> {
     match probe(local, member).await {
-        Ok(supported) => (supported < version).then(|| too_old(member, supported)),
-        Err(Refusal::NotReached { reason, .. }) => Some(format!(
+        Ok(supported) => (supported < version).then(|| describe_lack(member, supported)),
+        Err(too_old @ DialError::TooOld(_)) => Some(too_old.to_string()),
+        Err(reason) => Some(format!(
             "{} is unreachable ({reason}): start or remove it",
             member.name
         )),
-        Err(refusal) => Some(refusal.to_string()),
     }
 }
 
 /// Asks the host with the member's key for the highest version that it supports.
-async fn probe(local: &Local, member: &Member) -> Result<ClusterVersion, Refusal> {
+pub(crate) async fn probe(local: &Local, member: &Member) -> Result<ClusterVersion, DialError> {
     if member.id == local.id {
         return Ok(ClusterVersion::LATEST);
     }
-    let not_reached = |reason| Refusal::NotReached {
-        peer_url: member.peer_url.clone(),
-        reason,
-    };
-    let address = peer_address(&member.peer_url).map_err(|error| not_reached(error.to_string()))?;
-    let link = dial(
-        local,
-        Some((member.id, member.key)),
-        &address,
-        Purpose::AddressCheck,
-    )
-    .await;
-    let link = link.map_err(|error| not_reached(error.to_string()))?;
-    link.supported_version()
-        .await
-        .map_err(|error| not_reached(error.to_string()))
+    let address =
+        peer_address(&member.peer_url).map_err(|error| Failure::Answer(error.to_string()))?;
+    ask_version(local, (member.id, member.key), &address).await
 }
 
-fn too_old(member: &Member, supported: ClusterVersion) -> String {
+fn describe_lack(member: &Member, supported: ClusterVersion) -> String {
     format!(
         "{} supports only cluster version {supported}: upgrade it",
         member.name

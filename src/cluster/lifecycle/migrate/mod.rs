@@ -1,3 +1,102 @@
-//! The migration of a member's data from an earlier release.
+//! The migration of a member's data to [`ClusterVersion::OLDEST_SERVED`], before the member serves. It has these steps:
+//!
+//! 1. `first_release` converts the files of the first release, whose members had no keys.
+//! 2. [`keep_copy`] copies the data, because the following steps cannot be taken back.
+//! 3. The member opens its peer port, and replays its log by the rules of the old version.
+//! 4. `raise` commits the entry that raises the cluster version. Converting each directory alone would be unsafe, because
+//!    members stop at different entries, and cannot know whether their last ones are committed.
+//! 5. [`complete`] writes a snapshot, so that no later start needs the old rules.
+//!
+//! No file records the progress. Each start reads it from the snapshot and the log, so a crash only repeats a step.
 
 pub(crate) mod first_release;
+mod raise;
+
+use tracing::{info, warn};
+
+use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_replication::consensus::Handle;
+use oxetcd_replication::wal::data_dir::CopyError;
+use oxetcd_replication::wal::{DataDir, Entry};
+use oxetcd_store::Store;
+use oxetcd_system::host::{Failure, systemd};
+
+use crate::bootstrap::replay;
+use crate::membership::Administration;
+
+const TARGET: ClusterVersion = ClusterVersion::OLDEST_SERVED;
+
+/// Copies the member's data, unless `store` or the `entries` after it have reached the target version.
+///
+/// Until then each start renews the copy, because the operator may have gone back to the old release in between.
+///
+/// # Errors
+///
+/// [`Failure::Other`]: the disk lacks the space, or failed.
+pub(crate) fn keep_copy(
+    directory: &DataDir,
+    store: &Store,
+    entries: &[Entry],
+) -> Result<(), Failure> {
+    if is_raised(store, entries) {
+        return Ok(());
+    }
+
+    report("copying the data");
+    let copy = directory.copy_member().map_err(|error| {
+        let remedy = match error {
+            CopyError::NoSpace { .. } => "; free some space, and start again",
+            CopyError::Storage(_) | CopyError::Io(_) => "",
+        };
+        Failure::Other(format!(
+            "cannot migrate {} to cluster version {TARGET}: {error}. The data is unchanged{remedy}",
+            directory.path().display()
+        ))
+    })?;
+    info!(path = %copy.display(), "data copied before its migration; delete the copy once the cluster is healthy");
+    Ok(())
+}
+
+fn is_raised(store: &Store, entries: &[Entry]) -> bool {
+    if store.version() >= TARGET {
+        return true;
+    }
+
+    // Replay the log instead of searching it, because the store may have refused a raise. Ignore an entry that cannot be
+    // read, since the member reports it when it gets there.
+    let mut replayed = store.clone();
+    let _ = replay(&mut replayed, &mut entries.to_vec());
+    replayed.version() >= TARGET
+}
+
+/// Returns whether the member's store comes from a snapshot of an old version, or from none yet.
+pub fn is_needed(handle: &Handle) -> bool {
+    handle.applied().loaded_version < TARGET
+}
+
+/// Completes the migration of a running member that has replayed its log. Waits for the other members without a time
+/// limit. `has_copy` says whether the member has a copy of its old data.
+pub async fn complete(administration: &Administration, has_copy: bool) {
+    let handle = &administration.handle;
+    raise::run(administration, has_copy).await;
+
+    // The leader may have sent a snapshot of the target version meanwhile.
+    if !is_needed(handle) {
+        return;
+    }
+
+    report("writing a snapshot");
+    if handle.take_snapshot().await == Ok(true) {
+        info!(version = %TARGET, "data migrated");
+    } else {
+        // Serve anyway, because the log has the raise, and a member on a full disk must let its clients delete keys.
+        warn!("snapshot of the migrated data not written; the next start tries again");
+    }
+}
+
+/// Logs what the migration does or waits for, and shows it in `systemctl status`.
+fn report(state: &str) {
+    let line = format!("migrating to cluster version {TARGET}: {state}");
+    info!("{line}");
+    systemd::status(&line);
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use oxetcd_base::cluster::MemberId;
+use oxetcd_base::cluster::{ClusterVersion, MemberId};
 use oxetcd_store::{ClusterTime, Store};
 
 use super::core::clock::Clock;
@@ -16,6 +16,8 @@ use crate::wal::{Configuration, SnapshotMeta};
 pub struct AppliedState {
     /// The keys and all other replicated data, as of `raft_index`.
     pub store: Store,
+    /// The cluster version of the snapshot that `store` was loaded from, at the start or from the leader.
+    pub loaded_version: ClusterVersion,
     /// The index of the last applied entry.
     pub raft_index: u64,
     /// The voters and learners as of the last applied entry.
@@ -109,6 +111,7 @@ impl AppliedState {
         };
 
         Self {
+            loaded_version: store.version(),
             store,
             raft_index: snapshot.index,
             configuration: snapshot.configuration.clone(),
@@ -122,6 +125,12 @@ impl AppliedState {
     /// clock.
     pub fn now(&self) -> ClusterTime {
         self.raft_status.clock.read(self.origin.elapsed())
+    }
+
+    /// Returns whether the store is still below the oldest cluster version that serves. The empty store of a member
+    /// that has just joined is too.
+    pub fn is_migrating(&self) -> bool {
+        self.store.version() < ClusterVersion::OLDEST_SERVED
     }
 
     /// Returns whether `member` may vote. Returns false for a learner or an unknown id.

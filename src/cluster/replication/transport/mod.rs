@@ -40,6 +40,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 pub use handshake::dial::{DialError, Link, dial};
 pub use handshake::known_members::KnownMembers;
+pub use handshake::version::ask_version;
 pub use inbound::listener::{Listener, REQUEST_LINK_IDLE_MAX};
 pub use inbound::port::{ForeignMember, PeerPort, TlsMode, reset_port};
 pub use inbound::unauthenticated::{

@@ -61,7 +61,7 @@ pub(crate) use conn::unix::serve_unix_with;
 pub(crate) use takeover::taking_over;
 
 use oxetcd_base::access::{Need, Principal};
-use oxetcd_base::cluster::{ClusterId, MemberId};
+use oxetcd_base::cluster::{ClusterId, MemberId, Refusal};
 use oxetcd_fleet::report::FLEET_PATH;
 use oxetcd_lifecycle::membership::admin::Administration;
 use oxetcd_replication::consensus::Handle;
@@ -202,6 +202,13 @@ impl ApiState {
         };
         if let Some(allow) = route.refuses(request.method()) {
             return reply::not_allowed(allow);
+        }
+        // The peer port is open during a migration, but only to find and manage the members.
+        if matches!(port, Port::Peer(_))
+            && !matches!(route, Route::Peer(_) | Route::Takeover)
+            && self.service.applied().is_migrating()
+        {
+            return reply::refused_change(&Refusal::migrating(), "", self.index());
         }
         if let Route::Keys(key) = route {
             return v2::keys::handle(self, port, source, key, request).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use oxetcd_base::access::hosts::{HostChange, HostRefusal};
+use oxetcd_base::access::hosts::HostChange;
 use oxetcd_base::access::ranges::Grants;
 use oxetcd_base::access::{GUEST, Permissions};
 use oxetcd_base::cluster::join_token::JoinToken;
@@ -29,7 +29,6 @@ use oxetcd_system::host::{Failure, systemd};
 use oxetcd_system::net::managed::MemberTls;
 
 use crate::service::Service;
-use crate::service::hosts::HostError;
 
 /// The interval between attempts to enable access control.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,18 +90,12 @@ impl ManagedTls {
             systemd::status("waiting for a leader, to turn on access control");
             if service.barrier().await.is_ok() && !is_secured() {
                 let missing = self.check_missing_roles(&service.applied().store)?;
-                match service
-                    .change_hosts(&HostChange::Secure((*self.roles).clone()))
-                    .await
-                {
-                    Ok(()) => info!(
+                let change = HostChange::Secure((*self.roles).clone());
+                if service.change_hosts(&change).await.is_ok() {
+                    info!(
                         roles = missing,
                         "managed TLS turned on, with access control"
-                    ),
-                    Err(HostError::Refused(HostRefusal::NotManaged)) => {
-                        return Err(Failure::Options(Refusal::lacks_managed_tls().to_string()));
-                    }
-                    Err(_) => {}
+                    );
                 }
             }
 

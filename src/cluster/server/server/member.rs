@@ -20,6 +20,7 @@ use oxetcd_lifecycle::membership::reports::Reports;
 use oxetcd_lifecycle::membership::{
     Administration, AdmissionPolicy, Answers, Membership, PeerAccess, keep_members,
 };
+use oxetcd_lifecycle::migrate;
 use oxetcd_replication::consensus::driver::SaveSnapshot;
 use oxetcd_replication::consensus::{End, Handle, Running, Settings, Start};
 use oxetcd_replication::transport::{
@@ -29,7 +30,7 @@ use oxetcd_replication::transport::{
 use oxetcd_replication::wal::{
     DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot,
 };
-use oxetcd_system::config::{Console, MemberConfig, V3Limits};
+use oxetcd_system::config::{AutoCompaction, Console, MemberConfig, V3Limits};
 use oxetcd_system::host::{Failure, systemd};
 use oxetcd_system::net::RuntimeThread;
 use oxetcd_system::net::tls::Connector;
@@ -77,6 +78,8 @@ pub(super) struct Member {
     superseded: JoinSet<String>,
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
+    /// Whether the member's data is of a cluster version that serves.
+    is_migrated: watch::Receiver<bool>,
     pages: Arc<Pages>,
     /// The state needed to enable access control under managed TLS. Clients are not served until
     /// access control is enabled.
@@ -181,7 +184,7 @@ impl Member {
         tasks.spawn(record_members(known.clone(), disk.clone(), cluster));
         tasks.spawn(reports.clone().follow());
         if let Some(reporter) = reporter {
-            tasks.spawn(keep_statuses(reporter, disk.clone(), handle.clone()));
+            tasks.spawn(keep_statuses(reporter, disk.clone()));
         }
         let path = directory.path().to_path_buf();
         tasks.spawn(disk_watch::watch(path, handle.metrics(), inputs));
@@ -201,21 +204,24 @@ impl Member {
         let policy = connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
 
-        tasks.spawn(service.clone().follow_withdrawals());
-        tasks.spawn(service.clone().follow_dropped_secrets());
-        tasks.spawn(service.clone().record_secrets());
-        tasks.spawn(service.clone().keep_evicting());
-        tasks.spawn(service.clone().follow_returns(reports));
-        tasks.spawn(service.clone().run_coordinator());
-        tasks.spawn(service.clone().serve_turn_watches());
-        tasks.spawn(service.clone().relay_check_ins());
-        tasks.spawn(service.clone().record_uses());
-        if let Some(managed) = &managed {
-            tasks.spawn(managed.clone().warn_of_roles(service.clone()));
-        }
-        if let Some(rule) = config.etcd3.auto_compaction {
-            tasks.spawn(service.clone().compact_automatically(rule));
-        }
+        let (migrated, is_migrated) = watch::channel(false);
+        let migrating = migrate_data(
+            handle.clone(),
+            administration.clone(),
+            needed_index,
+            directory.has_copy(),
+        );
+        let serving = run_service_tasks(
+            service.clone(),
+            reports,
+            managed.clone(),
+            config.etcd3.auto_compaction,
+        );
+        tasks.spawn(async move {
+            migrating.await;
+            migrated.send_replace(true);
+            serving.await;
+        });
 
         Ok(Self {
             managed: managed.map(|managed| (managed, service.clone())),
@@ -228,6 +234,7 @@ impl Member {
             damaged,
             superseded,
             announcing: Some(announcing),
+            is_migrated,
             stop,
             directory,
             identity: member,
@@ -297,10 +304,13 @@ impl Member {
         loop {
             let needed_index = self.needed_index;
             let applied = async {
-                match needed_index {
-                    Some(index) => wait_until_applied(&self.handle, index).await,
-                    None => std::future::pending().await,
+                let Some(index) = needed_index else {
+                    return std::future::pending().await;
+                };
+                if self.is_migrated.wait_for(|done| *done).await.is_err() {
+                    return Err("the migration of the data stopped unexpectedly".into());
                 }
+                wait_until_applied(&self.handle, index).await;
                 wait_for_name(&self.handle, &self.identity).await;
                 match &self.managed {
                     Some((managed, service)) => managed.secure(service).await,
@@ -430,6 +440,46 @@ impl Member {
         list.members.retain(|other| other.id != self.identity.id);
         (self.directory, self.identity, list)
     }
+}
+
+/// Migrates the member's data if it is of an old cluster version. A member without data first waits for the leader's.
+async fn migrate_data(
+    handle: Handle,
+    administration: Administration,
+    needed_index: u64,
+    has_copy: bool,
+) {
+    if migrate::is_needed(&handle) {
+        wait_until_applied(&handle, needed_index).await;
+        migrate::complete(&administration, has_copy).await;
+    }
+}
+
+/// Runs the background tasks of the service, which rely on migrated data.
+async fn run_service_tasks(
+    service: Arc<Service>,
+    reports: Arc<Reports>,
+    managed: Option<ManagedTls>,
+    auto_compaction: Option<AutoCompaction>,
+) {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(service.clone().follow_withdrawals());
+    tasks.spawn(service.clone().follow_dropped_secrets());
+    tasks.spawn(service.clone().record_secrets());
+    tasks.spawn(service.clone().keep_evicting());
+    tasks.spawn(service.clone().follow_returns(reports));
+    tasks.spawn(service.clone().run_coordinator());
+    tasks.spawn(service.clone().serve_turn_watches());
+    tasks.spawn(service.clone().relay_check_ins());
+    tasks.spawn(service.clone().record_uses());
+    if let Some(managed) = managed {
+        tasks.spawn(managed.warn_of_roles(service.clone()));
+    }
+    if let Some(rule) = auto_compaction {
+        tasks.spawn(service.clone().compact_automatically(rule));
+    }
+
+    while tasks.join_next().await.is_some() {}
 }
 
 /// Returns the credentials that this member accepts from joining hosts.

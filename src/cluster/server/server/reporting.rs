@@ -18,7 +18,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use oxetcd_base::cluster::{Address, ClusterVersion, Member, peer_address};
+use oxetcd_base::cluster::{Address, Member, peer_address};
 use oxetcd_fleet::report::instance::Instance;
 use oxetcd_fleet::report::own::{DigestedReport, Reporter, summarize};
 use oxetcd_fleet::report::{
@@ -27,7 +27,6 @@ use oxetcd_fleet::report::{
 };
 use oxetcd_lifecycle::membership::enrolment::Verdict;
 use oxetcd_lifecycle::membership::reports::watch_own_report;
-use oxetcd_replication::consensus::Handle;
 use oxetcd_replication::transport::http;
 use oxetcd_replication::wal::{RealDisk, load_statuses, save_statuses};
 use oxetcd_system::config::{MemberConfig, hostname};
@@ -83,11 +82,7 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
 
 /// Restores the hook and service statuses from the member's last run. Returns a future that saves
 /// them in the data directory whenever they change.
-pub(super) fn keep_statuses(
-    reporter: Arc<Reporter>,
-    disk: RealDisk,
-    handle: Handle,
-) -> impl Future<Output = ()> {
+pub(super) fn keep_statuses(reporter: Arc<Reporter>, disk: RealDisk) -> impl Future<Output = ()> {
     let mut saved = summarize(Items::default());
     match load_statuses(&disk) {
         Ok(None) => {}
@@ -105,9 +100,7 @@ pub(super) fn keep_statuses(
 
             let json = summarize(reporter.report().items);
             let disk = disk.clone();
-            // Save nothing before cluster version 4, so that the host can still be downgraded.
-            // Older releases refuse to start if the directory has this file but no member data.
-            if json != saved && handle.applied().store.version() >= ClusterVersion::V4 {
+            if json != saved {
                 saved.clone_from(&json);
                 if let Ok(Err(error)) = spawn_blocking(move || save_statuses(&disk, &json)).await {
                     warn!(%error, "statuses of this host not saved for the next start");

@@ -12,6 +12,14 @@ impl Store {
         self
     }
 
+    /// Raises a store of an old cluster version to the oldest one that serves. Call this only where no other member
+    /// holds the same store, as in a restore. A member of a cluster needs the raise in its log.
+    pub fn migrate(&mut self) {
+        if self.version < ClusterVersion::OLDEST_SERVED {
+            self.upgrade(ClusterVersion::OLDEST_SERVED);
+        }
+    }
+
     /// Raises the cluster version. Fails if a member has joined after support for the new version
     /// was checked, because that member may not support it.
     pub(super) fn raise_version(&mut self, raise: &VersionRaise) -> Result<Event, Error> {

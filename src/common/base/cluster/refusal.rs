@@ -195,12 +195,9 @@ impl Refusal {
         )
     }
 
-    /// Returns the refusal of a host with `-tls managed`, in a cluster whose version is too low for that.
-    pub fn lacks_managed_tls() -> Self {
-        Self::conflict(
-            "-tls managed needs cluster version 4: upgrade all members without it, and run etcdctl cluster-version raise \
-             first",
-        )
+    /// Returns the refusal of a member that does not serve yet, because its data is of an old cluster version.
+    pub fn migrating() -> Self {
+        Self::Unavailable("this member is migrating its data; try again".to_owned())
     }
 
     /// Replaces advice that does not apply at a member with `-tls managed`, where only the secret is a proof.

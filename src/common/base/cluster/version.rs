@@ -41,6 +41,9 @@ impl ClusterVersion {
     /// client's compaction after an automatic one.
     pub const V9: Self = Self(9);
 
+    /// The lowest version at which a member serves. Data of a lower version is migrated to it at the start.
+    pub const OLDEST_SERVED: Self = Self::V9;
+
     /// The highest version that this program supports.
     pub const LATEST: Self = Self::V9;
 

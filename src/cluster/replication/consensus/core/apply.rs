@@ -170,6 +170,7 @@ impl Applier {
         let mut applied = lock(&self.applied);
         let mut store = store;
         store.keep_counting(&applied.store);
+        applied.loaded_version = store.version();
         applied.store = store;
         applied.raft_index = meta.index;
         applied.configuration = meta.configuration.clone();

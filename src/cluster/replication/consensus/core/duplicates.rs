@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use raft::GetEntriesContext;
 use raft::eraftpb::EntryType;
 
-use oxetcd_base::cluster::{ClusterVersion, MemberId};
+use oxetcd_base::cluster::MemberId;
 use oxetcd_store::{CommandId, codec};
 
 use super::Core;
@@ -31,16 +31,8 @@ impl Core {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Below cluster version 4, keep a duplicate even if the original was already
-                // applied.
-                //
-                // A follower on an older release answers its client only when it sees the command
-                // in the log. It needs the duplicate if it caught up through a snapshot, and so
-                // never saw the original.
-                let is_applied =
-                    |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {
-                    !unapplied.contains(&command.id.sequence) && !is_applied(command.id)
+                    !unapplied.contains(&command.id.sequence) && !store.has_applied(command.id)
                 });
             });
         }

@@ -65,6 +65,11 @@ pub enum DialError {
     /// The expected member reports that another process with this member's key runs; with its description.
     #[error("link refused by the peer: {0}")]
     IsCopy(String),
+    /// The listener, which has this name, does not support the oldest cluster version that serves.
+    #[error(
+        "{0} runs a release before 0.8.0, which is not supported: stop all members, upgrade them, and start them again"
+    )]
+    TooOld(String),
 }
 
 impl From<Failure> for DialError {

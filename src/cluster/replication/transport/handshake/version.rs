@@ -1,21 +1,43 @@
-//! The highest cluster version that a host supports.
+//! The highest cluster version that a host supports, and the refusal of a host that is too old.
 //!
-//! It follows the verdict of an address check. A program of version 1 neither sends nor reads anything there.
+//! The version follows the verdict of an address check. A program of version 1 closes the link instead.
 
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 
-use oxetcd_base::cluster::ClusterVersion;
+use oxetcd_base::cluster::{Address, ClusterVersion, MemberId, PublicKey};
 
-use crate::transport::Link;
+use super::dial::{DialError, dial};
 use crate::transport::http::Failure;
 use crate::transport::wire::frame::{self, TooLarge};
 use crate::transport::wire::kind::Kind;
 use crate::transport::wire::stream::Ended;
+use crate::transport::{Link, Local, Purpose};
 
 /// Timeout for the frame or the end of the link. Both are sent with the verdict, so no round trip is involved.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks the member with this id and this key for the highest cluster version that it supports.
+///
+/// # Errors
+///
+/// - [`DialError::TooOld`]: it does not support the oldest cluster version that serves.
+/// - The errors of [`dial`].
+pub async fn ask_version(
+    local: &Local,
+    expected: (MemberId, PublicKey),
+    address: &Address,
+) -> Result<ClusterVersion, DialError> {
+    let link = dial(local, Some(expected), address, Purpose::AddressCheck).await?;
+    let name = link.listener.name.clone();
+
+    let supported = link.supported_version().await?;
+    if supported < ClusterVersion::OLDEST_SERVED {
+        return Err(DialError::TooOld(name));
+    }
+    Ok(supported)
+}
 
 /// Appends the frame with the version that this program supports.
 pub(in crate::transport) fn put_supported(out: &mut BytesMut) -> Result<(), TooLarge> {
@@ -26,7 +48,7 @@ pub(in crate::transport) fn put_supported(out: &mut BytesMut) -> Result<(), TooL
 
 impl Link {
     /// Reads the version that the listener of an address check supports.
-    pub async fn supported_version(mut self) -> Result<ClusterVersion, Failure> {
+    async fn supported_version(mut self) -> Result<ClusterVersion, Failure> {
         let frame = match self.stream.next(TIMEOUT).await {
             Err(Ended::Closed) => return Ok(ClusterVersion::V1),
             frame => frame?,

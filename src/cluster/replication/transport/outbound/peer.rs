@@ -19,13 +19,14 @@ use super::queue::Queue;
 use crate::consensus::message::Body;
 use crate::consensus::{DriverInput, InputSender};
 use crate::transport::handshake::dial::{DialError, Target, dial};
+use crate::transport::handshake::version::ask_version;
 use crate::transport::http::Failure;
 use crate::transport::timeouts::scaled;
 use crate::transport::wire::cursor::Malformed;
 use crate::transport::wire::frame::{self, FrameError, TooLarge};
 use crate::transport::wire::kind::Kind;
 use crate::transport::wire::stream::{BATCH_BYTES_MAX, Ended, FrameStream};
-use crate::transport::{Inbox, Local, Purpose, Report, Stats, stats};
+use crate::transport::{Inbox, Link, Local, Purpose, Report, Stats, stats};
 
 /// The pause after a connection is lost; doubled after each further failure. It is short compared with the
 /// heartbeat interval, so that a restarted peer misses few heartbeats.
@@ -67,6 +68,8 @@ pub(in crate::transport) struct Peer {
     last_warning: RepeatFilter,
     /// The end of [`FIRST_CONNECTION_GRACE`]; none once it has passed, or the peer has accepted a connection.
     grace_until: Option<Instant>,
+    /// Whether the peer has shown that its release is not too old.
+    is_supported: bool,
 }
 
 /// The reason why a connection, or an attempt to open one, ended.
@@ -110,6 +113,7 @@ impl Peer {
             stats,
             last_warning: RepeatFilter::default(),
             grace_until: Some(Instant::now() + FIRST_CONNECTION_GRACE),
+            is_supported: false,
         }
     }
 
@@ -154,8 +158,7 @@ impl Peer {
 
     async fn attempt(&mut self) -> End {
         let target = self.target.borrow_and_update().clone();
-        let expected = Some((self.id, target.key));
-        match dial(&self.local, expected, &target.address, Purpose::Messages).await {
+        match self.open_link(&target).await {
             Ok(link) => {
                 self.end_grace();
                 let mut stream = link.stream;
@@ -174,6 +177,21 @@ impl Peer {
                 End::Lost(error.to_string())
             }
         }
+    }
+
+    /// Opens the link for messages. A peer that is too old gets none, so this member neither votes for it, nor
+    /// acknowledges its entries, nor leads it.
+    async fn open_link(&mut self, target: &Target) -> Result<Link, DialError> {
+        let expected = (self.id, target.key);
+        let address = &target.address;
+        let link = dial(&self.local, Some(expected), address, Purpose::Messages).await?;
+
+        // Ask only once, because an older release cannot return to data that has been raised.
+        if !self.is_supported {
+            ask_version(&self.local, expected, address).await?;
+            self.is_supported = true;
+        }
+        Ok(link)
     }
 
     fn report_if_refused(&self, error: &DialError) {

@@ -69,6 +69,8 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         snapshot::FOLDER,
         super::MIGRATION_FOLDER,
         super::ORIGINAL_FOLDER,
+        super::copy::FOLDER,
+        super::copy::PARTIAL_FOLDER,
         LOST_AND_FOUND,
         IGNORE_ETCD,
         super::ETCD3_MARKER,

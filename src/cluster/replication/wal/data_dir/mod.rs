@@ -15,10 +15,12 @@
 //! wal/      the log
 //! snap/     the snapshots
 //! aside-N/  a former member that was set aside, with its log and snapshots
+//! before-version-9/  a copy of the member from before its migration to cluster version 9
 //! ```
 
 pub(super) mod access;
 pub(super) mod aside;
+mod copy;
 pub(super) mod foreign;
 pub(super) mod lock;
 pub mod notes;
@@ -46,6 +48,7 @@ use super::log::segment;
 use super::log::{LogOptions, Wal};
 use super::snapshot;
 use access::check_access;
+pub use copy::CopyError;
 use lock::lock;
 use notes::NOTE_FILES;
 use owner::{current_user, owner_name};

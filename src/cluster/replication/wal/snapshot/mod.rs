@@ -106,8 +106,8 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// [`StorageError::Io`]: the disk failed. The writer must be dropped.
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
-        // An older program takes an unknown image for damage and gives up the member's identity. A newer file makes it
-        // stop without changing anything.
+        // Give the file the version of its image. A program that does not know that version then stops without changing
+        // anything, instead of taking the image for damage and giving up the member's identity.
         if self.image_bytes == 0
             && let Some(version) = image::version_of(chunk)
         {

@@ -1,0 +1,117 @@
+//! The raise of the cluster version during a migration.
+//!
+//! Unlike an operator's raise, it does not wait for every member. No client is served before it, so the operator could
+//! not use `etcdctl` to remove a member that is gone for good. A member that is down migrates when it returns.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use oxetcd_base::cluster::Member;
+use oxetcd_base::cluster::quorum::majority;
+use oxetcd_base::util::backoff::Backoff;
+use oxetcd_replication::transport::DialError;
+use oxetcd_system::host::log_limit::RepeatFilter;
+
+use super::{TARGET, report};
+use crate::membership::Administration;
+use crate::membership::version::probe;
+
+/// The interval at which the member checks whether it has applied a raise, which any member may have proposed.
+const APPLIED_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The pauses between attempts.
+const ATTEMPT_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+
+/// The reason why the version cannot be raised yet.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    /// A running member is too old, and would stop at the raise.
+    #[error(transparent)]
+    TooOld(DialError),
+    /// The voters lack a majority without these members.
+    #[error(
+        "waiting for {} (start {} with this release)",
+        .0.join(", "),
+        if .0.len() == 1 { "it" } else { "them" }
+    )]
+    Absent(Vec<String>),
+    #[error("waiting for a leader")]
+    NoLeader,
+    /// This member has joined without data, so it could not offer a way back.
+    #[error("waiting for the other members to raise it (run etcdctl cluster-version raise there)")]
+    NoCopy,
+}
+
+/// Returns once this member has applied the raise. Proposes it as soon as nothing stands in the way.
+pub(super) async fn run(administration: &Administration, has_copy: bool) {
+    let applied = async {
+        while administration.handle.applied().is_migrating() {
+            sleep(APPLIED_INTERVAL).await;
+        }
+    };
+    let proposed = async {
+        let mut backoff = ATTEMPT_BACKOFF;
+        let mut reported = RepeatFilter::default();
+        while let Err(obstacle) = attempt(administration, has_copy).await {
+            let state = obstacle.to_string();
+            if reported.is_new(&state) {
+                report(&state);
+            }
+            sleep(backoff.next_delay()).await;
+        }
+    };
+
+    tokio::select! {
+        biased;
+        () = applied => {}
+        () = proposed => {}
+    }
+}
+
+async fn attempt(administration: &Administration, has_copy: bool) -> Result<(), Obstacle> {
+    let handle = &administration.handle;
+    let members: Vec<Member> = handle.applied().store.members().cloned().collect();
+    check_members(administration, &members).await?;
+
+    // Catch up first, because the version may have been raised while this member was down.
+    handle.barrier().await.map_err(|_| Obstacle::NoLeader)?;
+    if !handle.applied().is_migrating() {
+        return Ok(());
+    }
+    if !has_copy {
+        return Err(Obstacle::NoCopy);
+    }
+
+    let raised = administration.commit_raise(TARGET, &members).await;
+    raised.map_err(|_| Obstacle::NoLeader)
+}
+
+/// Checks that a majority of the voters supports the target version, and that no running member is too old.
+async fn check_members(
+    administration: &Administration,
+    members: &[Member],
+) -> Result<(), Obstacle> {
+    let probes = members
+        .iter()
+        .map(|member| probe(&administration.local, member));
+    let results = join_all(probes).await;
+
+    let applied = administration.handle.applied();
+    let mut absent = Vec::new();
+    for (member, result) in members.iter().zip(results) {
+        match result {
+            Err(too_old @ DialError::TooOld(_)) => return Err(Obstacle::TooOld(too_old)),
+            Err(_) if applied.is_voter(member.id) => absent.push(member.name.clone()),
+            Ok(_) | Err(_) => {}
+        }
+    }
+
+    let voters = applied.configuration.voters.len();
+    if voters < majority(voters) + absent.len() {
+        absent.sort();
+        return Err(Obstacle::Absent(absent));
+    }
+    Ok(())
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use oxetcd_base::api::Api;
 use oxetcd_base::util::plural::join_names;
-use oxetcd_base::util::user_file::BOM;
+use oxetcd_base::util::user_file;
 use oxetcd_base::yaml::lines::find_scalar_line;
 use oxetcd_base::yaml::node::Node;
 use oxetcd_base::yaml::read::read_first;
@@ -55,9 +55,7 @@ pub(super) struct Definition {
 impl Definition {
     pub(super) fn parse(api: Api, key: &str, value: &[u8]) -> Result<Self, KeyHookError> {
         let hook = parse_key_hook(api, key, value)?;
-        let text = String::from_utf8_lossy(value)
-            .trim_start_matches(BOM)
-            .to_owned();
+        let text = user_file::decode(value).map_err(|_| KeyHookError::NotText)?;
 
         Ok(Self {
             key: key.to_owned(),

@@ -115,7 +115,7 @@ pub(super) fn list_vars_keys(hook: &CheckedHook) -> BTreeSet<String> {
 
 /// Lists the names that a document defines. An invalid document defines none.
 pub(super) fn list_variables(document: &[u8]) -> Vec<String> {
-    let text = user_file::decode(document.to_vec()).unwrap_or_default();
+    let text = user_file::decode(document).unwrap_or_default();
     let variables = read_variables(&text).into_iter().flatten();
     variables.map(|(name, _)| name).collect()
 }

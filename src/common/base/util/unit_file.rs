@@ -86,6 +86,7 @@ fn join_lines(text: &str) -> Vec<(usize, String)> {
     let mut joined = Vec::new();
     let mut pending = None;
 
+    // systemd skips the byte order mark of UTF-8, and reads no other encoding.
     for (number, physical) in (1..).zip(text.trim_start_matches(BOM).lines()) {
         // systemd also ends a line at a lone CR. The numbers count only LF, as in other diagnostics.
         for line in physical.split('\r') {

@@ -65,22 +65,29 @@ pub fn read_bytes_from(input: impl Read, size_max: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, and drops the mark. Fails with [`ErrorKind::InvalidData`].
-pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
-    let mut text = match bytes.as_slice() {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(undecodable(&[], "is UTF-32")),
-        [1..0x80, 0, 1..0x80, 0, ..] | [0, 1..0x80, 0, 1..0x80, ..] => Err(undecodable(
-            &[],
-            "looks like UTF-16 without a byte order mark",
-        )),
-        [0xff, 0xfe, ..] => decode_utf16(&bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] => decode_utf16(&bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).map_err(|error| {
-            let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            undecodable(valid, "is not valid UTF-8")
-        }),
-    }?;
-    text.drain(..text.len() - text.trim_start_matches(BOM).len());
-    Ok(text)
+pub fn decode(bytes: impl AsRef<[u8]>) -> io::Result<String> {
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes.as_ref());
+    if is_malformed {
+        let valid = text
+            .split(char::REPLACEMENT_CHARACTER)
+            .next()
+            .unwrap_or_default();
+        let line = valid.matches('\n').count() + 1;
+        return Err(undecodable(&format!(
+            "line {line} is not valid {}",
+            encoding.name()
+        )));
+    }
+
+    // Wider encodings decode without an error, and would give a password or a template full of NULs.
+    if text.chars().take(2).any(|letter| letter == '\0') {
+        return Err(undecodable(
+            "line 1 has NUL bytes, as UTF-32 has, or UTF-16 without a byte order mark",
+        ));
+    }
+
+    // A tool that does not know the mark keeps it as text, and may add a second one.
+    Ok(text.trim_start_matches(BOM).to_owned())
 }
 
 /// Shortens a user's text for a message.
@@ -108,25 +115,8 @@ fn normalize(bytes: Vec<u8>) -> io::Result<String> {
     })
 }
 
-fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> io::Result<String> {
-    let invalid = |valid: &str| undecodable(valid.as_bytes(), "is not valid UTF-16");
-    let (pairs, odd) = bytes.as_chunks();
-    let mut text = String::with_capacity(pairs.len());
-    for decoded in char::decode_utf16(pairs.iter().copied().map(to_unit)) {
-        let character = decoded.map_err(|_| invalid(&text))?;
-        text.push(character);
-    }
-    if odd.is_empty() {
-        Ok(text)
-    } else {
-        Err(invalid(&text))
-    }
-}
-
-/// Returns the error for the line in which the `valid` part of a file ends.
-fn undecodable(valid: &[u8], problem: &str) -> io::Error {
-    let line = memchr::memchr_iter(b'\n', valid).count() + 1;
-    let message = format!("line {line} {problem}; save the file as UTF-8");
+fn undecodable(problem: &str) -> io::Error {
+    let message = format!("{problem}; save the file as UTF-8");
     io::Error::new(ErrorKind::InvalidData, message)
 }
 
@@ -138,4 +128,47 @@ fn too_large(size_max: u64) -> io::Error {
     };
     let message = format!("larger than the limit of {limit}");
     io::Error::new(ErrorKind::FileTooLarge, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_selects_the_encoding_and_is_dropped() {
+        for bytes in [
+            &b"a\xc3\xa9\xf0\x9f\x98\x80\r\n"[..],
+            b"\xef\xbb\xbfa\xc3\xa9\xf0\x9f\x98\x80\r\n",
+            b"\xef\xbb\xbf\xef\xbb\xbfa\xc3\xa9\xf0\x9f\x98\x80\r\n",
+            b"\xff\xfea\0\xe9\0\x3d\xd8\0\xde\r\0\n\0",
+            b"\xfe\xff\0a\0\xe9\xd8\x3d\xde\0\0\r\0\n",
+        ] {
+            assert_eq!(decode(bytes).expect("text"), "aé😀\r\n", "{bytes:x?}");
+        }
+    }
+
+    #[test]
+    fn valid_text_is_not_altered() {
+        for text in ["", "a\u{fffd}", "a\u{feff}b", "ab\0c"] {
+            assert_eq!(decode(text).expect("text"), text);
+        }
+    }
+
+    #[test]
+    fn malformed_text_is_refused_with_its_line() {
+        for (bytes, problem) in [
+            (&b"a\nb\xe9\n"[..], "line 2 is not valid UTF-8"),
+            (b"\xef\xbb\xbfa\n\n\xc3", "line 3 is not valid UTF-8"),
+            (b"\xff\xfe\n\0\x3d\xd8a\0", "line 2 is not valid UTF-16LE"),
+            (b"\xfe\xff\0a\0", "line 1 is not valid UTF-16BE"),
+            (b"a\0b\0", "UTF-16 without a byte order mark"),
+            (b"\0a\0b", "UTF-16 without a byte order mark"),
+            (b"\xff\xfe\0\0a\0\0\0", "UTF-32"),
+            (b"\0\0\xfe\xff\0\0\0a", "line 1 is not valid UTF-8"),
+        ] {
+            let error = decode(bytes).expect_err(problem);
+            assert_eq!(error.kind(), ErrorKind::InvalidData);
+            assert!(error.to_string().contains(problem), "{error}");
+        }
+    }
 }

@@ -17,8 +17,8 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Returns the content of a file as [`read`] does.
 pub(super) fn normalize(bytes: &[u8]) -> String {
     // The text between certificates may have any encoding.
-    let text = user_file::decode(bytes.to_vec())
-        .unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
+    let text =
+        user_file::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
     let text = text
         .replace(BOM, "")
         .replace("----------BEGIN", "-----\n-----BEGIN");

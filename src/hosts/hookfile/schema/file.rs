@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use oxetcd_base::api::Api;
 use oxetcd_base::util::nearest::nearest;
-use oxetcd_base::util::user_file::BOM;
 use oxetcd_base::yaml::invisible::list_misread;
 use oxetcd_base::yaml::node::{Node, Value};
 use oxetcd_base::yaml::read::{Unreadable, read_first};
@@ -347,7 +346,6 @@ pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
 /// Parses a text that must be one YAML mapping.
 pub(super) fn read_mapping(text: &str) -> Result<Node, Vec<Problem>> {
     let whole = |line, kind| Err(vec![Problem { line, kind }]);
-    let text = text.trim_start_matches(BOM);
     let node = match read_first(text) {
         Ok((node, false)) => node,
         Ok((_, true)) => {

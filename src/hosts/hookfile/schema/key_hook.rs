@@ -2,6 +2,7 @@
 //! does no I/O.
 
 use oxetcd_base::api::Api;
+use oxetcd_base::util::user_file;
 use oxetcd_fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use oxetcd_template::quote::is_name;
 
@@ -64,8 +65,10 @@ pub fn parse_for_target(
         return Err(KeyHookError::InvalidName);
     }
 
+    // A host keeps the exact value of the key as text, so the value must be UTF-8.
     let text = str::from_utf8(value).map_err(|_| KeyHookError::NotText)?;
-    let mut mapping = read_mapping(text).map_err(KeyHookError::Content)?;
+    let definition = user_file::decode(text).map_err(|_| KeyHookError::NotText)?;
+    let mut mapping = read_mapping(&definition).map_err(KeyHookError::Content)?;
     let settings = match api {
         Api::V2 => site::extract(&mut mapping, key, target).map_err(to_site_error)?,
         Api::V3 => None,

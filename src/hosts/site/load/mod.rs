@@ -57,8 +57,8 @@ pub fn find_site_file(path: &Path) -> Option<PathBuf> {
         return None;
     }
     let bytes = user_file::read_bytes(&file, SIZE_MAX).ok()?;
-    let text = user_file::decode(bytes.clone())
-        .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let text =
+        user_file::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
 
     // Use the reader of both kinds of file. If it fails, search the lines, so that the right parser
     // reports the syntax error.

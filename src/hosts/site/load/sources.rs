@@ -40,7 +40,7 @@ pub(crate) struct SourceLink {
 impl SourceFile {
     /// Decodes the file, with replacement characters if its encoding is invalid.
     pub(crate) fn to_lossy_text(&self) -> String {
-        user_file::decode(self.bytes.clone())
+        user_file::decode(&self.bytes)
             .unwrap_or_else(|_| String::from_utf8_lossy(&self.bytes).into_owned())
     }
 }
@@ -66,7 +66,7 @@ impl Sources {
         let texts = self
             .files
             .values()
-            .filter_map(|file| user_file::decode(file.bytes.clone()).ok());
+            .filter_map(|file| user_file::decode(&file.bytes).ok());
         let kept = self.links.values().filter(|link| link.is_kept);
         texts.chain(kept.map(|link| link.target.clone()))
     }

@@ -48,7 +48,6 @@ impl SuppliedSecrets {
     ///
     /// The text is encrypted, empty or no such mapping.
     pub fn parse(file: &str, text: &str) -> Result<Self, Diagnostic> {
-        let text = text.trim_start_matches('\u{feff}');
         if let Some((line, tool)) = find_ciphertext(text.as_bytes()) {
             let message = format!(
                 "the secrets are still encrypted; decrypt them with {tool}, and pipe them to --secrets -"

@@ -57,7 +57,7 @@ fn a_value_that_differs_from_its_source_is_misread_at_any_depth() {
 #[test]
 fn deliberate_forms_are_accepted() {
     for text in [
-        "\u{feff}---\n# a comment\na: a#b c  \r\nb: 1234\nc: 1.5\nd: True\ne: 2020-01-02\nf: 1e3",
+        "---\n# a comment\na: a#b c  \r\nb: 1234\nc: 1.5\nd: True\ne: 2020-01-02\nf: 1e3",
         "a: '12:30' # a comment\nb: \"x\n  y\"\nc: |\n  x # y\nd: >-\n  x\n  y\ne: ''",
         "a: &x ü\nb: *x\nc: !unsafe x\nd: !!str 0123\ne:\n  x",
         "<<: {a: x}\na: y\nb: [1, 2]\nc: []\nd:\n- k: v",

@@ -83,8 +83,7 @@ impl Vars {
             let reason = format!("not usable as `vars`: {cause}");
             RenderError::at(&escape_controls(key), line, &reason)
         };
-        let text =
-            user_file::decode(document.to_vec()).map_err(|error| fail(None, &error.to_string()))?;
+        let text = user_file::decode(document).map_err(|error| fail(None, &error.to_string()))?;
         let variables = read_variables(&text)
             .map_err(|error| fail(Some(error.position.line.max(1)), &error.cause))?;
 

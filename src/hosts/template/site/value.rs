@@ -43,7 +43,7 @@ pub fn read_layer(text: &str, is_literal: bool) -> Result<Vec<Definition>, (usiz
     } else {
         Templates::Marked
     };
-    let variables = read_located_variables(text.trim_start_matches('\u{feff}'), templates)
+    let variables = read_located_variables(text, templates)
         .map_err(|error| (error.position.line.max(1), error.cause))?;
 
     let convert = |(name, line, typed)| (name, line, VarValue::from_typed(typed));

@@ -4,6 +4,8 @@
 //! with the leader's own chain. A member that has not applied the admission yet accepts a chain that ends at a
 //! member it knows; otherwise it could never be reached by the leader whose log would tell it.
 
+use data_encoding::HEXLOWER;
+
 use super::key::{self, MemberKey, PublicKey, Signature};
 use super::{ClusterId, MemberId, hex};
 
@@ -27,7 +29,7 @@ pub struct SignedAdmission {
 impl SignedAdmission {
     /// The signature in hex.
     pub fn signature_hex(&self) -> String {
-        hex::encode(&self.signature)
+        HEXLOWER.encode(&self.signature)
     }
 
     /// Parse a signature in hex.

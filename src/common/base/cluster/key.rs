@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use data_encoding::HEXLOWER;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use super::{ClusterId, MemberId, hex};
@@ -47,7 +48,7 @@ impl PublicKey {
 /// 64 hex digits.
 impl fmt::Display for PublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        hex::write(f, &self.0)
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 
@@ -96,7 +97,7 @@ impl MemberKey {
 
     /// The random bytes, in hex, for the data directory.
     pub fn to_seed_hex(&self) -> String {
-        hex::encode(&self.seed)
+        HEXLOWER.encode(&self.seed)
     }
 
     /// The key that belongs to random bytes in hex.

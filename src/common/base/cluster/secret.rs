@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use data_encoding::HEXLOWER;
 use ring::{hkdf, hmac};
 
 use super::{ClusterId, MemberId, PublicKey, hex};
@@ -78,7 +79,7 @@ impl Secret {
 
     /// Its 64 hex digits. Do not log them.
     pub fn to_hex(&self) -> String {
-        hex::encode(&self.0)
+        HEXLOWER.encode(&self.0)
     }
 
     /// The secret that hosts with the same discovery token share.
@@ -98,7 +99,7 @@ impl Secret {
 
     /// Returns a MAC in hex, which shows that a holder of this secret has chosen `new` to replace it.
     pub fn approve(&self, new: &Self) -> String {
-        hex::encode(&self.derive(&[b"replacement", &new.0[..]].concat()))
+        HEXLOWER.encode(&self.derive(&[b"replacement", &new.0[..]].concat()))
     }
 
     /// Returns whether it may be random. A CA lets everyone test guesses, so a pattern that somebody typed is not enough.

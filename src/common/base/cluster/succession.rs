@@ -1,8 +1,10 @@
 //! Succession of a damaged member by a new identity: it signs the new id and key with its old key,
 //! which is all that the new one needs to be admitted.
 
+use data_encoding::HEXLOWER;
+
 use super::key::{self, MemberKey, PublicKey, Signature};
-use super::{ClusterId, MemberId, hex};
+use super::{ClusterId, MemberId};
 
 /// The domain separation label of these signatures.
 const LABEL: &[u8] = b"oxetcd succession 1";
@@ -29,7 +31,7 @@ impl Succession {
 
     /// The signature in hex.
     pub fn signature_hex(&self) -> String {
-        hex::encode(&self.signature)
+        HEXLOWER.encode(&self.signature)
     }
 
     /// Whether the holder of `key`, which is that of the member that leaves, signed for `successor`.

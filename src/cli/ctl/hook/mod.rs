@@ -34,6 +34,7 @@ use oxetcd_hookfile::schema::keys::{
     FILE_ITEM_KEYS, HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS,
 };
 use oxetcd_hookfile::schema::opt_in::OPT_IN_FILE;
+use oxetcd_system::config::summary::wrap;
 use oxetcd_system::host::systemd::sandbox::is_service;
 
 use super::terminal::{output, table};
@@ -86,26 +87,10 @@ fn describe_key(key: &HookKey) -> String {
         first.clear();
     }
 
-    for line in wrap(key.help) {
-        lines.push_str(&format!("  {first:NAME_WIDTH$} {line}\n"));
-        first.clear();
-    }
-    lines
-}
-
-/// Wraps text at [`HELP_WIDTH`] columns. clap's own wrapping would lose the indentation.
-fn wrap(text: &str) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if line.len() + 1 + word.len() <= HELP_WIDTH => {
-                line.push(' ');
-                line.push_str(word);
-            }
-            Some(_) | None => lines.push(word.to_owned()),
-        }
-    }
-    lines
+    // Wrap the text here, because clap's own wrapping would lose the indentation.
+    let lead = format!("  {first:NAME_WIDTH$} ");
+    lines += &wrap(&lead, key.help, lead.len(), lead.len() + HELP_WIDTH);
+    lines + "\n"
 }
 
 pub(super) fn command() -> Command {
@@ -515,7 +500,7 @@ mod tests {
         let help = describe_file();
         let words: Vec<&str> = help.split_whitespace().collect();
         let words = words.join(" ");
-        assert!(keys().all(|key| wrap(key.help).iter().all(|line| words.contains(line))));
+        assert!(keys().all(|key| words.contains(key.help)));
         assert!(
             help.lines()
                 .filter(|line| line.starts_with("  "))

@@ -7,6 +7,7 @@ use std::ffi::OsString;
 
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
+use textwrap::{Options, WordSplitter, WrapAlgorithm};
 
 use super::argv;
 
@@ -248,21 +249,21 @@ fn fill(lead: &str, text: &str, indent: usize) -> String {
 }
 
 /// Breaks `text` into lines of `width` columns. The first one begins with `lead`, and the others with `indent` spaces.
-pub(super) fn wrap(lead: &str, text: &str, indent: usize, width: usize) -> String {
-    let mut words = text.split_whitespace();
-    let mut filled = format!("{lead}{}", words.next().unwrap_or_default());
-    let mut column = filled.len();
-
-    for word in words {
-        if column + 1 + word.len() > width {
-            filled += &format!("\n{:indent$}{word}", "");
-            column = indent + word.len();
-        } else {
-            filled += &format!(" {word}");
-            column += 1 + word.len();
-        }
+pub fn wrap(lead: &str, text: &str, indent: usize, width: usize) -> String {
+    let paragraph = Vec::from_iter(text.split_whitespace()).join(" ");
+    if paragraph.is_empty() {
+        return lead.to_owned();
     }
-    filled
+
+    // Keep each flag and each URL on one line.
+    let indentation = " ".repeat(indent);
+    let options = Options::new(width)
+        .initial_indent(lead)
+        .subsequent_indent(&indentation)
+        .break_words(false)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .wrap_algorithm(WrapAlgorithm::FirstFit);
+    textwrap::fill(&paragraph, options)
 }
 
 #[cfg(test)]

@@ -102,15 +102,6 @@ pub fn go_quoted(text: &str) -> String {
     quoted
 }
 
-/// Quotes an argument of a command that a message suggests.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/.,_-@".contains(letter);
-    if text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

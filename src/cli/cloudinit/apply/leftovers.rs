@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use nix::unistd::{getegid, geteuid};
 
+use oxetcd_fleet::rollout::advice::quote;
 use oxetcd_system::host::stderr;
 
 use super::host::{Host, Mode};
@@ -12,7 +13,6 @@ use super::{disk, root, systemd};
 use crate::footprint::{Item, Kind};
 use crate::paths::FOOTPRINT_RECORD;
 use crate::plan::Plan;
-use crate::quote::shell_word;
 
 /// The setgid bit. A new file in such a directory gets the directory's group.
 const SETGID: u32 = 0o2000;
@@ -59,7 +59,7 @@ impl Host<'_> {
             subject,
             detail,
         } = item;
-        let word = shell_word(subject);
+        let word = quote(subject);
         Some(match kind {
             Kind::File => (
                 format!("{subject} still exists"),

@@ -4,10 +4,11 @@
 //! files may depend on the other attributes.
 
 use oxetcd_base::yaml::report::Report;
+use oxetcd_fleet::rollout::advice::quote;
 
 use crate::accounts::Accounts;
 use crate::document::User;
-use crate::quote::{go_quoted, shell_word};
+use crate::quote::go_quoted;
 
 /// The first UID of ordinary users, as the distributions set it in login.defs(5).
 const UID_MIN: u32 = 1000;
@@ -21,7 +22,7 @@ pub(super) fn report_unchanged(user: &User, accounts: &Accounts, report: &mut Re
     for (key, option, value) in list_differences(user, name, accounts).unwrap_or_default() {
         let message = format!(
             "user {name} already exists, so {key} is not applied; run: usermod {option} {} {name}",
-            shell_word(&value)
+            quote(&value)
         );
         report.warning(user.position, message);
     }
